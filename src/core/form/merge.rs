@@ -2,6 +2,7 @@
 //! not name keeps the client's text: the order of members, blanks inside values, long numbers.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
@@ -13,18 +14,25 @@ pub fn merge(target: &str, patch: &str) -> String {
         return patch.to_owned();
     };
     let JsonMembers(old) = serde_json::from_str(target).unwrap_or_default();
-    let mut merged: Vec<(Cow<'_, str>, Cow<'_, str>)> = old
+    let old = old
         .into_iter()
-        .map(|(name, value)| (name, Cow::Borrowed(value.get())))
-        .collect();
+        .map(|(name, value)| (name, Some(Cow::Borrowed(value.get()))));
+    let mut merged: Vec<(Cow<'_, str>, Option<Cow<'_, str>>)> = old.collect();
+    // A request has room for 30,000 members: a search through all for each would take seconds. Of a repeated name the first counts.
+    let places = merged.iter().enumerate().rev();
+    let mut places: BTreeMap<_, _> = places.map(|(at, (name, _))| (name.clone(), at)).collect();
     for (name, change) in changes {
-        let at = merged.iter().position(|(old, _)| *old == name);
-        match (at, change.get()) {
-            (at, "null") => drop(at.map(|at| merged.remove(at))),
-            (Some(at), change) => merged[at].1 = merge(&merged[at].1, change).into(),
-            (None, change) => merged.push((name, merge("", change).into())),
+        let at = *places.entry(name.clone()).or_insert(merged.len());
+        if at == merged.len() {
+            merged.push((name, None));
         }
+        let old = merged[at].1.take().unwrap_or_default();
+        merged[at].1 = (change.get() != "null").then(|| merge(&old, change.get()).into());
     }
+    let merged: Vec<_> = merged
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, value?)))
+        .collect();
     let member = |(name, value): &(Cow<'_, str>, Cow<'_, str>)| {
         let name = serde_json::to_string(name).expect("a text encodes");
         format!("{name}:{value}")
