@@ -91,9 +91,11 @@ impl Dues {
     pub(super) fn read(store: &GroupStore, from: DueCursor, before_ms: u64, limit: usize) -> Result<Self, Refusal> {
         let mut from = from.max(DueCursor::at(store.low_water_ms()));
         let mut dues = Vec::new();
-        for _ in 0..SCANS_MAX {
-            let rows = store.dues((from.at_ms, from.key), before_ms, SCAN_ROWS)?;
-            let is_last = rows.len() < SCAN_ROWS;
+        for scan in 0..SCANS_MAX {
+            // Every group is asked, and for a short list the first few entries are usually enough.
+            let wanted = if scan == 0 { limit.min(SCAN_ROWS) + 1 } else { SCAN_ROWS };
+            let rows = store.dues((from.at_ms, from.key), before_ms, wanted)?;
+            let is_last = rows.len() < wanted;
             for (at_ms, key, entry) in rows {
                 let at = DueCursor { at_ms, key };
                 if dues.len() == limit {
