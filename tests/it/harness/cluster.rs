@@ -1,8 +1,8 @@
 //! A cluster of node processes on free loopback ports, with one secret. Owns the processes, and starts, stops and damages
 //! them.
 //!
-//! Nodes are numbered from 0. Each keeps its addresses and its data directory during the test. Only one cluster runs at a
-//! time, because three nodes need the whole machine. A test that kills or pauses a node reports that to the oracle.
+//! Nodes are numbered from 0. Each keeps its addresses and its data directory during the test. A test that
+//! kills or pauses a node reports that to the oracle.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::client::{Client, Reply};
 use super::node::{Ended, Launch, Node, Place};
@@ -25,7 +25,8 @@ const PORT_COUNT: u16 = 18_000;
 /// Raft groups of the clusters: enough to be spread, and few enough for unoptimised builds.
 const GROUPS: u64 = 16;
 
-static TURNS: Mutex<()> = Mutex::const_new(());
+/// Clusters at the same time. Each waits more than it works, but too many would starve one another into elections.
+static TURNS: Semaphore = Semaphore::const_new(2);
 static PORTS: AtomicU16 = AtomicU16::new(0);
 
 /// One node, which may be stopped.
@@ -40,7 +41,7 @@ pub struct Cluster {
     members: Vec<Member>,
     secret: PathBuf,
     place: Place,
-    _turn: MutexGuard<'static, ()>,
+    _turn: SemaphorePermit<'static>,
 }
 
 impl Cluster {
@@ -76,7 +77,7 @@ impl Cluster {
 
     /// Starts nodes that wait until a cluster is founded.
     pub async fn waiting(nodes: usize) -> Self {
-        let turn = TURNS.lock().await;
+        let turn = TURNS.acquire().await.expect("nobody closes it");
         let place = Place::new();
         let secret = place.path("secret");
         write_secret(&secret, "the secret of this test, at least 16 characters");
