@@ -8,6 +8,7 @@ Usage: scripts/neighbours.py [CASE...]      (default: all)
   tenants   ten tasks of one namespace, due in the same second as a million of another one
   slow      requests of one client beside 5,000 connections that send a byte a second
   flood     callbacks during batches of 5,000 creates on 200 connections
+  viewers   2,000 fires a second, alone and while 200 people have the overview open; twice
 
 Each case starts a node of its own in a network without a way out, so that nothing leaves this machine. The program is $XCRON, or
 target/release/xcron. Prints figures and no verdict: compare them with those in doc/testing.md.
@@ -30,6 +31,7 @@ API = 8000
 HEALTHY_FIRES, HEALTHY_SECONDS = 60_000, 30
 HOSTILE_TASKS = 30  # for each hostile target, every second
 SLOW_CONNECTIONS = 5_000
+VIEWERS = 200
 FLOOD_CONNECTIONS, FLOOD_ITEMS, FLOOD_SECONDS = 200, 5_000, 20
 
 
@@ -62,7 +64,7 @@ class Node:
 async def call(method, path, body=b""):
     """One request on a connection of its own. Returns the status and the body."""
     reader, writer = await asyncio.open_connection("127.0.0.1", API, limit=1 << 24)
-    head = f"{method} {path} HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-type: application/json\r\n"
+    head = f"{method} {path} HTTP/1.1\r\nhost: 127.0.0.1\r\naccept: text/html,*/*\r\ncontent-type: application/json\r\n"
     writer.write(f"{head}content-length: {len(body)}\r\nconnection: close\r\n\r\n".encode() + body)
     answer = await reader.read()
     writer.close()
@@ -258,7 +260,37 @@ async def flood():
         print("flood: beside it  ", await callbacks, f"; {created} created meanwhile", flush=True)
 
 
-CASES = {"hostile": hostile, "tenants": tenants, "slow": slow_connections, "flood": flood}
+async def viewer(number, took):
+    """The requests of the overview's script: one event stream, the page every 10 s, the forecast every minute."""
+    await asyncio.sleep(10 * number / VIEWERS)
+    reader, writer = await asyncio.open_connection("127.0.0.1", API)
+    writer.write(b"GET /v1/events?type=tick&type=activity HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n")
+    for second in range(600):
+        await reader.readuntil(b"event: activity")
+        if second % 10 == 0:
+            began = time.perf_counter()
+            assert (await call("GET", "/"))[0] == 200
+            took.append((time.perf_counter() - began) * 1_000)
+        if second % 60 == 0:
+            assert (await call("GET", "/forecast"))[0] == 200
+
+
+async def viewers():
+    for count in (0, VIEWERS) * 2:
+        with Node() as node:
+            took = []
+            watching = [asyncio.create_task(viewer(number, took)) for number in range(count)]
+            fired = await bench("-n", HEALTHY_FIRES, "--delay", 12, "--spread", HEALTHY_SECONDS, "--wait", 30)
+            with open(f"/proc/{node.process.pid}/stat") as stat:
+                cpu = sum(map(int, stat.read().split()[13:15])) / os.sysconf("SC_CLK_TCK")
+            pages = f"; {len(took)} pages, p50 {sorted(took)[len(took) // 2]:.0f} ms" if took else ""
+            print(f"viewers: {count:3} {fired}; CPU of the node {cpu:.1f} s{pages}", flush=True)
+            for task in watching:
+                assert not task.done(), task.exception()
+                task.cancel()
+
+
+CASES = {"hostile": hostile, "tenants": tenants, "slow": slow_connections, "flood": flood, "viewers": viewers}
 
 
 def main():

@@ -16,7 +16,8 @@ use crate::cluster::ClusterCalls;
 use crate::entropy::Entropy;
 use crate::events::Events;
 use crate::readiness::Readiness;
-use crate::router::{DirectoryCalls, Tasks};
+use crate::recent::Recent;
+use crate::router::{DirectoryCalls, Outlook, Tasks};
 use reference::pages;
 use reference::routes::Routes;
 
@@ -75,6 +76,8 @@ pub struct ApiState {
     pub cluster: Arc<dyn ClusterCalls>,
     /// Work that goes on after its request was answered.
     pub operations: Arc<Operations>,
+    /// The latest forecast, and when it began, in milliseconds since the Unix epoch.
+    pub forecast: Arc<Recent<(u64, Outlook)>>,
     /// The time of a request, and the clock for its duration.
     pub clock: Arc<dyn Clock>,
     /// Source of the request ids and task ids.
@@ -128,6 +131,7 @@ fn routes() -> Routes {
         .merge(tokens::routes())
         .on(&export::EXPORT, export::tasks)
         .on(&cluster::STATUS, cluster::status)
+        .on(&cluster::ACTIVITY, cluster::activity)
         .on(&waiting::INIT, cluster::init)
         .on(&cluster::REPLICAS, cluster::replicas)
         .on(&cluster::DRAIN, cluster::drain)

@@ -4,10 +4,12 @@
 //! It turns gossip into what other parts need: addresses for `net`, leaders for `router`, the status for `api`. `placement.rs`
 //! decides about groups. `node/assemble.rs` puts it together.
 
+pub mod activity;
 mod clocks;
 pub mod init;
 mod metrics;
 mod node_log;
+mod observe;
 pub mod status;
 
 use std::collections::BTreeMap;
@@ -33,8 +35,10 @@ use crate::router::LeaderHints;
 use crate::space::Space;
 use crate::trusted_clock::TrustedClock;
 
+use activity::Observation;
 pub use metrics::Metrics;
 pub use node_log::log_nodes;
+pub use observe::{Observing, OwnActivity};
 use status::{Answer, ClusterStatus, Report, Request};
 
 /// Deadline for a node's report.
@@ -89,6 +93,7 @@ pub struct ClusterParts {
     pub replace_after_ms: u64,
     /// The last known addresses of other nodes.
     pub remembered: Remembered,
+    pub observing: Arc<Observing>,
     /// Set when this node stops: then it begins no further change of members.
     pub stopping: Arc<AtomicBool>,
 }
@@ -117,6 +122,9 @@ pub trait ClusterCalls: Send + Sync + 'static {
     /// The state of the cluster, as this node sees it.
     fn status(&self) -> BoxFuture<'_, ClusterStatus>;
 
+    /// State and activity of the cluster, about a second old at most. All who ask in that time share the work.
+    fn observe(&self) -> BoxFuture<'_, Arc<Observation>>;
+
     /// Accepts this node's wall clock after a jump. Returns how far it had moved, in milliseconds; `None` if no jump is held.
     fn accept_clock(&self) -> Option<i64>;
 
@@ -133,6 +141,10 @@ impl ClusterCalls for Cluster {
         Box::pin(self.status())
     }
 
+    fn observe(&self) -> BoxFuture<'_, Arc<Observation>> {
+        Box::pin(self.observation())
+    }
+
     fn accept_clock(&self) -> Option<i64> {
         self.0.trusted_clock.accept()
     }
@@ -147,23 +159,31 @@ impl Cluster {
         Self(Arc::new(parts))
     }
 
+    /// The answers of the other live nodes, as far as they come in time.
+    async fn ask_all(&self, request: Request) -> Vec<(NodeId, Answer)> {
+        let view = self.0.view.borrow().clone();
+        let others = view
+            .live()
+            .map(|member| member.facts.node)
+            .filter(|node| *node != self.0.node);
+        let asked = others.map(async |node| {
+            let request = status::encode(&request);
+            let answer = self.0.call.call(node, Service::Cluster, request, REPORT_DEADLINE).await;
+            Some((node, status::decode(&answer.ok()?).ok()?))
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
     /// Asks every live node for its report, and combines the reports.
     async fn status(&self) -> ClusterStatus {
         let parts = &self.0;
         let view = parts.view.borrow().clone();
-        let others = view.members.values().filter(|member| member.is_alive);
-        let others = others
-            .map(|member| member.facts.node)
-            .filter(|node| *node != parts.node);
-        let asked = others.map(async |node| {
-            let request = status::encode(&Request::Report);
-            let answer = parts.call.call(node, Service::Cluster, request, REPORT_DEADLINE).await;
-            match status::decode(&answer.ok()?).ok()? {
-                Answer::Report(report) => Some((node, report)),
-                Answer::Draining | Answer::Settled => None,
-            }
+        let answers = self.ask_all(Request::Report).await;
+        let reports = answers.into_iter().filter_map(|(node, answer)| match answer {
+            Answer::Report(report) => Some((node, report)),
+            _ => None,
         });
-        let mut reports: BTreeMap<NodeId, Report> = join_all(asked).await.into_iter().flatten().collect();
+        let mut reports: BTreeMap<NodeId, Report> = reports.collect();
         reports.insert(parts.node, Report::of(&parts.groups, !parts.space.takes_more()));
         let now_ms = parts.clock.monotonic_ms();
         let directory = parts.directory.borrow().clone().unwrap_or_default();
@@ -222,6 +242,7 @@ impl Cluster {
                 self.0.groups.settle_fires(LAST_OUTCOMES).await;
                 status::encode(&Answer::Settled)
             }
+            Ok(Request::Activity) => status::encode(&Answer::Activity(self.own_activity().await)),
             // The asking node cannot decode an empty answer, and reports an error.
             Err(_) => Bytes::new(),
         }

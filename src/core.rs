@@ -4,6 +4,7 @@
 //! `apply/` their effect, and `stored/` the bytes of all of them.
 //! Nothing in here awaits, reads a clock, draws a random number, or uses a disk or a socket; `tests/tidy.rs` checks that.
 pub mod access;
+pub mod activity;
 pub mod address;
 pub mod apply;
 pub mod directory;
@@ -17,6 +18,7 @@ pub mod forecast;
 pub mod form;
 pub mod instant;
 pub mod intent;
+pub mod language;
 pub mod op;
 pub mod plan;
 pub mod quota;

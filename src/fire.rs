@@ -9,6 +9,7 @@ pub mod flows;
 pub mod group;
 mod metrics;
 pub mod queues;
+mod recorder;
 pub mod scrub;
 pub mod window;
 pub mod windows;

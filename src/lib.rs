@@ -30,6 +30,7 @@ pub mod peer;
 pub mod placement;
 pub mod raft;
 pub mod readiness;
+pub mod recent;
 pub mod router;
 pub mod secret;
 pub mod signature;

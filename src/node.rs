@@ -2,6 +2,7 @@
 //!
 //! Everything outside the node comes in through [`World`]: `serve` passes the real one, the simulation its own.
 
+mod activity;
 mod answers;
 mod assemble;
 mod audit_file;
@@ -264,6 +265,7 @@ impl Node {
             directory: self.directory.clone(),
             cluster: Arc::new(self.cluster.clone()),
             operations: Arc::default(),
+            forecast: Arc::default(),
             clock: Arc::new(self.trusted_clock.clone()),
             entropy: self.entropy.clone(),
             readiness,

@@ -93,6 +93,29 @@ fn texts(roots: &[&str], extension: &str) -> Vec<(String, String)> {
 }
 
 #[test]
+fn every_text_for_people_has_its_translation_and_none_is_left_over() {
+    let sources = ["rs", "html"]
+        .into_iter()
+        .flat_map(|extension| texts(&["src"], extension));
+    let sources: String = sources.map(|(_, text)| text).collect();
+    let (_, table) = texts(&["src/core/language"], "tsv").remove(0);
+    let known: Vec<&str> = table
+        .lines()
+        .filter_map(|line| Some(line.split_once('\t')?.0))
+        .collect();
+    let used = sources
+        .split(".t(")
+        .skip(1)
+        .filter_map(|rest| rest.trim_start().strip_prefix('"')?.split('"').next());
+    let (translated, missing): (Vec<&str>, Vec<&str>) = used.partition(|text| known.contains(text));
+    assert!(missing.is_empty(), "add to src/core/language/zh.tsv: {missing:#?}");
+    // Words of the API, such as `running`, are translated where they are shown.
+    let is_used = |text: &&str| translated.contains(text) || sources.contains(&format!("\"{text}\""));
+    let unused: Vec<_> = known.iter().filter(|text| !is_used(text)).collect();
+    assert!(translated.len() > 100 && unused.is_empty(), "{unused:#?}");
+}
+
+#[test]
 fn references_in_pages_exist() {
     let code = texts(&["src", "sim", "tests"], "rs");
     let pages = texts(&["doc", "README.md"], "md");

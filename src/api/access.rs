@@ -178,7 +178,7 @@ impl Access {
     /// The token of a request. An old cookie does not keep anybody from a node that needs no token.
     fn token<'h>(&self, headers: &'h HeaderMap) -> Option<&'h str> {
         let is_good = |token: &&str| !self.0.rules.is_open || self.owner(TokenDigest::of(token)).is_ok();
-        bearer(headers).or_else(|| cookie(headers).filter(is_good))
+        bearer(headers).or_else(|| cookie(headers, COOKIE_NAME).filter(is_good))
     }
 
     fn without_token(&self, path: &str, client: IpAddr) -> Result<Caller, Unidentified> {
@@ -260,13 +260,13 @@ fn bearer(headers: &HeaderMap) -> Option<&str> {
     token.map(str::trim)
 }
 
-/// The token of a browser (`dashboard/login.rs`). Requests that a page of another site sends are refused (`guard.rs`).
-fn cookie(headers: &HeaderMap) -> Option<&str> {
+/// A cookie of a browser (`dashboard/login.rs`). Requests that a page of another site sends are refused (`guard.rs`).
+pub(super) fn cookie<'h>(headers: &'h HeaderMap, wanted: &str) -> Option<&'h str> {
     let texts = headers.get_all(COOKIE).iter().filter_map(|text| text.to_str().ok());
     let mut pairs = texts
         .flat_map(|text| text.split(';'))
         .filter_map(|pair| pair.trim().split_once('='));
-    pairs.find(|(name, _)| *name == COOKIE_NAME).map(|(_, token)| token)
+    pairs.find(|(name, _)| *name == wanted).map(|(_, value)| value)
 }
 
 /// Refuses a request whose caller may not make the call. Confines a caller of one namespace to it.

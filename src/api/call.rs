@@ -13,12 +13,33 @@ use crate::api::ApiState;
 use crate::api::body::{self, BodyError, WholeBody};
 use crate::api::context::Context;
 use crate::api::error::{ApiError, Kind, Words, read_error};
+use crate::api::reference::Parameter;
+use crate::core::form::table::FieldKind;
 use crate::core::intent::{self, Intent, Written};
 use crate::core::task::TaskView;
 use crate::entropy::Entropy;
 use crate::id::{Namespace, TaskId};
 use crate::limits::REQUEST_BYTES_MAX;
 use crate::router::Consistency;
+
+/// The value of a parameter that is one of some names, or a boolean. `None`: it is not given.
+pub(super) fn choice(query: &str, parameter: &Parameter) -> Result<Option<&'static str>, ApiError> {
+    let name = parameter.field.name;
+    let known = match parameter.field.kind {
+        FieldKind::Choice(known) => known(),
+        _ => vec!["true", "false"],
+    };
+    let Some((_, given)) = ::url::form_urlencoded::parse(query.as_bytes()).find(|(other, _)| other == name) else {
+        return Ok(None);
+    };
+    let unknown = || ApiError::new(Kind::Malformed, format!("`{name}` is {given:?}: give one of {known:?}"));
+    known
+        .iter()
+        .copied()
+        .find(|known| *known == given)
+        .map(Some)
+        .ok_or_else(unknown)
+}
 
 /// Which replica may answer, as the query string asks.
 pub(super) fn consistency(query: &str) -> Result<Consistency, ApiError> {

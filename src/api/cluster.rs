@@ -4,20 +4,21 @@ use std::sync::Arc;
 
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
-use hyper::StatusCode;
+use hyper::{StatusCode, Uri};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::api::body::WholeBody;
-use crate::api::call::read;
+use crate::api::call::{choice, read};
 use crate::api::context::Context;
 use crate::api::edit::edit;
 use crate::api::envelope::respond;
 use crate::api::error::ApiError;
 use crate::api::problem::{self, codes, problem};
-use crate::api::reference::{Answer, BODIES, Body, Call, Parameter};
+use crate::api::reference::{Answer, BODIES, Body, CACHED, Call, Parameter};
 use crate::api::{ApiState, waiting};
 use crate::cluster::DrainError;
+use crate::cluster::activity::Activity;
 use crate::cluster::init::InitError;
 use crate::cluster::status::ClusterStatus;
 use crate::core::access::Scope;
@@ -33,7 +34,16 @@ pub(super) static STATUS: Call = Call {
     id: "cluster",
     title: "Shows the whole cluster: its nodes, its groups, and what is wrong",
     answers: &[Answer::json::<ClusterStatus>(200, "The cluster as this node sees it")],
+    parameters: &[CACHED],
+    problems: &[&[&codes::MALFORMED]],
     ..Call::get("/v1/cluster")
+};
+pub(super) static ACTIVITY: Call = Call {
+    id: "activity",
+    title: "Shows what the whole cluster does: fires, their lateness, what is due soon, elections",
+    about: "The answer is about a second old at most. Its cost does not grow with the number of clients.",
+    answers: &[Answer::json::<Activity>(200, "The last two minutes")],
+    ..Call::get("/v1/activity")
 };
 pub(super) static REPLICAS: Call = Call {
     id: "replicas",
@@ -87,8 +97,17 @@ struct Moved {
 }
 
 /// `GET /v1/cluster`.
-pub(super) async fn status(State(api): State<Arc<ApiState>>) -> Response {
-    json(StatusCode::OK, &api.cluster.status().await)
+pub(super) async fn status(State(api): State<Arc<ApiState>>, uri: Uri) -> Response {
+    match choice(uri.query().unwrap_or_default(), &CACHED) {
+        Ok(Some("true")) => json(StatusCode::OK, &api.cluster.observe().await.status),
+        Ok(_) => json(StatusCode::OK, &api.cluster.status().await),
+        Err(error) => problem::of(&error),
+    }
+}
+
+/// `GET /v1/activity`.
+pub(super) async fn activity(State(api): State<Arc<ApiState>>) -> Response {
+    json(StatusCode::OK, &api.cluster.observe().await.activity)
 }
 
 /// `POST /v1/cluster/init`. A node that serves this route already has a cluster.

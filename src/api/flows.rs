@@ -1,14 +1,16 @@
 //! `/v1/flows`: the limits of flows, and their pauses. `core/flow.rs` has their meaning.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
-use hyper::StatusCode;
+use hyper::{StatusCode, Uri};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::api::body::WholeBody;
-use crate::api::call::{namespace, read};
+use crate::api::call::{choice, namespace, read};
 use crate::api::context::Context;
 use crate::api::edit::{edit, known};
 use crate::api::envelope::respond;
@@ -18,6 +20,7 @@ use crate::api::reference::routes::Routes;
 use crate::api::reference::{Answer, BODIES, Body, Call, NAMESPACE, Parameter};
 use crate::api::{ApiState, Shared};
 use crate::core::access::Scope;
+use crate::core::activity::{FLOW_RATE_SECS, FlowActivity};
 use crate::core::directory::Edit;
 use crate::core::flow::{FlowLimits, FlowPause, Pace, flow_key, parts_of};
 use crate::core::form::fields::Fields;
@@ -36,6 +39,12 @@ const NAME: Parameter = Parameter::path(
     "The name that tasks have in `flow`. Or a target, as scheme, host and port: it has the tasks without a `flow`. Its slashes are \
      written `%2F`",
     "billing-api",
+);
+const WITH_ACTIVITY: Parameter = Parameter::query(
+    "activity",
+    FieldKind::Boolean,
+    "With `true` each flow has its `activity`, and those without limits are listed too if they had callbacks lately",
+    "true",
 );
 const LIMITS: Form = Form::new(
     "FlowLimits",
@@ -64,7 +73,8 @@ const PAUSE_FIELDS: Form = Form::new(
 static LIST: Call = Call {
     id: "flows",
     title: "Lists the flows with limits",
-    parameters: &[NAMESPACE],
+    parameters: &[NAMESPACE, WITH_ACTIVITY],
+    problems: &[&[&codes::MALFORMED]],
     answers: &[Answer::json::<Listed<'_>>(200, "The flows, by name")],
     ..Call::get("/v1/flows")
 };
@@ -141,6 +151,33 @@ struct Shown<'a> {
     rate: Option<String>,
     concurrency: Option<u32>,
     paused: Option<ShownPause>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    activity: Option<ShownActivity>,
+}
+
+/// What a flow does, in the whole cluster.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "FlowActivity")]
+struct ShownActivity {
+    /// Attempts, over the last ten seconds.
+    per_second: f64,
+    in_flight: u64,
+    /// Fires in its queues. From some hundred on, more may wait behind them.
+    waiting: u64,
+    /// `closed`: all is well. `slowed`: it gets fewer requests at a time, after 429, 503 or no answer. `open`: it does not answer, and
+    /// gets only probes.
+    breaker: &'static str,
+}
+
+impl From<FlowActivity> for ShownActivity {
+    fn from(flow: FlowActivity) -> Self {
+        Self {
+            per_second: f64::from(flow.attempts) / f64::from(FLOW_RATE_SECS),
+            in_flight: flow.in_flight,
+            waiting: flow.waiting,
+            breaker: flow.breaker.name(),
+        }
+    }
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -154,6 +191,7 @@ impl<'a> Shown<'a> {
     fn new(name: &'a str, limits: &FlowLimits) -> Self {
         Self {
             name,
+            activity: None,
             rate: limits.pace.rate.map(|rate| rate.to_string()),
             concurrency: limits.pace.concurrency,
             paused: limits.pause.as_ref().map(|pause| ShownPause {
@@ -190,19 +228,31 @@ fn json(value: &impl Serialize) -> Response {
 }
 
 /// `GET /v1/flows`.
-async fn list(State(api): Shared, request: Request) -> Response {
-    let namespace = namespace(request.uri().query().unwrap_or_default());
-    let listed = namespace.and_then(|own| Ok((own, known(&api)?)));
-    match listed {
-        Ok((own, directory)) => {
-            let flows = directory.flows.iter().map(|(key, limits)| (parts_of(key), limits));
-            let flows = flows.filter(|((namespace, _), _)| *namespace == own.as_str());
-            json(&Listed {
-                flows: flows.map(|((_, name), limits)| Shown::new(name, limits)).collect(),
-            })
-        }
-        Err(error) => problem::of(&error),
-    }
+async fn list(State(api): Shared, uri: Uri) -> Response {
+    let listed = listed(&api, uri.query().unwrap_or_default()).await;
+    listed.unwrap_or_else(|error| problem::of(&error))
+}
+
+async fn listed(api: &ApiState, query: &str) -> Result<Response, ApiError> {
+    let own = namespace(query)?;
+    let observed = match choice(query, &WITH_ACTIVITY)? {
+        Some("true") => Some(api.cluster.observe().await),
+        _ => None,
+    };
+    let (directory, active) = (known(api)?, observed.as_ref().map(|observed| &observed.flows));
+    let keys = directory
+        .flows
+        .keys()
+        .chain(active.into_iter().flat_map(BTreeMap::keys));
+    let keys: BTreeSet<&String> = keys.filter(|key| parts_of(key).0 == own.as_str()).collect();
+    let flows = keys.into_iter().map(|key| Shown {
+        activity: active.map(|active| active.get(key).copied().unwrap_or_default().into()),
+        ..Shown::new(
+            parts_of(key).1,
+            directory.flows.get(key).unwrap_or(&FlowLimits::default()),
+        )
+    });
+    Ok(json(&Listed { flows: flows.collect() }))
 }
 
 /// `GET /v1/flows/{name}`.

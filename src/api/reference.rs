@@ -237,6 +237,12 @@ pub(super) const CONSISTENCY: Parameter = Parameter::query(
     "`linearizable` (default) sees every change that was answered before. With `stale` any replica may answer",
     "stale",
 );
+pub(super) const CACHED: Parameter = Parameter::query(
+    "cached",
+    FieldKind::Boolean,
+    "With `true` the answer may be that of a recent request. Use it if you ask often",
+    "true",
+);
 pub(super) const IDEMPOTENCY_KEY: Parameter = Parameter::header(
     "Idempotency-Key",
     FieldKind::Pattern("^[!-~]([ -~]{0,253}[!-~])?$"),

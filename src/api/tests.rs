@@ -20,6 +20,7 @@ use tower_service::Service;
 use super::access::{Caller, Identified};
 use super::{ApiState, Metrics, app};
 use crate::clock::Clock;
+use crate::cluster::activity::{Observation, Observer};
 use crate::cluster::status::ClusterStatus;
 use crate::cluster::{ClusterCalls, DrainError};
 use crate::core::access::{Scope, Token, TokenDigest};
@@ -279,6 +280,10 @@ impl ClusterCalls for FakeCluster {
         })
     }
 
+    fn observe(&self) -> BoxFuture<'_, Arc<Observation>> {
+        Box::pin(async { Arc::new(Observer::default().observe(NOW_MS, self.status().await, [].into())) })
+    }
+
     fn accept_clock(&self) -> Option<i64> {
         self.held_ms.lock().take()
     }
@@ -343,6 +348,7 @@ pub(super) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
             held_ms: Mutex::new(Some(2_592_000_000)),
         }),
         operations: Arc::default(),
+        forecast: Arc::default(),
         clock: Arc::new(FixedClock),
         entropy: Arc::new(CountingEntropy::default()),
         readiness: seen,

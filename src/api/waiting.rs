@@ -18,10 +18,10 @@ use tower_service::Service as _;
 use crate::api::context::Context;
 use crate::api::envelope::{self, respond};
 use crate::api::error::{ApiError, Kind};
-use crate::api::health;
 use crate::api::problem::{codes, problem};
 use crate::api::reference::routes::guarded;
 use crate::api::reference::{Answer, Call, pages};
+use crate::api::{dashboard, health};
 use crate::cluster::init::{Founded, Init, InitError};
 use crate::core::access::Scope;
 use crate::entropy::Entropy;
@@ -71,6 +71,7 @@ pub fn app_until(state: WaitingState, whole: Arc<OnceLock<Router>>) -> Router {
         .route(pages::DOCS.path, get(pages::docs))
         .route(pages::PROBLEMS.path, get(pages::problems))
         .route(pages::PROBLEM.path, get(pages::problem))
+        .route(dashboard::ASSETS_PATH, get(dashboard::asset))
         .fallback(unavailable)
         .with_state(Arc::new(state));
     let switch = async move |request: Request| {
@@ -136,7 +137,7 @@ async fn unavailable(State(api): State<Arc<WaitingState>>, request: Request) -> 
         return problem(&codes::UNAVAILABLE, detail);
     }
     if pages::is_wanted(&request) {
-        return pages::not_yet(reason);
+        return dashboard::not_ready(request.headers(), reason);
     }
     if request.uri().path().starts_with("/xcron/") {
         let refusal = ApiError::new(Kind::Unavailable, detail);

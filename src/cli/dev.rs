@@ -5,18 +5,21 @@
 mod command;
 mod load;
 mod nodes;
+mod proxy;
 mod receiver;
 mod tally;
 
 use std::io::{self, IsTerminal};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::process::{ExitCode, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use hyper::Method;
 use parking_lot::Mutex;
+use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -24,6 +27,7 @@ use tokio::time::sleep;
 use self::command::{Command, HELP};
 use self::load::Load;
 use self::nodes::DevNodes;
+use self::proxy::TypedLine;
 use self::receiver::Receiver;
 use self::tally::DemoTally;
 use crate::cli::{client, cluster, print};
@@ -57,6 +61,9 @@ pub(super) struct Args {
     /// Where data and logs are [default: a temporary directory that is removed at the end]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// Do not open the pages in a browser
+    #[arg(long)]
+    no_open: bool,
 }
 
 /// Runs the cluster until it is told to end.
@@ -73,7 +80,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let ended = runtime.block_on(async {
         let mut dev = Dev::new(args, &directory)?;
         // Nodes that have started are stopped, whatever became of the others.
-        let ended = dev.run().await;
+        let ended = dev.run(args).await;
         dev.nodes.stop().await;
         print(&format!("{}\n", dev.summary()))?;
         ended
@@ -116,7 +123,7 @@ impl Dev {
     }
 
     /// Starts everything, and does what is typed until it is `quit` or a signal comes.
-    async fn run(&mut self) -> anyhow::Result<()> {
+    async fn run(&mut self, args: &Args) -> anyhow::Result<()> {
         let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
         let stop = async {
             tokio::select! {
@@ -126,9 +133,15 @@ impl Dev {
         };
         let work = async {
             self.start().await?;
-            let mut lines = lines();
+            let (sender, mut lines) = mpsc::channel(LINES_MAX);
+            let pages = proxy::start(self.nodes.addresses(), sender.clone())?;
+            print(&self.greeting(&pages))?;
+            if !args.no_open {
+                open_browser(&pages);
+            }
+            read_lines(sender);
             while let Some(line) = lines.recv().await {
-                match command::parse(&line, self.nodes.count()) {
+                match command::parse(&line.text, self.nodes.count()) {
                     Ok(Command::Quit) => return Ok(()),
                     Ok(command) => {
                         if let Err(error) = self.carry_out(command).await {
@@ -137,12 +150,11 @@ impl Dev {
                     }
                     Err(told) => print(&told)?,
                 }
+                if let Some(reply) = line.reply {
+                    drop(reply.send(self.state()));
+                }
             }
-            if io::stdin().is_terminal() {
-                return Ok(());
-            }
-            // Started without a keyboard: runs until it is told to end.
-            std::future::pending().await
+            Ok(())
         };
         tokio::select! {
             ended = work => ended,
@@ -164,7 +176,6 @@ impl Dev {
             sleep(POLL_INTERVAL).await;
         }
         print("done\n")?;
-        print(&self.greeting())?;
         Ok(())
     }
 
@@ -177,13 +188,13 @@ impl Dev {
             .all(|group| group.leader.is_some() && group.voters.len() == voters))
     }
 
-    fn greeting(&self) -> String {
+    fn greeting(&self, pages: &str) -> String {
         let (api, target) = (self.nodes.api(self.nodes.count()), &self.target);
         format!(
             "\n{target} prints every callback. A task of your own, due in five seconds:\n  \
              curl {api}/v1/tasks -d '{{\"schedule\":{{\"after\":\"5s\"}},\
              \"callback\":{{\"url\":\"{target}\",\"body\":{{\"hello\":\"world\"}}}}}}'\n\n\
-             What happens, in a browser: {api}/\n\nType a command and return:\n{HELP}\n"
+             In a browser, with buttons that kill nodes: {pages}\n\nType a command and return:\n{HELP}\n"
         )
     }
 
@@ -287,6 +298,14 @@ impl Dev {
         Ok(String::new())
     }
 
+    /// What the page shows beside its buttons, as JSON.
+    fn state(&mut self) -> String {
+        let running = self.nodes.running();
+        let node = |number| json!({"api": self.nodes.api(number), "runs": running.contains(&number)});
+        let nodes: Vec<_> = (1..=self.nodes.count()).map(node).collect();
+        json!({"nodes": nodes, "tally": self.tally.lock().summary(self.clock.wall_ms())}).to_string()
+    }
+
     fn summary(&self) -> String {
         self.tally.lock().summary(self.clock.wall_ms()).to_string()
     }
@@ -302,15 +321,32 @@ fn voters(nodes: usize) -> usize {
 }
 
 /// What is typed, line by line. Reading blocks, so it has a thread of its own, which ends with the process.
-fn lines() -> mpsc::Receiver<String> {
-    let (sender, receiver) = mpsc::channel(LINES_MAX);
+fn read_lines(lines: mpsc::Sender<TypedLine>) {
     std::thread::spawn(move || {
-        for line in io::stdin().lines() {
-            let Ok(line) = line else { return };
-            if sender.blocking_send(line).is_err() {
+        // Started without a keyboard, it runs until it is told to end.
+        let last = io::stdin().is_terminal().then(|| "quit".to_owned());
+        for text in io::stdin().lines().map_while(Result::ok).chain(last) {
+            if lines.blocking_send(TypedLine { text, reply: None }).is_err() {
                 return;
             }
         }
     });
-    receiver
+}
+
+/// Shows the page, if a person sits at a desktop. The greeting has the address too, so a failure needs no word.
+fn open_browser(url: &str) {
+    let has_desktop = ["DISPLAY", "WAYLAND_DISPLAY"]
+        .iter()
+        .any(|name| std::env::var_os(name).is_some());
+    if has_desktop && io::stdin().is_terminal() {
+        let mut command = std::process::Command::new("xdg-open");
+        // In a group of its own, the browser does not end with Ctrl-C.
+        command
+            .arg(url)
+            .process_group(0)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
+        std::thread::spawn(move || command.status());
+    }
 }

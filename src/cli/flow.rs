@@ -34,7 +34,7 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show the flows that have limits
+    /// Show the flows that have limits or had callbacks lately, and what they do
     List,
     /// Show the limits of one flow
     Show {
@@ -67,11 +67,15 @@ const FLOWS: Listing = Listing {
         Column::new("name", |flow| text(&flow["name"])),
         Column::new("rate", |flow| text(&flow["rate"])),
         Column::new("concurrency", |flow| text(&flow["concurrency"])),
+        Column::new("per second", |flow| text(&flow["activity"]["per_second"])),
+        Column::new("in flight", |flow| text(&flow["activity"]["in_flight"])),
+        Column::new("waiting", |flow| text(&flow["activity"]["waiting"])),
+        Column::new("breaker", |flow| text(&flow["activity"]["breaker"])),
         Column::new("paused", |flow| text(&flow["paused"]["at"])),
         Column::new("note", |flow| text(&flow["paused"]["note"])),
     ],
     id: "name",
-    if_empty: "no flow has limits: 'xcron flow set NAME --rate 100/s' sets some",
+    if_empty: "no flow has limits or callbacks: 'xcron flow set NAME --rate 100/s' sets limits",
 };
 
 /// Runs the command.
@@ -91,7 +95,7 @@ fn path(name: &str) -> String {
 async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
     match command {
         Command::List => {
-            let answer = api.get("/v1/flows").await?;
+            let answer = api.get("/v1/flows?activity=true").await?;
             let listed: Listed = serde_json::from_slice(&answer)?;
             show.list(&listed.flows, &FLOWS)
         }

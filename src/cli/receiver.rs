@@ -31,6 +31,14 @@ pub trait Receive: Send + Sync + 'static {
 
 /// Accepts connections until it is dropped; those that are open then end with the runtime.
 pub async fn serve(listener: TcpListener, receiver: Arc<impl Receive>) {
+    accept(listener, |stream| serve_connection(stream, receiver.clone())).await;
+}
+
+/// The same for any use of a connection.
+pub(super) async fn accept<F: Future<Output = ()> + Send + 'static>(
+    listener: TcpListener,
+    serve: impl Fn(TcpStream) -> F,
+) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let permit = Arc::clone(&permits).acquire_owned().await;
@@ -39,19 +47,19 @@ pub async fn serve(listener: TcpListener, receiver: Arc<impl Receive>) {
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let receiver = Arc::clone(&receiver);
+        // Without it answers wait for the peer's delayed acknowledgements.
+        if stream.set_nodelay(true).is_err() {
+            continue;
+        }
+        let serving = serve(stream);
         tokio::spawn(async move {
-            serve_connection(stream, &*receiver).await;
+            serving.await;
             drop(permit);
         });
     }
 }
 
-async fn serve_connection(stream: TcpStream, receiver: &impl Receive) {
-    // Without it answers wait for the peer's delayed acknowledgements.
-    if stream.set_nodelay(true).is_err() {
-        return;
-    }
+async fn serve_connection(stream: TcpStream, receiver: Arc<impl Receive>) {
     let connection = http1::Builder::new()
         .auto_date_header(false)
         .pipeline_flush(true)

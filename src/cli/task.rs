@@ -200,8 +200,8 @@ async fn explain(api: &Api, show: Show, id: &str) -> anyhow::Result<()> {
         return show.one(&answer, "id");
     }
     let told: Value = serde_json::from_slice(&answer).context("the answer is no JSON")?;
-    let sentences = told["text"].as_array().map_or(&[][..], Vec::as_slice);
-    let lines: String = sentences.iter().map(|line| text(line) + "\n").collect();
+    let sentences = ["text", "notes"].into_iter().filter_map(|name| told[name].as_array());
+    let lines: String = sentences.flatten().map(|line| text(line) + "\n").collect();
     Ok(print(&lines)?)
 }
 

@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::core::activity::NodeActivity;
 use crate::core::plan::{Plan, odd};
 use crate::core::stored::{self, RecordError};
 use crate::id::{GroupCount, GroupId, NodeHex, NodeId};
@@ -29,6 +30,8 @@ pub(super) enum Request {
     /// The asking node stops within this time, in milliseconds; `run` is its incarnation. Start nothing that needs it, and answer
     /// when the running fires are recorded.
     Ending { run: u64, within_ms: u64 },
+    /// Tell what you have done in the last minutes.
+    Activity,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +39,7 @@ pub(super) enum Answer {
     Report(Report),
     Draining,
     Settled,
+    Activity(NodeActivity),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,7 +104,7 @@ impl Report {
 }
 
 /// The status of a cluster, as one node sees it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterStatus {
     /// The id of the cluster, in hexadecimal digits.
     pub cluster: String,
@@ -166,9 +170,16 @@ pub struct GroupStatus {
     pub copies: Option<usize>,
 }
 
+impl NodeStatus {
+    /// Whether it is dead while groups count on it.
+    pub fn is_missing(&self) -> bool {
+        !self.alive && !self.left && self.replicas != Some(0)
+    }
+}
+
 impl GroupStatus {
     /// Whether the node has a replica, as the leader reports.
-    fn holds(&self, node: &String) -> bool {
+    pub fn holds(&self, node: &String) -> bool {
         self.voters.contains(node) || self.learners.contains(node)
     }
 }

@@ -3,111 +3,123 @@
 //! Pure: the caller passes the task and the time. Used by `GET /v1/tasks/{id}/explain`.
 
 use crate::core::instant::{duration, rfc3339_ms};
+use crate::core::language::{Language, Phrase};
 use crate::core::reason::Reason;
 use crate::core::schedule::{Cron, Seed};
 use crate::core::task::{
-    Bounds, Exclusion, Life, LiveFire, Outcome, Phase, Schedule, TaskState, TaskView, Trigger, Verdict,
+    Bounds, Exclusion, FireKey, Life, LiveFire, Outcome, Phase, Schedule, TaskState, TaskView, Trigger, Verdict,
 };
 
 /// Latest outcomes that are told.
 const OUTCOMES_TOLD: usize = 3;
 
 /// Sentences about the task, in the order in which a reader asks for them.
-pub fn explain(view: &TaskView, now_ms: u64) -> Vec<String> {
-    let definition = &view.task.definition;
+pub fn explain(view: &TaskView, now_ms: u64, language: Language) -> Vec<String> {
+    let (definition, state) = (&view.task.definition, &view.state);
     let seed = Seed::of(view.task.id.key());
-    let mut told = schedule(&definition.schedule, &definition.bounds, seed, view.task.created_ms);
+    let mut told = schedule(
+        &definition.schedule,
+        &definition.bounds,
+        seed,
+        view.task.created_ms,
+        language,
+    );
     if definition.bounds.jitter_ms != 0 {
-        let (delay, most) = (duration(view.state.delay_ms), duration(definition.bounds.jitter_ms));
-        told.push(format!(
-            "Each fire starts {delay} after its due time: that is this task's share of its jitter, which is {most}."
-        ));
+        let (delay, most) = (duration(state.delay_ms), duration(definition.bounds.jitter_ms));
+        let jitter =
+            language.t("Each fire starts {} after its due time: that is this task's share of its jitter, which is {}.");
+        told.push(jitter.with(delay).with(most).into());
     }
-    told.extend(pause(&view.state, definition.schedule.is_periodic()));
-    told.push(next(&view.state, now_ms));
-    told.extend(view.state.live.iter().map(|open| live(open, view.state.is_held(open))));
-    told.extend(view.state.outcomes.iter().rev().take(OUTCOMES_TOLD).map(outcome));
+    told.extend(pause(state, definition.schedule.is_periodic(), language));
+    told.push(next(state, now_ms, language));
+    told.extend(state.live.iter().map(|open| live(open, state.is_held(open), language)));
+    let latest = state.outcomes.iter().rev().take(OUTCOMES_TOLD);
+    told.extend(latest.map(|ended| outcome(ended, language)));
     told
 }
 
 /// When a schedule is due, in sentences.
-pub fn schedule(schedule: &Schedule, bounds: &Bounds, seed: Seed, created_ms: u64) -> Vec<String> {
-    let mut told = match schedule {
-        Schedule::Any(list) => {
-            let each = list.iter().map(|one| rule(one, seed, created_ms));
-            let intro = "It fires whenever one of these schedules is due, and once if several are.".to_owned();
-            [intro].into_iter().chain(each).collect()
-        }
-        single => vec![rule(single, seed, created_ms)],
-    };
-    told.extend(limits(bounds));
-    told.extend(bounds.exclude.iter().map(|exclusion| passed_over(exclusion, seed)));
+pub fn schedule(schedule: &Schedule, bounds: &Bounds, seed: Seed, created_ms: u64, language: Language) -> Vec<String> {
+    let mut told = vec![rule(schedule, seed, created_ms, language)];
+    if let Schedule::Any(list) = schedule {
+        told.extend(list.iter().map(|one| rule(one, seed, created_ms, language)));
+    }
+    told.extend(limits(bounds, language));
+    told.extend(
+        bounds
+            .exclude
+            .iter()
+            .map(|exclusion| passed_over(exclusion, seed, language)),
+    );
     told
 }
 
-/// One schedule that is no list.
-fn rule(schedule: &Schedule, seed: Seed, created_ms: u64) -> String {
+/// One schedule, or the introduction to a list of them.
+fn rule(schedule: &Schedule, seed: Seed, created_ms: u64, language: Language) -> String {
     match schedule {
-        Schedule::Once { at_ms } => format!("It fires once, at {}.", rfc3339_ms(*at_ms)),
-        Schedule::After { after_ms } => format!(
-            "It fires once, {} after it was accepted at {}.",
-            duration(*after_ms),
-            rfc3339_ms(created_ms)
-        ),
-        Schedule::Every { interval_ms, anchor_ms } => format!(
-            "It fires every {}, counted from {}.",
-            duration(*interval_ms),
-            rfc3339_ms(anchor_ms.unwrap_or(created_ms))
-        ),
-        Schedule::Cron { expression, timezone } => {
-            format!(
-                "It fires by the line `{expression}`. {}",
-                line(expression, timezone, seed)
-            )
-        }
-        // A list has no other list in it.
-        Schedule::Any(_) => String::new(),
+        Schedule::Once { at_ms } => language.t("It fires once, at {}.").with(rfc3339_ms(*at_ms)),
+        Schedule::After { after_ms } => language
+            .t("It fires once, {} after it was accepted at {}.")
+            .with(duration(*after_ms))
+            .with(rfc3339_ms(created_ms)),
+        Schedule::Every { interval_ms, anchor_ms } => language
+            .t("It fires every {}, counted from {}.")
+            .with(duration(*interval_ms))
+            .with(rfc3339_ms(anchor_ms.unwrap_or(created_ms))),
+        Schedule::Cron { expression, timezone } => language
+            .t("It fires by the line `{}`. {}")
+            .with(expression)
+            .with(line(expression, timezone, seed, language)),
+        Schedule::Any(_) => language.t("It fires whenever one of these schedules is due, and once if several are."),
     }
+    .into()
 }
 
-fn passed_over(exclusion: &Exclusion, seed: Seed) -> String {
+fn passed_over(exclusion: &Exclusion, seed: Seed, language: Language) -> String {
     match exclusion {
-        Exclusion::Span { from_ms, end_ms } => format!(
-            "Nothing is due from {} to before {}.",
-            rfc3339_ms(*from_ms),
-            rfc3339_ms(*end_ms)
-        ),
-        Exclusion::Cron { expression, timezone } => format!(
-            "Nothing is due at the times of the line `{expression}`. {}",
-            line(expression, timezone, seed)
-        ),
+        Exclusion::Span { from_ms, end_ms } => language
+            .t("Nothing is due from {} to before {}.")
+            .with(rfc3339_ms(*from_ms))
+            .with(rfc3339_ms(*end_ms)),
+        Exclusion::Cron { expression, timezone } => language
+            .t("Nothing is due at the times of the line `{}`. {}")
+            .with(expression)
+            .with(line(expression, timezone, seed, language)),
     }
+    .into()
 }
 
 /// A crontab line as a sentence.
-fn line(expression: &str, timezone: &str, seed: Seed) -> String {
+fn line(expression: &str, timezone: &str, seed: Seed, language: Language) -> String {
     match Cron::of_task(expression, timezone, seed) {
-        Ok(cron) => cron.describe(),
-        Err(error) => format!("This release cannot read this line: {error}."),
+        Ok(cron) => cron.describe_in(language),
+        Err(error) => language.t("This release cannot read this line: {}.").with(error).into(),
     }
 }
 
-fn limits(bounds: &Bounds) -> Option<String> {
-    let times = if bounds.runs_max == 1 { "time" } else { "times" };
+fn limits(bounds: &Bounds, language: Language) -> Option<String> {
     let parts = [
-        bounds.start_ms.map(|at_ms| format!("not before {}", rfc3339_ms(at_ms))),
-        bounds.end_ms.map(|at_ms| format!("only before {}", rfc3339_ms(at_ms))),
-        (bounds.runs_max != 0).then(|| format!("at most {} {times}", bounds.runs_max)),
+        bounds
+            .start_ms
+            .map(|at_ms| language.t("not before {}").with(rfc3339_ms(at_ms))),
+        bounds
+            .end_ms
+            .map(|at_ms| language.t("only before {}").with(rfc3339_ms(at_ms))),
+        match bounds.runs_max {
+            0 => None,
+            1 => Some(language.t("at most 1 time")),
+            runs => Some(language.t("at most {} times").with(runs)),
+        },
     ];
-    let parts: Vec<String> = parts.into_iter().flatten().collect();
-    (!parts.is_empty()).then(|| format!("It fires {}.", parts.join(", ")))
+    let parts: Vec<String> = parts.into_iter().flatten().map(String::from).collect();
+    (!parts.is_empty()).then(|| language.t("It fires {}.").with(parts.join(", ")).into())
 }
 
-fn pause(state: &TaskState, is_periodic: bool) -> Option<String> {
+fn pause(state: &TaskState, is_periodic: bool, language: Language) -> Option<String> {
     let pause = state.pause.as_ref()?;
     let until = match pause.until_ms {
-        Some(until_ms) => format!("until {}", rfc3339_ms(until_ms)),
-        None => "until it is resumed".to_owned(),
+        Some(until_ms) => language.t("until {}").with(rfc3339_ms(until_ms)),
+        None => language.t("until it is resumed"),
     };
     let note = if pause.note.is_empty() {
         String::new()
@@ -115,120 +127,126 @@ fn pause(state: &TaskState, is_periodic: bool) -> Option<String> {
         format!(" ({})", pause.note)
     };
     let effect = if is_periodic {
-        "Due times that pass meanwhile are skipped."
+        language.t("Due times that pass meanwhile are skipped.")
     } else {
-        "Its fire waits for the end of the pause."
+        language.t("Its fire waits for the end of the pause.")
     };
-    Some(format!(
-        "It is paused since {} {until}{note}. {effect}",
-        rfc3339_ms(pause.at_ms)
-    ))
+    let told = language
+        .t("It is paused since {} {}{}. {}")
+        .with(rfc3339_ms(pause.at_ms));
+    Some(told.with(until).with(note).with(effect).into())
 }
 
-fn next(state: &TaskState, now_ms: u64) -> String {
-    let moved = if state.is_touched {
-        " A client has moved it there, or left out the one before."
-    } else {
-        ""
-    };
-    match state.next_due_ms {
-        Some(due_ms) if due_ms > now_ms => {
-            let whole_ms = (due_ms - now_ms).next_multiple_of(1_000);
-            format!(
-                "Its next due time is {}, in {}.{moved}",
-                rfc3339_ms(due_ms),
-                duration(whole_ms)
-            )
+fn next(state: &TaskState, now_ms: u64, language: Language) -> String {
+    let due_ms = match state.next_due_ms {
+        Some(due_ms) => due_ms,
+        None if state.life == Life::Pending => {
+            return language.t("It has no further due time after the fires below.").into();
         }
-        Some(due_ms) if state.pause.is_some() => format!("It was due at {}.{moved}", rfc3339_ms(due_ms)),
-        Some(due_ms) if state.next_start_ms() > Some(now_ms) => format!(
-            "It is due since {}, and its fire starts at {}.{moved}",
-            rfc3339_ms(due_ms),
-            rfc3339_ms(state.next_start_ms().unwrap_or(due_ms))
-        ),
-        Some(due_ms) => format!(
-            "It is due since {}: its fire is queued, waits for an earlier one, or no node can fire it at the moment.{moved}",
-            rfc3339_ms(due_ms)
-        ),
-        None if state.life == Life::Pending => "It has no further due time after the fires below.".to_owned(),
-        None => "It is finished: no due time is left.".to_owned(),
+        None => return language.t("It is finished: no due time is left.").into(),
+    };
+    let due = rfc3339_ms(due_ms);
+    let told = if due_ms > now_ms {
+        let left = duration((due_ms - now_ms).next_multiple_of(1_000));
+        language.t("Its next due time is {}, in {}.").with(due).with(left)
+    } else if state.pause.is_some() {
+        language.t("It was due at {}.").with(due)
+    } else if let Some(start_ms) = state.next_start_ms().filter(|start_ms| *start_ms > now_ms) {
+        language
+            .t("It is due since {}, and its fire starts at {}.")
+            .with(due)
+            .with(rfc3339_ms(start_ms))
+    } else {
+        language.t("It is due since {}: its fire is queued, waits for an earlier one, or no node can fire it at the moment.").with(due)
+    };
+    if state.is_touched {
+        let moved = language.t("A client has moved it there, or left out the one before.");
+        return format!("{told} {moved}");
     }
+    told.into()
+}
+
+/// A fire, as the beginning of a sentence.
+fn named(fire: FireKey, language: Language) -> Phrase<'static> {
+    match fire.trigger {
+        Trigger::Schedule => language.t("The fire that was due at {}"),
+        Trigger::Manual => language.t("The manual fire of {}"),
+        Trigger::Backfill => language.t("The backfill of {}"),
+        Trigger::Redrive(_) => language.t("The redrive of the failed fire of {}"),
+        Trigger::Result => language.t("The call to `on_result` of {}"),
+    }
+    .with(rfc3339_ms(fire.due_ms))
 }
 
 /// `is_held`: by a pause.
-fn live(live: &LiveFire, is_held: bool) -> String {
-    let fire = match live.fire.trigger {
-        Trigger::Schedule => format!("The fire that was due at {}", rfc3339_ms(live.fire.due_ms)),
-        Trigger::Manual => format!("The manual fire of {}", rfc3339_ms(live.fire.due_ms)),
-        Trigger::Backfill => format!("The backfill of {}", rfc3339_ms(live.fire.due_ms)),
-        Trigger::Redrive(_) => format!("The redrive of the failed fire of {}", rfc3339_ms(live.fire.due_ms)),
-        Trigger::Result => format!("The call to `on_result` of {}", rfc3339_ms(live.fire.due_ms)),
-    };
+fn live(live: &LiveFire, is_held: bool, language: Language) -> String {
+    let fire = named(live.fire, language);
     match live.phase {
-        Phase::Queued { .. } => format!("{fire} waits for its first attempt."),
-        Phase::Claimed { .. } => format!("{fire} is being attempted, once at most."),
+        Phase::Queued { .. } => language.t("{} waits for its first attempt.").with(fire),
+        Phase::Claimed { .. } => language.t("{} is being attempted, once at most.").with(fire),
         Phase::Retrying { at_ms, reason, .. } => {
             let next = if is_held {
-                "when the task goes on".to_owned()
+                language.t("The next attempt is when the task goes on.")
             } else {
-                format!("at {}", rfc3339_ms(at_ms))
+                language.t("The next attempt is at {}.").with(rfc3339_ms(at_ms))
             };
-            format!(
-                "{fire} had {}, the last one ended with {}. The next attempt is {next}.",
-                attempts(live.attempts),
-                reason.name()
-            )
+            let told = language.t("{} had {}, the last one ended with {}. {}").with(fire);
+            told.with(attempts(live.attempts, language))
+                .with(reason.name())
+                .with(next)
         }
     }
+    .into()
 }
 
-fn attempts(count: u16) -> String {
+fn attempts(count: u16, language: Language) -> Phrase<'static> {
     if count == 1 {
-        "1 attempt".to_owned()
+        language.t("1 attempt")
     } else {
-        format!("{count} attempts")
+        language.t("{} attempts").with(count)
     }
 }
 
-fn outcome(outcome: &Outcome) -> String {
-    let due = rfc3339_ms(outcome.fire.due_ms);
+fn outcome(outcome: &Outcome, language: Language) -> String {
     let fire = match (outcome.fire.trigger, outcome.count) {
-        (Trigger::Manual, _) => format!("The manual fire of {due}"),
-        (Trigger::Backfill, _) => format!("The backfill of {due}"),
-        (Trigger::Redrive(_), _) => format!("The redrive of the failed fire of {due}"),
-        (Trigger::Result, _) => format!("The call to `on_result` of {due}"),
-        (Trigger::Schedule, 0 | 1) => format!("The fire that was due at {due}"),
-        (Trigger::Schedule, count) => format!("{count} due times from {due} on"),
+        (Trigger::Schedule, count @ 2..) => language
+            .t("{} due times from {} on")
+            .with(count)
+            .with(rfc3339_ms(outcome.fire.due_ms)),
+        _ => named(outcome.fire, language),
     };
-    let (at, tries) = (rfc3339_ms(outcome.at_ms), attempts(outcome.attempts));
-    match outcome.verdict {
-        Verdict::Delivered => format!("{fire}: delivered at {at}, after {tries} ({}).", outcome.reason.name()),
-        Verdict::Failed => format!("{fire}: failed at {at}, after {tries} ({}).", outcome.reason.name()),
-        Verdict::Skipped | Verdict::Cancelled => format!("{fire}: {}.", why(outcome.reason)),
-    }
+    let told = match outcome.verdict {
+        Verdict::Delivered => language.t("{}: delivered at {}, after {} ({})."),
+        Verdict::Failed => language.t("{}: failed at {}, after {} ({})."),
+        Verdict::Skipped | Verdict::Cancelled => return why(outcome.reason, language).with(fire).into(),
+    };
+    let (at, tries) = (rfc3339_ms(outcome.at_ms), attempts(outcome.attempts, language));
+    told.with(fire).with(at).with(tries).with(outcome.reason.name()).into()
 }
 
-/// Why there was no result, as the end of a sentence.
-fn why(reason: Reason) -> &'static str {
+/// Why a fire had no result.
+fn why(reason: Reason, language: Language) -> Phrase<'static> {
     match reason {
-        Reason::Misfire => "skipped, because no node could fire then",
-        Reason::Overlap => "skipped, because an earlier fire of the task was not over",
-        Reason::Paused => "skipped, because the task was paused",
-        Reason::Asked => "skipped, because a client asked for it",
-        Reason::Grace => "skipped, because it could begin only after the grace period",
-        Reason::Unknown => "not sent again, because its only attempt may have been delivered: its answer is not known",
-        Reason::Deleted => "cancelled, because the task was deleted",
-        Reason::Updated => "cancelled, because the task was replaced",
-        Reason::Gone => "cancelled, because the target has ended the task",
-        Reason::Http(_) | Reason::None(_) => "ended by its last answer",
+        Reason::Misfire => language.t("{}: skipped, because no node could fire then."),
+        Reason::Overlap => language.t("{}: skipped, because an earlier fire of the task was not over."),
+        Reason::Paused => language.t("{}: skipped, because the task was paused."),
+        Reason::Asked => language.t("{}: skipped, because a client asked for it."),
+        Reason::Grace => language.t("{}: skipped, because it could begin only after the grace period."),
+        Reason::Unknown => {
+            language.t("{}: not sent again, because its only attempt may have been delivered: its answer is not known.")
+        }
+        Reason::Deleted => language.t("{}: cancelled, because the task was deleted."),
+        Reason::Updated => language.t("{}: cancelled, because the task was replaced."),
+        Reason::Gone => language.t("{}: cancelled, because the target has ended the task."),
+        Reason::Http(_) | Reason::None(_) => language.t("{}: ended by its last answer."),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::task::PauseState;
     use crate::core::task::testing::{cron, once, task, view};
-    use crate::core::task::{FireKey, PauseState};
 
     const HOUR: u64 = 3_600_000;
 
@@ -261,7 +279,7 @@ mod tests {
             is_sent: false,
             at_ms: 1,
         }];
-        let told = explain(&view, 24 * HOUR).join("\n");
+        let told = explain(&view, 24 * HOUR, Language::English).join("\n");
         for part in [
             "It fires by the line `0 1 * * *`. At 01:00",
             "It fires at most 5 times.",
@@ -289,7 +307,7 @@ mod tests {
         ];
         definition.bounds.jitter_ms = 60_000;
         view.state.delay_ms = 17_000;
-        let told = explain(&view, HOUR + 1_000).join("\n");
+        let told = explain(&view, HOUR + 1_000, Language::English).join("\n");
         let expected = "It fires whenever one of these schedules is due, and once if several are.\n\
             It fires by the line `0 1 * * *`. At 01:00, every day (UTC).\n\
             It fires once, at 1970-01-01T00:00:00.000Z.\n\
@@ -303,8 +321,11 @@ mod tests {
     #[test]
     fn a_finished_and_an_overdue_task_say_so() {
         let mut view = view(task("t", once(HOUR, "http://h/")), HOUR);
-        assert!(explain(&view, 2 * HOUR)[1].starts_with("It is due since"));
+        assert!(explain(&view, 2 * HOUR, Language::English)[1].starts_with("It is due since"));
         (view.state.life, view.state.next_due_ms) = (Life::Finished, None);
-        assert_eq!(explain(&view, 2 * HOUR)[1], "It is finished: no due time is left.");
+        assert_eq!(
+            explain(&view, 2 * HOUR, Language::English)[1],
+            "It is finished: no due time is left."
+        );
     }
 }

@@ -7,10 +7,12 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+use url::Url;
 
 use crate::core::instant::rfc3339_ms;
+use crate::core::language::Language;
 use crate::core::target::{Target, flow_of, target_in};
-use crate::id::Namespace;
+use crate::id::{Namespace, TaskId};
 
 mod ledger;
 
@@ -88,7 +90,7 @@ impl fmt::Display for Rate {
 
 impl FlowLimits {
     /// A sentence about the flow with this name.
-    pub fn in_words(&self, name: &str) -> String {
+    pub fn in_words(&self, name: &str, language: Language) -> String {
         if let Some(FlowPause { at_ms, note }) = &self.pause {
             let note = if note.is_empty() {
                 String::new()
@@ -96,20 +98,19 @@ impl FlowLimits {
                 format!(" ({note})")
             };
             let at = rfc3339_ms(*at_ms);
-            return format!(
-                "Its flow {name} is paused since {at}{note}: no callback of it begins until it is resumed."
-            );
+            let told = language.t("Its flow {} is paused since {}{}: no callback of it begins until it is resumed.");
+            return told.with(name).with(at).with(note).into();
         }
-        let rate = self.pace.rate.map(|rate| format!("begin at most {rate}"));
+        let rate = self.pace.rate.map(|rate| language.t("begin at most {}").with(rate));
         let concurrency = self
             .pace
             .concurrency
-            .map(|most| format!("run at most {most} at a time"));
-        let limits: Vec<String> = rate.into_iter().chain(concurrency).collect();
-        format!(
-            "The callbacks of its flow {name} {}, so they may have to wait.",
-            limits.join(", and ")
-        )
+            .map(|most| language.t("run at most {} at a time").with(most));
+        let limits: Vec<String> = rate.into_iter().chain(concurrency).map(String::from).collect();
+        let told = language.t("The callbacks of its flow {} {}, so they may have to wait.");
+        told.with(name)
+            .with(limits.join(&language.t(", and ").to_string()))
+            .into()
     }
 
     /// Whether it has no limit at all, so that nothing need be stored.
@@ -121,6 +122,17 @@ impl FlowLimits {
 /// The key of a flow in the directory. `name` is that of the tasks' field `flow`, or a target as scheme, host and port.
 pub fn flow_key(namespace: &Namespace, name: &str) -> String {
     format!("{namespace}/{name}")
+}
+
+/// The key of the flow to which a task with these fields belongs.
+pub fn flow_key_of(task: &TaskId, flow: Option<&str>, url: &str) -> String {
+    let target = || {
+        Url::parse(url)
+            .map(|url| url.origin().ascii_serialization())
+            .unwrap_or_default()
+    };
+    let namespace = Namespace::parse(task.namespace()).unwrap_or_default();
+    flow_key(&namespace, &flow.map_or_else(target, str::to_owned))
 }
 
 /// Namespace and name of a key.
@@ -169,11 +181,11 @@ mod tests {
         let mut limits = FlowLimits { pace, pause: None };
         let both =
             "The callbacks of its flow api begin at most 5/s, and run at most 2 at a time, so they may have to wait.";
-        assert_eq!(limits.in_words("api"), both);
+        assert_eq!(limits.in_words("api", Language::English), both);
         let (at_ms, note) = (0, "repair".to_owned());
         limits.pause = Some(FlowPause { at_ms, note });
         let paused = "Its flow api is paused since 1970-01-01T00:00:00.000Z (repair): no callback of it begins until it is resumed.";
-        assert_eq!(limits.in_words("api"), paused);
+        assert_eq!(limits.in_words("api", Language::English), paused);
     }
 
     #[test]

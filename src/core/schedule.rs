@@ -9,6 +9,7 @@ mod field;
 mod line;
 mod missed;
 mod mixed;
+mod notes;
 mod pattern;
 mod seconds;
 mod seed;

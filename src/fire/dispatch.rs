@@ -14,7 +14,9 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::clock::Clock;
+use crate::core::activity::{FlowActivity, NodeActivity};
 use crate::core::apply::{DueEntry, TimerKind};
+use crate::core::flow::target_of_flow;
 use crate::core::retry::RetryPolicy;
 use crate::core::target::Target;
 use crate::entropy::Entropy;
@@ -23,6 +25,7 @@ use crate::failure::Failure;
 use crate::fire::deliver::{Deliver, LocalLimit};
 use crate::fire::metrics::Metrics;
 use crate::fire::queues::{PROBES, QueueLimits, Queues, TargetLoad};
+use crate::fire::recorder::Recorder;
 use crate::fire::window::{Next, Ticket, Work};
 use crate::fire::windows::Windows;
 use crate::id::{GroupId, TaskKey};
@@ -44,6 +47,7 @@ const STRANDED_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const STRANDED_POLLS: u32 = 10;
 
 mod attempt;
+mod count;
 mod fired;
 mod record;
 mod throttle;
@@ -122,6 +126,7 @@ struct Inner {
     /// When this dispatcher was created, by the monotonic clock.
     started_ms: u64,
     queues: Mutex<Queues<Target, Queued>>,
+    recorder: Mutex<Recorder>,
     /// Limits the log lines about failed fires, by target, and about attempts that this node could not make.
     failed: Throttle<Target>,
     not_tried: Throttle<LocalLimit>,
@@ -152,6 +157,7 @@ impl Dispatcher {
             parts,
             started_ms,
             queues,
+            recorder: Mutex::default(),
             failed: Throttle::default(),
             not_tried: Throttle::default(),
             wanted: Notify::new(),
@@ -228,6 +234,30 @@ impl Dispatcher {
     pub fn load(&self) -> (usize, usize) {
         let queues = self.0.queues.lock();
         (queues.waiting(), queues.in_flight())
+    }
+
+    /// The firing's part of this node's activity. `limited` are the keys of the flows with limits: a paused one makes no attempt, by
+    /// which its name would be known.
+    pub fn activity<'a>(&self, now_ms: u64, limited: impl Iterator<Item = &'a String>) -> NodeActivity {
+        let (mut flows, seconds) = {
+            let mut recorder = self.0.recorder.lock();
+            (recorder.flows(now_ms), recorder.seconds())
+        };
+        for key in limited {
+            flows.entry(target_of_flow(key)).or_insert_with(|| (key.clone(), 0));
+        }
+        let flow = |(target, (key, attempts))| {
+            let queued = self.0.queues.lock().activity(target);
+            (key, FlowActivity { attempts, ..queued })
+        };
+        let (queued, in_flight) = self.load();
+        NodeActivity {
+            seconds,
+            flows: flows.into_iter().map(flow).collect(),
+            in_flight: in_flight as u64,
+            waiting: (queued + self.0.parts.windows.overdue(now_ms)) as u64,
+            ..NodeActivity::default()
+        }
     }
 
     /// Starts no further fires. Claimed fires are still attempted, because no other leadership may do it.

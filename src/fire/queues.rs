@@ -8,6 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::hash::Hash;
 
+use crate::core::activity::{Breaker, FlowActivity};
+
 /// Places for a target that does not answer. They test whether it has recovered.
 pub const PROBES: usize = 4;
 /// Consecutive attempts without an answer after which a target counts as silent.
@@ -267,6 +269,24 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         TargetLoad {
             wanting: queue.map_or(0, |queue| queue.waiting.len()).saturating_sub(permits),
             held: queue.map_or(0, |queue| queue.in_flight) + permits,
+        }
+    }
+
+    /// What a target has, for people. The queues do not count its `attempts`.
+    pub fn activity(&self, target: K) -> FlowActivity {
+        let Some(queue) = self.targets.get(&target) else {
+            return FlowActivity::default();
+        };
+        let is_slowed = queue.allowed < self.limits.in_flight_per_target_max && queue.in_flight >= queue.allowed;
+        FlowActivity {
+            attempts: 0,
+            in_flight: queue.in_flight as u64,
+            waiting: queue.waiting.len() as u64,
+            breaker: match queue.health() {
+                Health::Silent => Breaker::Open,
+                _ if is_slowed => Breaker::Slowed,
+                _ => Breaker::Closed,
+            },
         }
     }
 

@@ -16,6 +16,7 @@ use crate::fire::windows::Windows;
 use crate::identity::{Identity, Stage};
 use crate::net::{self, Peers};
 use crate::node::Node;
+use crate::node::activity::ActivitySources;
 use crate::node::answers::Answers;
 use crate::node::error::NodeError;
 use crate::node::flows::Homes;
@@ -67,7 +68,7 @@ impl Node {
         let replicas = replicas(&config, &world, &groups, space.clone(), &trusted_clock);
         let router = Arc::new(router(&world, &replicas, &call, &trusted_clock));
         let directory = follow_directory(&world, &router, &replicas, &dispatcher, &mut watches);
-        let known = (directory.watch(), space);
+        let known = (directory.watch(), space, dispatcher.clone());
         let cluster = part_in_cluster(&config, &world, &groups, known, (call, peers), &trusted_clock);
         let is_alone = world.peers.is_none();
         let (mut loops, moving) = cluster_loops(
@@ -162,12 +163,18 @@ fn part_in_cluster<P>(
     config: &Config,
     world: &World<P>,
     groups: &Groups,
-    (directory, space): (router::KnownDirectory, Space),
+    (directory, space, dispatcher): (router::KnownDirectory, Space, Dispatcher),
     (call, peers): (Arc<dyn Call>, Option<Peers>),
     trusted_clock: &TrustedClock,
 ) -> Cluster {
     let memory = world.peers.as_ref().map(|peers| peers.memory.clone());
     Cluster::new(cluster::ClusterParts {
+        observing: Arc::new(cluster::Observing::new(ActivitySources {
+            groups: groups.clone(),
+            dispatcher,
+            directory: directory.clone(),
+            metrics: world.metrics.clone(),
+        })),
         remembered: Arc::new(move || memory.as_ref().map(Memory::addresses).unwrap_or_default()),
         node: world.identity.node,
         cluster: world.identity.cluster,

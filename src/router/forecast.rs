@@ -15,7 +15,7 @@ const SCAN_ROWS: usize = 64;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outlook {
     pub forecast: Forecast,
-    /// The busiest targets, each with the URL of one of its tasks.
+    /// The busiest targets, each with its key as in `core/flow.rs`.
     pub targets: Vec<(String, TargetForecast)>,
     /// The groups whose fires are missing.
     pub missing: Vec<Missing>,

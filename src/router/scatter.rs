@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
 
+use crate::core::flow::flow_key_of;
 use crate::core::forecast::TargetForecast;
 use crate::core::task::TaskView;
 use crate::id::{GroupId, TaskKey};
@@ -147,14 +148,14 @@ impl Router {
         }
         let busiest = outlook.forecast.busiest_targets().into_iter();
         let busiest: Vec<TargetForecast> = busiest.map(|(_, target)| target.clone()).collect();
-        let urls = self.urls(busiest.iter().map(|target| target.task)).await;
-        let url = |target: TargetForecast| (urls.get(&target.task).cloned().unwrap_or_default(), target);
-        outlook.targets = busiest.into_iter().map(url).collect();
+        let flows = self.flows(busiest.iter().map(|target| target.task)).await;
+        let named = |target: TargetForecast| Some((flows.get(&target.task)?.clone(), target));
+        outlook.targets = busiest.into_iter().filter_map(named).collect();
         outlook
     }
 
-    /// The URLs of these tasks. Those that were deleted meanwhile are missing.
-    async fn urls(&self, keys: impl Iterator<Item = TaskKey>) -> BTreeMap<TaskKey, String> {
+    /// The keys of the flows of these tasks. Those that were deleted meanwhile are missing.
+    async fn flows(&self, keys: impl Iterator<Item = TaskKey>) -> BTreeMap<TaskKey, String> {
         let mut wanted: BTreeMap<GroupId, Vec<TaskKey>> = BTreeMap::new();
         for key in keys {
             wanted.entry(self.groups().group_of(key)).or_default().push(key);
@@ -167,8 +168,11 @@ impl Router {
             GroupReply::Tasks { tasks, .. } => tasks,
             _ => Vec::new(),
         });
-        let url = |view: TaskView| (view.task.id.key(), view.task.definition.callback.url);
-        tasks.map(url).collect()
+        let flow = |TaskView { task, .. }| {
+            let (flow, url) = (task.definition.flow.as_deref(), &task.definition.callback.url);
+            (task.id.key(), flow_key_of(&task.id, flow, url))
+        };
+        tasks.map(flow).collect()
     }
 
     async fn scatter(&self, calls: Vec<(GroupId, GroupCall)>) -> Gathered {

@@ -1,7 +1,7 @@
 //! The metrics of the log stream. The writer updates them at every sync.
 
 use crate::metrics::buckets::{BATCH_BYTES, BATCH_COUNTS, WORK_SECONDS};
-use crate::metrics::{Histogram, declare};
+use crate::metrics::{Gauge, Histogram, declare};
 
 declare! {
     /// The log stream's metrics.
@@ -12,5 +12,7 @@ declare! {
         batch_bytes: Histogram = "log_batch_bytes", BATCH_BYTES;
         /// Time of one sync of the log.
         sync: Histogram = "log_sync_seconds", WORK_SECONDS;
+        /// Time of the latest sync of the log, in microseconds.
+        latest_sync_us: Gauge = "log_latest_sync_us";
     }
 }

@@ -84,6 +84,7 @@ async fn a_token_holds_on_every_node_until_it_is_revoked() {
         ("/v1/tasks/invoice?namespace=default", StatusCode::FORBIDDEN),
         ("/v1/cluster", StatusCode::FORBIDDEN),
         ("/v1/tokens", StatusCode::FORBIDDEN),
+        ("/v1/events?type=activity", StatusCode::FORBIDDEN),
     ] {
         assert_eq!(status(&mut bills, Method::GET, path, "").await, wanted, "{path}");
     }

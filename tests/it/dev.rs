@@ -74,16 +74,28 @@ fn processes(text: &str) -> Vec<String> {
         .collect()
 }
 
+fn curl(arguments: &[&str]) -> String {
+    let output = Command::new("curl")
+        .args(["-s", "--noproxy", "*", "-m", "120"])
+        .args(arguments)
+        .output();
+    String::from_utf8(output.expect("curl runs").stdout).expect("UTF-8")
+}
+
 #[test]
 fn a_killed_node_loses_no_task() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let name = directory.path().to_str().expect("it is plain text").to_owned();
     let mut dev = Running::start(&["dev", "--port", "0", "--dir", &name]);
-    dev.wait_for("Type a command");
+    let line = dev.wait_for("In a browser");
+    let pages = line.rsplit(' ').next().expect("a last word").trim_end_matches('/');
+    let press = |line, origin| curl(&[&format!("{pages}/dev"), "-d", line, "-H", &format!("origin: {origin}")]);
+    assert!(press("kill 1", "http://a.example").starts_with("Only the page"));
+    assert!(curl(&[&format!("{pages}/cluster")]).contains("Kill node"));
     assert_eq!(processes(&name).iter().filter(|line| line.contains("serve")).count(), 3);
     dev.type_line("l 40");
     dev.wait_for("40 tasks are created");
-    dev.type_line("k 2");
+    assert_eq!(press("kill 2", pages).matches("\"runs\":true").count(), 2);
     dev.wait_for("node 2 is killed; 2 of 3 run");
     dev.type_line("k 2");
     dev.wait_for("node 2 does not run; 'r 2' starts it");
@@ -108,6 +120,7 @@ fn a_killed_node_loses_no_task() {
     for node in 1..=3 {
         dev.type_line(&format!("k {node}"));
         dev.wait_for(&format!("node {node} is killed"));
+        assert_eq!(curl(&[&format!("{pages}/healthz")]).contains("No node runs"), node == 3);
     }
     dev.type_line("r 1");
     dev.wait_for("node 1 is started; it is not ready until 1 more runs");

@@ -13,7 +13,7 @@ use crate::harness::sink::Sink;
 
 const TASKS: usize = 30;
 
-async fn call(client: &mut Client, method: Method, path: &str, body: Value) -> Value {
+pub async fn call(client: &mut Client, method: Method, path: &str, body: Value) -> Value {
     let reply = client
         .request(method, path, body.to_string())
         .await
@@ -37,6 +37,27 @@ fn arrived(sink: &Sink, flow: &str) -> usize {
     let arrivals = sink.arrivals();
     let own = arrivals.iter().filter(|arrival| arrival.task.starts_with(flow));
     own.map(|arrival| arrival.task.clone()).collect::<BTreeSet<_>>().len()
+}
+
+async fn every_node_shows_what_the_flows_do(clients: &mut [Client]) {
+    create(clients, "dead", "http://127.0.0.1:9/").await;
+    for client in clients {
+        eventually("the activity of all nodes is added up", async || {
+            let listed = call(client, Method::GET, "/v1/flows?activity=true", json!({})).await;
+            let [dead, free, paused, single] = [0, 1, 2, 3].map(|at| &listed["flows"][at]["activity"]);
+            let found = json!([dead["breaker"], free["breaker"], paused["waiting"], single["in_flight"]]);
+            (found == json!(["open", "closed", TASKS, 1])).then_some(())
+        })
+        .await;
+        let others = call(
+            client,
+            Method::GET,
+            "/v1/flows?activity=true&namespace=other",
+            json!({}),
+        )
+        .await;
+        assert_eq!(others["flows"], json!([]));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -81,6 +102,8 @@ async fn the_limits_of_a_flow_hold_in_the_whole_cluster() {
     assert_eq!((arrived(&sink, "single"), arrived(&sink, "paused")), (1, 0));
     let explained = call(&mut client, Method::GET, "/v1/tasks/paused-1/explain", json!({})).await;
     assert!(explained.to_string().contains("paused since"), "{explained}");
+
+    every_node_shows_what_the_flows_do(&mut clients).await;
 
     sink.release();
     call(&mut client, Method::POST, "/v1/flows/paused/resume", json!({})).await;

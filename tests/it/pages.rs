@@ -5,12 +5,20 @@ use hyper::{Method, StatusCode};
 use serde_json::json;
 use url::form_urlencoded::Serializer;
 
-use crate::harness::browser::Browser;
+use crate::flows::call;
 use crate::harness::client::{Client, Reply};
 use crate::harness::cluster::Cluster;
 use crate::harness::eventually;
 use crate::harness::node::Place;
 use crate::harness::sink::Sink;
+
+mod in_browser;
+
+/// The value of the first field with this name on a page.
+fn value_of<'a>(page: &'a str, name: &str) -> &'a str {
+    let (_, rest) = page.split_once(&format!("name=\"{name}\" value=\"")).expect(page);
+    rest.split('"').next().expect("a first part")
+}
 
 async fn page(browser: &mut Client, path: &str) -> Reply {
     browser.request(Method::GET, path, "").await.expect("it answers")
@@ -121,13 +129,9 @@ async fn failed_fires_are_sent_again_and_each_page_keeps_to_its_policy() {
         .expect("it answers");
     shows(&mut browser, "/failed?namespace=other", "name=\"fire\"").await;
     shows(&mut browser, "/", "/tasks/soon").await;
-    shows(&mut browser, "/", "/tasks/fails").await;
+    shows(&mut browser, "/", "the task fails (http_500)").await;
     let shown = shows(&mut browser, "/failed", "name=\"fire\"").await;
-    let fire = shown
-        .split("name=\"fire\" value=\"")
-        .nth(1)
-        .and_then(|rest| rest.split('"').next());
-    let (_, done) = submit(&mut browser, "/failed", &[("fire", fire.expect("a value"))]).await;
+    let (_, done) = submit(&mut browser, "/failed", &[("fire", value_of(&shown, "fire"))]).await;
     assert!(page(&mut browser, &done).await.text().contains("1 sent again"));
     sink.wait_for("fails", 2).await;
 
@@ -139,9 +143,16 @@ async fn failed_fires_are_sent_again_and_each_page_keeps_to_its_policy() {
         "/failed",
         "/cluster",
         "/login",
+        "/tasks/fails/edit",
+        "/forecast",
+        "/flows",
+        "/tokens",
+        "/namespaces",
+        "/audit",
         "/tasks/none",
     ] {
         let shown = page(&mut browser, path).await;
+        assert_eq!(shown.status.is_success(), path != "/tasks/none", "{path}");
         let policy = shown.headers[CONTENT_SECURITY_POLICY].to_str().expect("text");
         assert!(policy.starts_with("default-src 'none'; script-src 'self';"), "{policy}");
         let text = shown.text();
@@ -197,66 +208,4 @@ async fn a_browser_has_the_rights_of_its_token() {
     })
     .await;
     assert!(refused.text().contains("action=\"/login\""), "{}", refused.text());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_real_browser_shows_what_happens_and_asks_no_other_host() {
-    let Some(mut browser) = Browser::start().await else {
-        return;
-    };
-    let (mut cluster, sink) = (Cluster::start(3).await, Sink::start().await);
-    let nodes: Vec<String> = cluster.apis().iter().map(|api| format!("http://{api}")).collect();
-    browser
-        .open(&format!(
-            "{}/new?kind=every&value=2s&id=watched&url={}",
-            nodes[0],
-            sink.url("/ok")
-        ))
-        .await;
-    browser
-        .until("document.getElementById('preview').textContent.includes('every 2s')")
-        .await;
-    browser.press("button[value=create]").await;
-    browser.until("location.pathname == '/tasks/watched'").await;
-
-    // The page of the node that leads the task shows its fires as they end.
-    let mut is_shown = false;
-    for node in &nodes {
-        browser.open(node).await;
-        is_shown |= browser
-            .soon("document.querySelector('#live tbody').textContent.includes('watched')")
-            .await;
-    }
-    assert!(is_shown, "no node shows the fires of the task");
-
-    browser.open(&nodes[0]).await;
-    cluster.kill(2);
-    browser.until("document.querySelector('#fresh .bad') != null").await;
-
-    browser.open(&format!("{}/tasks/watched", nodes[0])).await;
-    browser
-        .value("document.querySelector('[name=note]').value = 'the bank is closed'")
-        .await;
-    browser.press("button[value=pause]").await;
-    browser
-        .until("document.body.textContent.includes('the bank is closed')")
-        .await;
-    browser.press("button[value=resume]").await;
-    browser
-        .until("document.querySelector('button[value=pause]') != null")
-        .await;
-    browser.press("button[value=delete]").await;
-    browser.until("location.pathname == '/tasks'").await;
-
-    let (asked, complaints) = browser.records().await;
-    let foreign: Vec<_> = asked
-        .iter()
-        .filter(|url| !nodes.iter().any(|node| url.starts_with(node)))
-        .collect();
-    assert!(asked.len() > 10 && foreign.is_empty(), "{foreign:?} of {}", asked.len());
-    let refused: Vec<_> = complaints
-        .iter()
-        .filter(|text| text.contains("Content Security Policy"))
-        .collect();
-    assert!(refused.is_empty(), "{refused:?}");
 }

@@ -29,6 +29,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("events", &["core"]),
     ("failure", &[]),
     ("readiness", &[]),
+    ("recent", &[]),
     ("trusted_clock", &[]),
     ("space", &["blocking"]),
     ("identity", &["core", "store", "wal"]),
@@ -68,12 +69,16 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "peer",
             "placement",
             "raft",
+            "recent",
             "router",
             "space",
             "trusted_clock",
         ],
     ),
-    ("api", &["cluster", "core", "events", "networks", "readiness", "router"]),
+    (
+        "api",
+        &["cluster", "core", "events", "networks", "readiness", "recent", "router"],
+    ),
     ("config", &["core", "networks", "open_files", "target_rules"]),
     (
         "node",
@@ -182,7 +187,12 @@ pub const ONLY: &[Only] = &[
     },
     Only {
         path: "schemars",
-        within: &["src/api/", "src/cluster/status", "src/core/form/outcome"],
+        within: &[
+            "src/api/",
+            "src/cluster/activity",
+            "src/cluster/status",
+            "src/core/form/outcome",
+        ],
     },
     Only {
         path: "jiff",

@@ -4,6 +4,7 @@
 
 use xcron::core::explain::explain;
 use xcron::core::instant::rfc3339_ms;
+use xcron::core::language::Language;
 use xcron::core::task::{Outcome, Task as StoredTask, TaskState, TaskView, Verdict};
 
 use crate::history::Violation;
@@ -30,7 +31,7 @@ fn wrong(task: &StoredTask, state: &TaskState, now_ms: u64) -> Option<String> {
         task: task.clone(),
         state: state.clone(),
     };
-    let told = explain(&view, now_ms);
+    let told = explain(&view, now_ms, Language::English);
     let has = |parts: &[&str]| told.iter().any(|line| parts.iter().all(|part| line.contains(part)));
     let next = state.next_due_ms.filter(|due_ms| *due_ms > now_ms).map(rfc3339_ms);
     let next = next.filter(|next| !has(&["next due time is", next]));

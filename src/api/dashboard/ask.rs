@@ -1,56 +1,70 @@
 //! Makes the calls of the API inside of the process, as the person who looks at the page.
 
-use askama::Template;
+use std::time::Duration;
+
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::response::{IntoResponse, Response};
 use http_body_util::BodyExt;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Method, StatusCode};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::Value;
+use tokio::time::timeout;
 use tower_service::Service as _;
-use url::form_urlencoded;
 
 use crate::api::access::Identified;
-use crate::api::call::read;
 use crate::api::context::Context;
-use crate::api::dashboard::frame::{Frame, encoded, html};
+use crate::api::dashboard::fields::encoded;
 use crate::api::dashboard::model::List;
 
-/// Most further parts of a list that are read for one page.
+/// Most further parts of a list that are read for one page, and the time for them.
 const PARTS_MAX: usize = 40;
+const PARTS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The API, for one person.
 pub(super) struct Ask {
     api: Router,
     identified: Option<Identified>,
-    context: Option<Context>,
+    pub(super) context: Context,
 }
 
-/// Why there is no page: what the API has answered.
-#[derive(Debug, Deserialize)]
+/// Why something was not done or is not shown.
+#[derive(Clone, Debug, Deserialize)]
 pub(super) struct Refused {
-    pub(super) title: String,
     pub(super) detail: String,
     pub(super) status: u16,
 }
 
 impl Ask {
-    pub(super) fn new(api: Router, request: &Request) -> Self {
+    pub(super) fn new(api: Router, request: &Request, context: Context) -> Self {
         Self {
             api,
             identified: request.extensions().get().cloned(),
-            context: request.extensions().get().cloned(),
+            context,
         }
     }
 
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Refused> {
-        self.send(Method::GET, path, String::new()).await
+        self.send(Method::GET, path, String::new(), &[]).await
     }
 
-    /// At least so many entries of a list, if it has them. `path` has a query string, without the `token` of the page.
+    pub(super) async fn post<T: DeserializeOwned>(&self, path: &str, body: &Value) -> Result<T, Refused> {
+        self.send(Method::POST, path, body.to_string(), &[]).await
+    }
+
+    /// A write whose answer no page shows. A null is no body.
+    pub(super) async fn change(&self, method: Method, path: &str, body: Value) -> Result<(), Refused> {
+        let body = if body.is_null() {
+            String::new()
+        } else {
+            body.to_string()
+        };
+        self.send(method, path, body, &[]).await.map(|IgnoredAny| ())
+    }
+
+    /// At least so many entries of a list, if they are found soon. `path` has a query string, without the `token` of the page.
     pub(super) async fn list<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -62,157 +76,74 @@ impl Ask {
             token => format!("{path}&page_token={}", encoded(token)),
         };
         let mut all: List<T> = self.get(&part(token)).await?;
-        for _ in 0..PARTS_MAX {
-            let next = all.next_page_token.as_deref().filter(|_| all.entries.len() < count);
-            let Some(next) = next.map(part) else {
-                break;
-            };
-            all.append(self.get(&next).await?);
-        }
+        let further = async {
+            for _ in 0..PARTS_MAX {
+                let next = all.next_page_token.as_deref().filter(|_| all.entries.len() < count);
+                let Some(next) = next.map(part) else { break };
+                all.append(self.get(&next).await?);
+            }
+            Ok(())
+        };
+        timeout(PARTS_TIMEOUT, further).await.unwrap_or(Ok(()))?;
         Ok(all)
     }
 
-    /// The time of this node.
-    pub(super) fn now_ms(&self) -> u64 {
-        self.context.as_ref().map_or(0, |context| context.clock.wall_ms())
+    /// The reason that `/readyz` gives, if any.
+    pub(super) async fn unready(&self) -> Option<String> {
+        let Ok(answer) = self
+            .api
+            .clone()
+            .call(Request::get("/readyz").body(Body::empty()).ok()?)
+            .await;
+        let body = answer.into_body().collect().await.ok()?.to_bytes();
+        Some(
+            serde_json::from_slice::<Value>(&body).ok()?["reason"]
+                .as_str()?
+                .to_owned(),
+        )
     }
 
-    /// A text that no other request has.
-    pub(super) fn id(&self) -> String {
-        self.context
-            .as_ref()
-            .map_or_else(String::new, |context| context.id.to_string())
-    }
-
+    /// Headers with an empty value are left out.
     pub(super) async fn send<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
         body: String,
-    ) -> Result<T, Refused> {
-        self.send_once(method, path, body, "").await
-    }
-
-    /// [`Self::send`] for a write that is done once, however often it is sent with this key.
-    pub(super) async fn send_once<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        path: &str,
-        body: String,
-        key: &str,
+        headers: &[(&str, &str)],
     ) -> Result<T, Refused> {
         let mut request = Request::builder()
             .method(method)
             .uri(path)
-            .header(CONTENT_TYPE, "application/json");
-        if !key.is_empty() {
-            request = request.header("idempotency-key", key);
+            .extension(self.context.clone());
+        for (name, value) in headers {
+            if !value.is_empty() {
+                request = request.header(*name, *value);
+            }
         }
-        let request = request.body(Body::from(body));
-        let mut request = request.map_err(|error| Refused::unreadable(&error))?;
         if let Some(identified) = &self.identified {
-            request.extensions_mut().insert(identified.clone());
+            request = request.extension(identified.clone());
         }
-        if let Some(context) = &self.context {
-            request.extensions_mut().insert(context.clone());
-        }
-        let Ok(answer) = self.api.clone().call(request).await;
+        let request = request.header(CONTENT_TYPE, "application/json").body(Body::from(body));
+        let Ok(answer) = self.api.clone().call(request.map_err(Refused::new)?).await;
         let is_done = answer.status().is_success();
-        let body = answer
-            .into_body()
-            .collect()
-            .await
-            .map_err(|error| Refused::unreadable(&error))?;
-        let body = body.to_bytes();
+        let body = answer.into_body().collect().await.map_err(Refused::new)?.to_bytes();
         if is_done {
-            return serde_json::from_slice(&body).map_err(|error| Refused::unreadable(&error));
+            return serde_json::from_slice(&body).map_err(Refused::new);
         }
-        Err(serde_json::from_slice(&body).unwrap_or_else(|error| Refused::unreadable(&error)))
-    }
-
-    /// The fields of a form that was sent.
-    pub(super) async fn form(&self, request: Request) -> Result<Fields, Refused> {
-        let Some(context) = &self.context else {
-            return Err(Refused::unreadable(&"there is no server"));
-        };
-        let whole = read(request, context)
-            .await
-            .map_err(|error| Refused::unreadable(&error.message))?;
-        Ok(Fields::of(&whole.bytes))
+        Err(serde_json::from_slice(&body).unwrap_or_else(Refused::new))
     }
 }
 
 impl Refused {
     /// The person has to do something else first.
-    pub(super) fn new(title: &str, detail: &str) -> Self {
+    pub(super) fn new(detail: impl std::fmt::Display) -> Self {
         Self {
-            title: title.to_owned(),
-            detail: detail.to_owned(),
+            detail: detail.to_string(),
             status: 400,
         }
     }
 
-    fn unreadable(error: &impl ToString) -> Self {
-        Self::new("The request cannot be read", &error.to_string())
-    }
-
     pub(super) fn code(&self) -> StatusCode {
         StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
-    }
-}
-
-impl IntoResponse for Refused {
-    fn into_response(self) -> Response {
-        let status = self.code();
-        let page = RefusedPage {
-            frame: Frame::of("", "Refused"),
-            needs_token: status == StatusCode::UNAUTHORIZED,
-            refused: &self,
-        };
-        html(status, &page)
-    }
-}
-
-#[derive(Template)]
-#[template(path = "refused.html", config = "src/api/dashboard/askama.toml")]
-struct RefusedPage<'a> {
-    frame: Frame,
-    needs_token: bool,
-    refused: &'a Refused,
-}
-
-/// Names and values of a query string or a form. Empty values count as left out.
-pub(super) struct Fields(Vec<(String, String)>);
-
-impl Fields {
-    pub(super) fn of(text: &[u8]) -> Self {
-        let pairs = form_urlencoded::parse(text).into_owned();
-        let pairs = pairs.map(|(name, value)| (name, value.trim().to_owned()));
-        Self(pairs.filter(|(_, value)| !value.is_empty()).collect())
-    }
-
-    /// The value of a field, or nothing.
-    pub(super) fn get(&self, name: &str) -> &str {
-        let found = self.0.iter().find(|(other, _)| other == name);
-        found.map_or("", |(_, value)| value)
-    }
-
-    pub(super) fn is(&self, name: &str, value: &str) -> bool {
-        self.get(name) == value
-    }
-
-    pub(super) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        self.0
-            .iter()
-            .filter(move |(other, _)| other == name)
-            .map(|(_, value)| value.as_str())
-    }
-
-    /// A query string with these fields, as far as they are there, and further ones.
-    pub(super) fn query(&self, names: &[&str], more: &[(&str, &str)]) -> String {
-        let mut query = form_urlencoded::Serializer::new(String::new());
-        let known = self.0.iter().filter(|(name, _)| names.contains(&name.as_str()));
-        query.extend_pairs(known).extend_pairs(more);
-        query.finish()
     }
 }

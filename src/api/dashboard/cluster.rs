@@ -1,71 +1,92 @@
-//! `/cluster`: the nodes, and who has the copies of each group. A node can be drained.
+//! `/cluster`: the nodes, who has each group and each shard, and what has changed. A node can be drained.
+
+use std::ops::Range;
+use std::sync::Arc;
 
 use askama::Template;
-use axum::Router;
-use axum::extract::{Request, State};
-use hyper::{Method, StatusCode};
-use serde::Deserialize;
+use hyper::Method;
 use serde_json::Value;
 
-use crate::api::dashboard::Page;
-use crate::api::dashboard::ask::{Ask, Refused};
-use crate::api::dashboard::frame::{Frame, encoded, html, see};
-use crate::cluster::status::ClusterStatus;
+use crate::api::dashboard::ask::Refused;
+use crate::api::dashboard::fields::encoded;
+use crate::api::dashboard::findings::{self, Finding};
+use crate::api::dashboard::model::{Instant, grouped, short, tenths};
+use crate::api::dashboard::visit::{Page, Visit};
+use crate::cluster::activity::NodeDisk;
+use crate::cluster::status::{ClusterStatus, GroupStatus, NodeStatus};
+use crate::limits::SHARDS;
 
-/// Digits of a node's id that tell it apart.
-const ID_DIGITS: usize = 8;
-
-/// The answer of `GET /v1/cluster`.
-#[derive(Deserialize)]
-#[serde(transparent)]
-pub(super) struct Cluster(pub(super) ClusterStatus);
+/// Shards in one column of the grid.
+const GRID_ROWS: usize = 40;
+/// Colours of nodes in the style sheet.
+const COLOURS: usize = 7;
 
 #[derive(Template)]
 #[template(path = "cluster.html", config = "src/api/dashboard/askama.toml")]
-struct ClusterPage {
-    frame: Frame,
-    cluster: Cluster,
+struct ClusterPage<'a> {
+    v: &'a Visit,
+    cluster: ClusterStatus,
+    findings: Vec<Finding>,
 }
 
-impl Cluster {
-    pub(super) fn alive(&self) -> usize {
-        self.0.nodes.iter().filter(|node| node.alive).count()
+impl ClusterPage<'_> {
+    fn disk(&self, node: &NodeStatus) -> Option<&NodeDisk> {
+        self.v.activity.as_ref()?.nodes.iter().find(|disk| disk.id == node.id)
     }
 
-    /// Nodes that have left in order are not missed.
-    pub(super) fn expected(&self) -> usize {
-        self.0.nodes.iter().filter(|node| !node.left).count()
+    /// The class with the colour of the group's leader.
+    fn colour(&self, group: &GroupStatus) -> String {
+        let at = self.cluster.nodes.iter().position(|node| leads(node, group));
+        at.map_or_else(|| "unled".to_owned(), |at| format!("n{}", at % COLOURS))
+    }
+
+    fn shards(&self, group: &GroupStatus) -> Range<usize> {
+        let (each, number) = (
+            usize::from(SHARDS) / self.cluster.groups.len(),
+            usize::from(group.group),
+        );
+        number * each..(number + 1) * each
+    }
+
+    /// The SVG path around the shards of a group. The grid is filled column by column.
+    fn outline(&self, group: &GroupStatus) -> String {
+        let Range { start, end } = self.shards(group);
+        let (left, top) = (start / GRID_ROWS, start % GRID_ROWS);
+        let (last, bottom) = ((end - 1) / GRID_ROWS, (end - 1) % GRID_ROWS + 1);
+        if left == last {
+            return format!("M{left} {top}h1V{bottom}h-1z");
+        }
+        format!("M{left} {top}h1V0H{last}h1V{bottom}h-1V{GRID_ROWS}H{left}z")
     }
 }
 
-/// The beginning of a node's id.
-fn short(id: &str) -> &str {
-    id.get(..ID_DIGITS).unwrap_or(id)
+fn leads(node: &NodeStatus, group: &GroupStatus) -> bool {
+    group.leader.as_ref() == Some(&node.id)
 }
 
-fn short_all(ids: &[String]) -> String {
-    let ids: Vec<&str> = ids.iter().map(|id| short(id)).collect();
-    ids.join(" ")
+/// Whether a node of the plan has no copy yet.
+fn is_moving(group: &GroupStatus) -> bool {
+    group.leader.is_some() && !group.planned.iter().all(|node| group.holds(node))
 }
 
-/// `GET /cluster`.
-pub(super) async fn page(State(api): State<Router>, request: Request) -> Page {
-    let cluster = Ask::new(api, &request).get("/v1/cluster").await?;
-    let frame = Frame::of("cluster", "Cluster");
-    Ok(html(StatusCode::OK, &ClusterPage { frame, cluster }))
+pub(super) async fn page(v: Arc<Visit>) -> Page {
+    let cluster = v.api.get("/v1/cluster?cached=true").await?;
+    let findings = findings::of_cluster(&v, &cluster);
+    Ok(v.show(
+        v.t("Cluster"),
+        &ClusterPage {
+            v: &v,
+            cluster,
+            findings,
+        },
+    ))
 }
 
-/// `POST /cluster`: drains a node.
-pub(super) async fn drain(State(api): State<Router>, request: Request) -> Page {
-    let ask = Ask::new(api, &request);
-    let form = ask.form(request).await?;
-    if form.get("sure").is_empty() {
-        return Err(Refused::new(
-            "Not drained",
-            "go back, and confirm that the node shall leave",
-        ));
+pub(super) async fn drain(v: Arc<Visit>) -> Page {
+    if v.fields.given("sure").is_none() {
+        return Err(Refused::new(v.t("Confirm that the node is to leave.")));
     }
-    let path = format!("/v1/cluster/nodes/{}:drain", encoded(form.get("node")));
-    let _: Value = ask.send(Method::POST, &path, String::new()).await?;
-    Ok(see("/cluster"))
+    let path = format!("/v1/cluster/nodes/{}:drain", encoded(v.fields.get("node")));
+    v.api.change(Method::POST, &path, Value::Null).await?;
+    Ok(v.go("/cluster?done=drain"))
 }

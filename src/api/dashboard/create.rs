@@ -1,53 +1,53 @@
-//! `/new`: a form for a new task. It shows the schedule in words before the task is made.
+//! `/new`: a form for a new task. Before the task is made, it shows the schedule in words and can send a test call.
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use askama::Template;
-use axum::Router;
-use axum::extract::{Request, State};
-use hyper::{Method, StatusCode};
+use hyper::Method;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
 
-use crate::api::dashboard::Page;
-use crate::api::dashboard::ask::{Ask, Fields, Refused};
-use crate::api::dashboard::frame::{Frame, encoded, html, see};
-use crate::api::dashboard::model::{Preview, task_path};
-use crate::id::DEFAULT;
+use crate::api::dashboard::ask::Refused;
+use crate::api::dashboard::frame::see;
+use crate::api::dashboard::model::{List, Outcome, Task, Told};
+use crate::api::dashboard::visit::{Page, Visit};
+use crate::core::instant::rfc3339_ms;
 
-/// Kinds of schedules: the name in the API, and an example.
-const KINDS: [(&str, &str); 4] = [
-    ("after", "30m"),
-    ("every", "1h"),
-    ("cron", "0 1 * * *"),
-    ("at", "2027-01-01T08:00:00Z"),
-];
+/// A second with so many tasks is crowded: the last of them begins some milliseconds late.
+const CROWD: usize = 100;
+/// The longest time of a test call, how long the page waits for it, and how often it looks.
+const TEST_TIMEOUT: &str = "5s";
+const TEST_WAIT: Duration = Duration::from_secs(7);
+const TEST_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Template)]
 #[template(path = "new.html", config = "src/api/dashboard/askama.toml")]
-struct NewPage {
-    frame: Frame,
-    form: Fields,
-    preview: Option<Preview>,
-    refused: Option<Refused>,
-    /// A second press of the button makes no second task.
-    key: String,
+struct NewPage<'a> {
+    v: &'a Visit,
+    /// The schedule in words, and whether its first second is crowded.
+    preview: Option<Result<(Told<String>, bool), Refused>>,
+    tested: Option<Outcome>,
 }
 
 #[derive(Serialize)]
 struct NewTask<'a> {
-    #[serde(skip_serializing_if = "str::is_empty")]
-    id: &'a str,
-    #[serde(skip_serializing_if = "str::is_empty")]
-    name: &'a str,
-    schedule: Value,
+    #[serde(flatten)]
+    rest: Value,
     callback: NewCallback<'a>,
 }
 
 #[derive(Serialize)]
 struct NewCallback<'a> {
     url: &'a str,
+    headers: Value,
     #[serde(skip_serializing_if = "Option::is_none")]
-    body: Option<Box<RawValue>>,
+    timeout: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    body: Option<&'a RawValue>,
 }
 
 #[derive(Deserialize)]
@@ -55,77 +55,107 @@ struct Made {
     id: String,
 }
 
-/// `GET /new`. The address may have values for the fields.
-pub(super) async fn page(State(api): State<Router>, request: Request) -> Page {
-    let ask = Ask::new(api, &request);
-    let form = Fields::of(request.uri().query().unwrap_or_default().as_bytes());
-    Ok(shown(&ask, form, Ok(None)))
+/// The address may have values for the fields.
+pub(super) async fn page(v: Arc<Visit>) -> Page {
+    shown(&v, None).await
 }
 
-/// `POST /new`: shows the schedule in words, or makes the task.
-pub(super) async fn submit(State(api): State<Router>, request: Request) -> Page {
-    let ask = Ask::new(api, &request);
-    let form = ask.form(request).await?;
-    if form.get("do") == "preview" {
-        let body = json!({ "schedule": schedule(&form) }).to_string();
-        let preview = ask.send(Method::POST, "/v1/schedules:preview", body).await;
-        return Ok(shown(&ask, form, preview.map(Some)));
-    }
-    match make(&ask, &form).await {
-        Ok(made) => Ok(see(&task_path(&made.id, namespace(&form)))),
-        Err(refused) => Ok(shown(&ask, form, Err(refused))),
+pub(super) async fn submit(v: Arc<Visit>) -> Page {
+    match v.fields.get("do") {
+        "preview" => shown(&v, None).await,
+        "test" => shown(&v, Some(test(&v).await?)).await,
+        "create" => {
+            let mut task = v.fields.object(&["id", "name", "flow", "retry", "delivery"], &[]);
+            task["schedule"] = schedule(&v);
+            task["labels"] = lines(&v, "labels", '=')?;
+            let id = make(&v, task, None, v.fields.get("key")).await?;
+            Ok(see(&v.task(&id, "")))
+        }
+        _ => Err(v.no_such_button()),
     }
 }
 
-async fn make(ask: &Ask, form: &Fields) -> Result<Made, Refused> {
-    let body = Some(form.get("body")).filter(|body| !body.is_empty());
-    let body = body.map(serde_json::from_str).transpose();
-    let body = body.map_err(|error| Refused::new("The body is not JSON", &error.to_string()))?;
-    let task = NewTask {
-        id: form.get("id"),
-        name: form.get("name"),
-        schedule: schedule(form),
-        callback: NewCallback {
-            url: form.get("url"),
-            body,
-        },
+async fn shown(v: &Visit, tested: Option<Outcome>) -> Page {
+    v.who.as_ref().map_err(Clone::clone)?;
+    let preview = match v.fields.given("value") {
+        Some(_) => Some(preview(v).await),
+        None => None,
     };
-    let task = serde_json::to_string(&task).expect("plain structs always encode");
-    let path = format!("/v1/tasks?namespace={}", encoded(namespace(form)));
-    ask.send_once(Method::POST, &path, task, form.get("key")).await
+    Ok(v.show(v.t("New task"), &NewPage { v, preview, tested }))
 }
 
-fn namespace(form: &Fields) -> &str {
-    let name = form.get("namespace");
-    if name.is_empty() { DEFAULT } else { name }
+async fn preview(v: &Visit) -> Result<(Told<String>, bool), Refused> {
+    let mut body = v.fields.object(&["id"], &[]);
+    body["schedule"] = schedule(v);
+    let path = v.to(format!("/v1/schedules:preview?language={}", v.language.tag()));
+    let told: Told<String> = v.api.post(&path, &body).await?;
+    let Some(first) = told.next.first().filter(|_| v.fields.given("jitter").is_none()) else {
+        return Ok((told, false));
+    };
+    let [from, end] = [0, 1].map(|secs| rfc3339_ms((first.at.0 / 1_000 + secs) * 1_000));
+    let path = v.to(format!("/v1/tasks?due_after={from}&due_before={end}&page_size={CROWD}"));
+    let others: Result<List<IgnoredAny>, _> = v.api.list(&path, "", CROWD).await;
+    Ok((told, others.is_ok_and(|others| others.entries.len() >= CROWD)))
 }
 
-fn schedule(form: &Fields) -> Value {
-    let kind = KINDS.iter().find(|(kind, _)| *kind == form.get("kind"));
-    let kind = kind.map_or(KINDS[0].0, |(kind, _)| kind);
-    let mut schedule = json!({ kind: form.get("value") });
-    if kind == "cron" && !form.get("timezone").is_empty() {
-        schedule["timezone"] = form.get("timezone").into();
-    }
+/// The call is that of a task which lives for a moment. So every rule for callbacks holds for it.
+async fn test(v: &Visit) -> Result<Outcome, Refused> {
+    // If nobody deletes it, it must not fire hours later.
+    let task = json!({"name": "test call", "schedule": {"after": "0s"}, "retry": "none", "delivery": "at_most_once",
+        "misfire": {"grace": TEST_TIMEOUT}, "retention": "1m", "flow": v.fields.given("flow")});
+    let path = v.task_call(&make(v, task, Some(TEST_TIMEOUT), "").await?, "");
+    let outcome = timeout(TEST_WAIT, async {
+        loop {
+            if let Some(outcome) = v.api.get::<Task>(&path).await?.outcomes.pop() {
+                return Ok(outcome);
+            }
+            sleep(TEST_POLL_INTERVAL).await;
+        }
+    })
+    .await;
+    v.api.change(Method::DELETE, &path, Value::Null).await?;
+    outcome.map_err(|_| Refused::new(v.t("The test call had no result in time. Its flow may be paused or busy.")))?
+}
+
+/// Makes a task with the callback of the form. Returns its id.
+async fn make(v: &Visit, rest: Value, timeout: Option<&str>, key: &str) -> Result<String, Refused> {
+    let body = v.fields.given("body").map(serde_json::from_str).transpose();
+    let callback = NewCallback {
+        url: v.fields.get("url"),
+        headers: lines(v, "headers", ':')?,
+        timeout,
+        body: body.map_err(|error| Refused::new(v.t("The body is not JSON: {}").with(error)))?,
+    };
+    let task = serde_json::to_string(&NewTask { rest, callback }).expect("plain structs always encode");
+    let Made { id } = v
+        .api
+        .send(Method::POST, &v.to("/v1/tasks"), task, &[("idempotency-key", key)])
+        .await?;
+    Ok(id)
+}
+
+/// A field with a name and a value on each line, as an object.
+fn lines(v: &Visit, field: &str, separator: char) -> Result<Value, Refused> {
+    let lines = v.fields.get(field).lines().filter(|line| !line.trim().is_empty());
+    let pairs = lines.map(|line| match line.split_once(separator) {
+        Some((name, value)) => Ok((name.trim(), value.trim())),
+        None => Err(Refused::new(
+            v.t("The line “{}” needs a “{}” between name and value.")
+                .with(line)
+                .with(separator),
+        )),
+    });
+    pairs.collect()
+}
+
+fn schedule(v: &Visit) -> Value {
+    let kind = v.fields.given("kind").unwrap_or("after");
+    let names: &[&str] = if kind == "cron" {
+        &["jitter", "timezone"]
+    } else {
+        &["jitter"]
+    };
+    let mut schedule = v.fields.object(names, &[]);
+    schedule[kind] = v.fields.get("value").into();
     schedule
-}
-
-fn shown(ask: &Ask, form: Fields, preview: Result<Option<Preview>, Refused>) -> axum::response::Response {
-    let status = preview.as_ref().map_or_else(Refused::code, |_| StatusCode::OK);
-    let (preview, refused) = match preview {
-        Ok(preview) => (preview, None),
-        Err(refused) => (None, Some(refused)),
-    };
-    html(
-        status,
-        &NewPage {
-            frame: Frame::of("new", "New task"),
-            key: Some(form.get("key"))
-                .filter(|key| !key.is_empty())
-                .map_or_else(|| ask.id(), str::to_owned),
-            form,
-            preview,
-            refused,
-        },
-    )
 }

@@ -1,75 +1,80 @@
-//! `/failed`: the failed fires of all tasks. Each can be sent again.
+//! `/failed`: the failed fires of all tasks. The marked ones can be sent again, or all since an instant after a dry run.
+
+use std::sync::Arc;
 
 use askama::Template;
-use axum::Router;
-use axum::extract::{Request, State};
-use hyper::{Method, StatusCode};
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use crate::api::dashboard::Page;
-use crate::api::dashboard::ask::{Ask, Fields, Refused};
-use crate::api::dashboard::frame::{Frame, html, see};
+use crate::api::dashboard::ask::Refused;
 use crate::api::dashboard::model::{FailedFire, List};
+use crate::api::dashboard::visit::{Page, Visit};
 
 /// The parameters of `GET /v1/fires` that this page hands on.
-const FILTERS: [&str; 4] = ["namespace", "since", "label", "target"];
+const FILTERS: &[&str] = &["since", "label", "target"];
+/// The most that one call of the API sends again.
+const AT_ONCE: usize = 1_000;
 
 #[derive(Template)]
 #[template(path = "failed.html", config = "src/api/dashboard/askama.toml")]
-struct Failed {
-    frame: Frame,
-    filters: Fields,
-    page: List<FailedFire>,
-    next: Option<String>,
+struct Failed<'a> {
+    v: &'a Visit,
+    /// `None` if the list was refused: the filters stay, so that they can be corrected.
+    page: Option<List<FailedFire>>,
+    query: String,
+}
+
+/// Its form names each fire, so none is sent that has failed since the person has seen the number.
+#[derive(Template)]
+#[template(path = "redrive.html", config = "src/api/dashboard/askama.toml")]
+struct Confirm<'a> {
+    v: &'a Visit,
+    dry_run: List<FailedFire>,
 }
 
 #[derive(Deserialize)]
 struct SentAgain {
     redriven: u64,
+    refused: Vec<IgnoredAny>,
 }
 
-/// `GET /failed`.
-pub(super) async fn page(State(api): State<Router>, request: Request) -> Page {
-    let ask = Ask::new(api, &request);
-    let filters = Fields::of(request.uri().query().unwrap_or_default().as_bytes());
-    let token = filters.get("page_token");
-    let path = format!("/v1/fires?{}", filters.query(&FILTERS, &[("verdict", "failed")]));
-    let page: List<FailedFire> = ask.list(&path, token, 1).await?;
-    let next = page.next_page_token.as_deref();
-    let next = next.map(|next| format!("/failed?{}", filters.query(&FILTERS, &[("page_token", next)])));
-    Ok(html(
-        StatusCode::OK,
-        &Failed {
-            frame: Frame::of("failed", "Failed fires"),
-            filters,
-            page,
-            next,
-        },
-    ))
+pub(super) async fn page(v: Arc<Visit>) -> Page {
+    v.who.as_ref().map_err(Clone::clone)?;
+    let query = v.fields.query(FILTERS);
+    let page = v
+        .api
+        .list(
+            &v.to(format!("/v1/fires?verdict=failed&{query}")),
+            v.fields.get("page_token"),
+            1,
+        )
+        .await;
+    let page = page.map_err(|refused| v.refuse(refused)).ok();
+    Ok(v.show(v.t("Failed fires"), &Failed { v: &v, page, query }))
 }
 
-/// `POST /failed`: sends the chosen fires again.
-pub(super) async fn send_again(State(api): State<Router>, request: Request) -> Page {
-    let ask = Ask::new(api, &request);
-    let form = ask.form(request).await?;
-    let chosen = form.all("fire").filter_map(|fire| fire.split_once(' '));
+pub(super) async fn send_again(v: Arc<Visit>) -> Page {
+    let query = v.fields.query(FILTERS);
+    if v.fields.is("do", "all") {
+        let path = v.to(format!("/v1/fires?verdict=failed&page_size={AT_ONCE}&{query}"));
+        let dry_run = v.api.list(&path, "", 1).await?;
+        return Ok(v.show(v.t("Dry run"), &Confirm { v: &v, dry_run }));
+    }
+    let chosen = v.fields.all("fire").filter_map(|fire| fire.split_once(' '));
     let fires: Vec<Value> = chosen
         .map(|(task, fire)| json!({ "task": task, "fire_id": fire }))
         .collect();
     if fires.is_empty() {
-        return Err(Refused::new(
-            "No fire is chosen",
-            "go back, and mark those that are to be sent again",
-        ));
+        return Err(Refused::new(v.t("Mark the fires that are to be sent again.")));
     }
-    let path = format!("/v1/fires:redrive?{}", form.query(&["namespace"], &[]));
-    let sent: SentAgain = ask
-        .send(Method::POST, &path, json!({ "fires": fires }).to_string())
+    let sent: SentAgain = v
+        .api
+        .post(&v.to("/v1/fires:redrive"), &json!({ "fires": fires }))
         .await?;
-    let done = sent.redriven.to_string();
-    Ok(see(&format!(
-        "/failed?{}",
-        form.query(&["namespace"], &[("done", &done)])
+    Ok(v.go(format!(
+        "/failed?sent={}&refused={}&{query}",
+        sent.redriven,
+        sent.refused.len()
     )))
 }

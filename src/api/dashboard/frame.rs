@@ -1,15 +1,18 @@
-//! What all pages have in common: the frame around them, and the headers of their answers.
+//! What all pages have in common: the headers of their answers, and the choice of the language.
 
 use askama::Template;
 use axum::body::Body;
-use axum::response::Response;
-use hyper::StatusCode;
+use axum::response::{IntoResponse, Redirect, Response};
 use hyper::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION, REFERRER_POLICY,
+    ACCEPT_LANGUAGE, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue, REFERRER_POLICY,
     X_CONTENT_TYPE_OPTIONS,
 };
-use url::form_urlencoded;
+use hyper::{HeaderMap, StatusCode};
 
+use crate::api::access::cookie;
+use crate::core::language::Language;
+
+pub(super) const LANGUAGE_COOKIE: &str = "xcron_language";
 /// Everything comes from this node, and nothing stands in the page itself.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; \
                       base-uri 'none'; frame-ancestors 'none'";
@@ -21,25 +24,26 @@ const HEADERS: [(HeaderName, &str); 5] = [
     (REFERRER_POLICY, "same-origin"),
 ];
 
-/// The parts of a page that its template does not have.
-pub(super) struct Frame {
-    /// The entry of the navigation that is marked.
-    pub(super) place: &'static str,
-    pub(super) title: String,
+#[derive(Template)]
+#[template(path = "not_ready.html", config = "src/api/dashboard/askama.toml")]
+struct NotReady<'a> {
+    language: Language,
+    reason: &'a str,
 }
 
-impl Frame {
-    pub(super) fn of(place: &'static str, title: impl Into<String>) -> Self {
-        Self {
-            place,
-            title: title.into(),
-        }
-    }
+/// The page of a node that does not serve yet.
+pub(in crate::api) fn not_ready(headers: &HeaderMap, reason: &str) -> Response {
+    let language = language_of(headers);
+    html(StatusCode::SERVICE_UNAVAILABLE, &NotReady { language, reason })
+}
 
-    /// The marks of an entry of the navigation.
-    pub(super) fn current(&self, place: &str) -> &'static str {
-        if self.place == place { "page" } else { "false" }
-    }
+/// The person's choice, or else the first of the browser's languages that xcron has.
+pub(super) fn language_of(headers: &HeaderMap) -> Language {
+    let accepted = headers.get(ACCEPT_LANGUAGE).and_then(|tags| tags.to_str().ok());
+    let mut tags = cookie(headers, LANGUAGE_COOKIE)
+        .into_iter()
+        .chain(accepted.unwrap_or_default().split(','));
+    tags.find_map(Language::of_tag).unwrap_or_default()
 }
 
 /// The answer with a page.
@@ -55,20 +59,5 @@ pub(super) fn html(status: StatusCode, page: &impl Template) -> Response {
 
 /// Sends the browser to another page, after a form was done.
 pub(super) fn see(path: &str) -> Response {
-    let mut response = status(StatusCode::SEE_OTHER);
-    let path = HeaderValue::try_from(path).expect("paths are encoded");
-    response.headers_mut().insert(LOCATION, path);
-    response
-}
-
-/// A text as part of a path or a query string. An id has no character that changes here.
-pub(super) fn encoded(text: &str) -> String {
-    form_urlencoded::byte_serialize(text.as_bytes()).collect()
-}
-
-/// An answer without a page.
-pub(super) fn status(status: StatusCode) -> Response {
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = status;
-    response
+    Redirect::to(path).into_response()
 }

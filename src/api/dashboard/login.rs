@@ -1,72 +1,74 @@
-//! `/login`: takes a token and keeps it in a cookie, which scripts cannot read. Other sites can use it for links to pages, and for
-//! nothing else (`guard.rs`).
+//! `/login` and `/language`: what a browser keeps in cookies. Scripts cannot read the token. Other sites can use it for links to pages,
+//! and for nothing else (`guard.rs`).
+
+use std::sync::Arc;
 
 use askama::Template;
-use axum::Router;
-use axum::extract::{Request, State};
 use axum::response::Response;
-use hyper::StatusCode;
 use hyper::header::{HeaderValue, SET_COOKIE};
-use serde::Deserialize;
 
 use crate::api::access::COOKIE_NAME;
-use crate::api::context::Context;
-use crate::api::dashboard::Page;
-use crate::api::dashboard::ask::{Ask, Refused};
-use crate::api::dashboard::frame::{Frame, html, see};
+use crate::api::dashboard::ask::Refused;
+use crate::api::dashboard::frame::{LANGUAGE_COOKIE, see};
+use crate::api::dashboard::visit::{Page, Visit};
+use crate::core::language::Language;
 
 #[derive(Template)]
 #[template(path = "login.html", config = "src/api/dashboard/askama.toml")]
-struct Login {
-    frame: Frame,
-    who: Option<Caller>,
+struct Login<'a> {
+    v: &'a Visit,
 }
 
-#[derive(Deserialize)]
-struct Caller {
-    name: String,
-    scope: String,
-    namespace: Option<String>,
+pub(super) async fn page(v: Arc<Visit>) -> Page {
+    Ok(v.show(v.t("Log in"), &Login { v: &v }))
 }
 
-/// `GET /login`.
-pub(super) async fn page(State(api): State<Router>, request: Request) -> Page {
-    let who = Ask::new(api, &request).get("/v1/whoami").await.ok();
-    let frame = Frame::of("login", "Access");
-    Ok(html(StatusCode::OK, &Login { frame, who }))
-}
-
-/// `POST /login`. The next page says whether the token is good.
-pub(super) async fn enter(State(api): State<Router>, request: Request) -> Page {
-    let is_secure = is_secure(&request);
-    let form = Ask::new(api, &request).form(request).await?;
-    let token = form.get("token");
+/// The next page says whether the token is good.
+pub(super) async fn enter(v: Arc<Visit>) -> Page {
+    let token = v.fields.get("token");
     let is_token = |b: u8| b.is_ascii_alphanumeric() || b"-_".contains(&b);
     if token.is_empty() || !token.bytes().all(is_token) {
         return Err(Refused::new(
-            "That is no token",
-            "it has letters, digits, - and _ alone; 'xcron token create' makes one",
+            v.t("That is no token: a token has only letters, digits, - and _."),
         ));
     }
-    Ok(with_cookie(see("/"), token, "", is_secure))
+    Ok(back_with(&v, &format!("{COOKIE_NAME}={token}")))
 }
 
-/// `POST /logout`.
-pub(super) async fn leave(request: Request) -> Response {
-    with_cookie(see("/login"), "", "; Max-Age=0", is_secure(&request))
+pub(super) async fn leave(v: Arc<Visit>) -> Page {
+    Ok(back_with(&v, &format!("{COOKIE_NAME}=; Max-Age=0")))
 }
 
-fn is_secure(request: &Request) -> bool {
-    request
-        .extensions()
-        .get::<Context>()
-        .is_some_and(|context| context.is_secure)
+pub(super) async fn set_language(v: Arc<Visit>) -> Page {
+    let tag = Language::of_tag(v.fields.get("language")).unwrap_or_default().tag();
+    Ok(back_with(&v, &format!("{LANGUAGE_COOKIE}={tag}; Max-Age=31536000")))
 }
 
-fn with_cookie(mut response: Response, token: &str, more: &str, is_secure: bool) -> Response {
-    let secure = if is_secure { "; Secure" } else { "" };
-    let cookie = format!("{COOKIE_NAME}={token}; Path=/; HttpOnly; SameSite=Lax{secure}{more}");
-    let cookie = HeaderValue::try_from(cookie).expect("the token was checked");
-    response.headers_mut().insert(SET_COOKIE, cookie);
+/// Sets a cookie, and returns to the page that had the form.
+fn back_with(v: &Visit, cookie: &str) -> Response {
+    let mut response = see(v.fields.given("back").filter(|path| is_own(path)).unwrap_or("/"));
+    let secure = if v.api.context.is_secure { "; Secure" } else { "" };
+    let cookie = HeaderValue::try_from(format!("{cookie}; Path=/; HttpOnly; SameSite=Lax{secure}"));
     response
+        .headers_mut()
+        .insert(SET_COOKIE, cookie.expect("the value was checked"));
+    response
+}
+
+/// Whether a browser stays on this host with the path. It reads a backslash as a slash, and drops tabs.
+fn is_own(path: &str) -> bool {
+    path.starts_with('/') && !path.starts_with("//") && path.bytes().all(|b| b.is_ascii_graphic() && b != b'\\')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_form_leads_to_another_host() {
+        assert!(is_own("/tasks?target=http://a"));
+        for path in ["//a.example", "/\\a.example", "/\t/a.example", "https://a.example", ""] {
+            assert!(!is_own(path), "{path}");
+        }
+    }
 }

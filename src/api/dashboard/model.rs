@@ -1,36 +1,88 @@
 //! What the pages read in the answers of the API, and how they show it.
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
+use std::fmt::{self, Display};
 
+use askama::filters::HtmlSafe;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::api::dashboard::frame::encoded;
-use crate::id::DEFAULT;
+use crate::core::instant::{instant_ms, rfc3339_ms};
+use crate::core::language::Language;
 
-/// An instant, as the API writes it. Shown in UTC with its zone; the script adds how far away it is.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(transparent)]
-pub(super) struct Instant(pub(super) String);
+/// Digits of a node's id that tell it apart.
+const ID_DIGITS: usize = 8;
 
-impl Instant {
-    pub(super) fn text(&self) -> String {
-        let text = self.0.trim_end_matches('Z').replacen('T', " ", 1);
-        format!("{} UTC", text.strip_suffix(".000").unwrap_or(&text))
-    }
+/// Milliseconds since the Unix epoch. Shown in UTC with its zone; the script adds how far away it is.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
+#[serde(from = "String")]
+pub(super) struct Instant(pub(super) u64);
 
-    /// The same as HTML, which the script can read. An instant has no character that HTML changes.
-    pub(super) fn tag(&self) -> String {
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || ":.-".contains(c);
-        debug_assert!(self.0.chars().all(is_plain), "the API writes instants");
-        format!("<time datetime=\"{}\">{}</time>", self.0, self.text())
+impl From<String> for Instant {
+    fn from(text: String) -> Self {
+        Self::read(&text)
     }
 }
 
-/// A part of a list of tasks or fires. It can be empty although there is more: the API looks at a limited number of entries for each.
+impl Instant {
+    pub(super) fn read(text: &str) -> Self {
+        Self(instant_ms(text).unwrap_or_default())
+    }
+
+    pub(super) fn rfc3339(self) -> String {
+        rfc3339_ms(self.0)
+    }
+
+    pub(super) fn text(self) -> String {
+        let text = self.rfc3339().trim_end_matches('Z').replacen('T', " ", 1);
+        format!("{} UTC", text.strip_suffix(".000").unwrap_or(&text))
+    }
+}
+
+impl Display for Instant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "<time datetime=\"{}\">{}</time>", self.rfc3339(), self.text())
+    }
+}
+
+impl HtmlSafe for Instant {}
+
+/// A number with commas between its thousands.
+pub(super) fn grouped(number: impl Display) -> String {
+    let mut text = number.to_string();
+    for at in (1..text.len().saturating_sub(2)).rev().step_by(3) {
+        text.insert(at, ',');
+    }
+    text
+}
+
+/// A number divided by a unit, with one decimal.
+pub(super) fn tenths(number: impl Borrow<u64>, unit: u64) -> String {
+    let tenths = number.borrow().saturating_mul(10) / unit;
+    format!("{}.{}", grouped(tenths / 10), tenths % 10)
+}
+
+/// The filter that finds the tasks of a target or a flow.
+pub(super) fn filter_of(name: &str) -> &'static str {
+    if name.contains("://") { "target" } else { "flow" }
+}
+
+/// The beginning of a node's id.
+pub(super) fn short(id: &str) -> &str {
+    id.get(..ID_DIGITS).unwrap_or(id)
+}
+
+/// A part of a list. It can be empty although there is more: the API looks at a limited number of entries for each.
 #[derive(Deserialize)]
 pub(super) struct List<T> {
-    #[serde(alias = "tasks", alias = "fires")]
+    #[serde(
+        alias = "tasks",
+        alias = "fires",
+        alias = "flows",
+        alias = "tokens",
+        alias = "namespaces"
+    )]
     pub(super) entries: Vec<T>,
     pub(super) next_page_token: Option<String>,
     /// The groups that have not answered.
@@ -38,10 +90,23 @@ pub(super) struct List<T> {
     pub(super) incomplete: Vec<Value>,
 }
 
+impl<T> Default for List<T> {
+    fn default() -> Self {
+        Self {
+            entries: Vec::new(),
+            next_page_token: None,
+            incomplete: Vec::new(),
+        }
+    }
+}
+
 impl<T> List<T> {
     /// Adds the part behind this one.
     pub(super) fn append(&mut self, mut other: Self) {
         self.entries.append(&mut other.entries);
+        other
+            .incomplete
+            .retain(|new| self.incomplete.iter().all(|known| known["group"] != new["group"]));
         self.incomplete.append(&mut other.incomplete);
         self.next_page_token = other.next_page_token;
     }
@@ -50,7 +115,6 @@ impl<T> List<T> {
 #[derive(Deserialize)]
 pub(super) struct Task {
     pub(super) id: String,
-    pub(super) namespace: String,
     pub(super) revision: u32,
     pub(super) status: String,
     pub(super) name: Option<String>,
@@ -58,9 +122,9 @@ pub(super) struct Task {
     pub(super) labels: BTreeMap<String, String>,
     pub(super) schedule: Value,
     pub(super) callback: Callback,
-    pub(super) delivery: String,
     pub(super) created_at: Instant,
     pub(super) next_due_at: Option<Instant>,
+    pub(super) next_start_at: Option<Instant>,
     pub(super) counts: Counts,
     pub(super) paused: Option<Paused>,
     pub(super) retrying: Vec<Retrying>,
@@ -71,8 +135,6 @@ pub(super) struct Task {
 pub(super) struct Callback {
     pub(super) method: Option<String>,
     pub(super) url: String,
-    pub(super) body: Option<Value>,
-    pub(super) body_text: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -101,7 +163,7 @@ pub(super) struct Retrying {
 #[derive(Deserialize)]
 pub(super) struct Outcome {
     pub(super) verdict: String,
-    pub(super) at: Instant,
+    pub(super) reason: String,
 }
 
 impl Task {
@@ -115,51 +177,24 @@ impl Task {
     }
 
     /// The schedule in a few words.
-    pub(super) fn rhythm(&self) -> String {
-        rhythm(&self.schedule)
-    }
-
-    pub(super) fn path(&self) -> String {
-        task_path(&self.id, &self.namespace)
-    }
-
-    /// The tasks with the same label.
-    pub(super) fn label_path(&self, name: &str, value: &str) -> String {
-        let label = encoded(&format!("{name}={value}"));
-        list_path(&self.namespace, &format!("label={label}"))
+    pub(super) fn rhythm(&self, language: impl Borrow<Language>) -> String {
+        rhythm(&self.schedule, *language.borrow())
     }
 }
 
-/// The tasks of a namespace that a filter finds.
-pub(super) fn list_path(namespace: &str, filter: &str) -> String {
-    if namespace == DEFAULT {
-        format!("/tasks?{filter}")
-    } else {
-        format!("/tasks?namespace={}&{filter}", encoded(namespace))
-    }
-}
-
-/// The page of a task.
-pub(super) fn task_path(id: &str, namespace: &str) -> String {
-    if namespace == DEFAULT {
-        format!("/tasks/{}", encoded(id))
-    } else {
-        format!("/tasks/{}?namespace={}", encoded(id), encoded(namespace))
-    }
-}
-
-fn rhythm(schedule: &Value) -> String {
+fn rhythm(schedule: &Value, language: Language) -> String {
     let text = |name: &str| schedule[name].as_str();
     if let Some(line) = text("cron") {
-        return format!("{line} {}", text("timezone").unwrap_or("UTC"));
+        format!("{line} {}", text("timezone").unwrap_or("UTC"))
+    } else if let Some(all) = schedule["any"].as_array() {
+        language.t("{} schedules").with(all.len()).into()
+    } else if let Some(time) = text("every") {
+        language.t("every {}").with(time).into()
+    } else if let Some(time) = text("after") {
+        language.t("after {}").with(time).into()
+    } else {
+        language.t("once").into()
     }
-    if let Some(all) = schedule["any"].as_array() {
-        return format!("{} schedules", all.len());
-    }
-    let word = ["every", "after", "at"]
-        .into_iter()
-        .find_map(|name| Some((name, text(name)?)));
-    word.map_or_else(String::new, |(name, value)| format!("{name} {value}"))
 }
 
 #[derive(Deserialize)]
@@ -168,28 +203,24 @@ pub(super) struct Due {
     pub(super) local: Option<String>,
 }
 
-/// The schedule of a task or of a form in words, and its next due times.
-#[derive(Deserialize)]
-pub(super) struct Preview {
-    pub(super) text: String,
+/// A task or a schedule in words, and its next due times.
+#[derive(Default, Deserialize)]
+pub(super) struct Told<T> {
+    pub(super) text: T,
     pub(super) next: Vec<Due>,
+    #[serde(default)]
+    pub(super) notes: Vec<String>,
 }
 
 #[derive(Deserialize)]
 pub(super) struct FailedFire {
     pub(super) task: String,
-    pub(super) namespace: String,
     pub(super) fire_id: Option<String>,
     pub(super) due_at: Instant,
     pub(super) at: Instant,
     pub(super) attempts: u32,
     pub(super) reason: String,
-}
-
-impl FailedFire {
-    pub(super) fn path(&self) -> String {
-        task_path(&self.task, &self.namespace)
-    }
+    pub(super) sent: bool,
 }
 
 #[cfg(test)]
@@ -200,9 +231,18 @@ mod tests {
 
     #[test]
     fn instants_have_their_zone() {
-        let text = |text: &str| Instant(text.to_owned()).text();
+        let text = |text: &str| Instant::read(text).text();
         assert_eq!(text("2026-12-24T00:00:00.000Z"), "2026-12-24 00:00:00 UTC");
         assert_eq!(text("2026-12-24T00:00:00.250Z"), "2026-12-24 00:00:00.250 UTC");
+    }
+
+    #[test]
+    fn numbers_are_easy_to_read() {
+        assert_eq!(
+            [0, 999, 1_000, 123_456, 1_234_567].map(grouped),
+            ["0", "999", "1,000", "123,456", "1,234,567"]
+        );
+        assert_eq!(tenths(1_234_567, 1_000), "1,234.5");
     }
 
     #[test]
@@ -217,7 +257,7 @@ mod tests {
             (json!({"after": "30m"}), "after 30m"),
             (json!({"any": [{"every": "5s"}, {"every": "7s"}]}), "2 schedules"),
         ] {
-            assert_eq!(rhythm(&schedule), words);
+            assert_eq!(rhythm(&schedule, Language::English), words);
         }
     }
 }

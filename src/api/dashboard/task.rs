@@ -1,50 +1,39 @@
 //! `/tasks/{id}`: one task, why it fires or does not, its past fires, and what can be done with it.
 
-use askama::Template;
-use axum::Router;
-use axum::extract::{Path, Request, State};
-use hyper::header::HOST;
-use hyper::{Method, StatusCode};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use std::sync::Arc;
 
-use crate::api::context::Context;
-use crate::api::dashboard::Page;
-use crate::api::dashboard::ask::{Ask, Fields, Refused};
-use crate::api::dashboard::frame::{Frame, encoded, html, see};
-use crate::api::dashboard::model::{Due, Instant, Task, list_path, task_path};
-use crate::id::DEFAULT;
+use askama::Template;
+use futures_util::future::try_join3;
+use hyper::Method;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use crate::api::dashboard::definition::{self, Definition};
+use crate::api::dashboard::frame::see;
+use crate::api::dashboard::model::{Instant, List, Task, Told, grouped, short};
+use crate::api::dashboard::visit::{Page, Visit};
+use crate::core::instant::duration;
 
 #[derive(Template)]
 #[template(path = "task.html", config = "src/api/dashboard/askama.toml")]
-struct OneTask {
-    frame: Frame,
+struct OneTask<'a> {
+    v: &'a Visit,
     task: Task,
-    explanation: Explanation,
-    fires: Vec<Fire>,
-    /// What was done by the form that led here.
-    done: &'static str,
-    /// The address of this node, as the browser knows it, with its scheme.
-    host: String,
-}
-
-#[derive(Deserialize)]
-struct Explanation {
-    text: Vec<String>,
-    next: Vec<Due>,
-}
-
-#[derive(Deserialize)]
-struct Fires {
-    fires: Vec<Fire>,
+    definition: Definition,
+    told: Told<Vec<String>>,
+    fires: List<Fire>,
 }
 
 #[derive(Deserialize)]
 struct Fire {
+    #[serde(rename = "fire_id")]
+    id: Option<String>,
     verdict: String,
     reason: String,
     trigger: String,
     due_at: Instant,
+    dues: u64,
+    revision: u32,
     at: Instant,
     log: Vec<Attempt>,
 }
@@ -56,104 +45,61 @@ struct Attempt {
     started_at: Instant,
     took_ms: u64,
     reason: String,
+    sent: bool,
     node: String,
     generation: u64,
 }
 
-/// What a button does.
-struct Action {
-    name: &'static str,
-    method: Method,
-    /// Behind the path of the task.
-    path: &'static str,
-    done: &'static str,
+impl Fire {
+    /// How long after the due time an attempt began, or else the fire ended.
+    fn offset(&self, attempt: Option<&Attempt>) -> String {
+        let at = attempt.map_or(self.at, |attempt| attempt.started_at);
+        let sign = if at.0 < self.due_at.0 { '−' } else { '+' };
+        match at.0.abs_diff(self.due_at.0) {
+            ms @ ..10_000 => format!("{sign}{ms} ms"),
+            ms => format!("{sign}{}", duration(ms - ms % 1_000)),
+        }
+    }
 }
 
-const ACTIONS: [Action; 5] = [
-    Action {
-        name: "run",
-        method: Method::POST,
-        path: "/run",
-        done: "It is fired now, in addition to its schedule.",
-    },
-    Action {
-        name: "pause",
-        method: Method::POST,
-        path: "/pause",
-        done: "It is paused. What becomes due meanwhile is not fired.",
-    },
-    Action {
-        name: "resume",
-        method: Method::POST,
-        path: "/resume",
-        done: "It follows its schedule again.",
-    },
-    Action {
-        name: "skip",
-        method: Method::POST,
-        path: "/skip-next",
-        done: "Its next due time is skipped.",
-    },
-    Action {
-        name: "delete",
-        method: Method::DELETE,
-        path: "",
-        done: "",
-    },
-];
-
-/// `GET /tasks/{id}`.
-pub(super) async fn page(State(api): State<Router>, Path(id): Path<String>, request: Request) -> Page {
-    let ask = Ask::new(api, &request);
-    let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
-    let is_secure = request
-        .extensions()
-        .get::<Context>()
-        .is_some_and(|context| context.is_secure);
-    let scheme = if is_secure { "https" } else { "http" };
-    let host = format!("{scheme}://{}", host.unwrap_or_default());
-    let fields = Fields::of(request.uri().query().unwrap_or_default().as_bytes());
-    let (id, namespace) = (encoded(&id), fields.query(&["namespace"], &[]));
-    let done = ACTIONS.iter().find(|action| action.name == fields.get("done"));
-    let task: Task = ask.get(&format!("/v1/tasks/{id}?{namespace}")).await?;
-    let fires: Fires = ask
-        .get(&format!("/v1/tasks/{id}/fires?page_size=20&{namespace}"))
-        .await?;
-    Ok(html(
-        StatusCode::OK,
+pub(super) async fn page(v: Arc<Visit>) -> Page {
+    let explain = v.task_call(&v.id, &format!("/explain?language={}", v.language.tag()));
+    let fires = v.task_call(&v.id, "/fires?page_size=25");
+    let fires = v.api.list(&fires, v.fields.get("page_token"), 0);
+    let ((task, definition), told, fires) = match try_join3(definition::read(&v, ""), v.api.get(&explain), fires).await
+    {
+        Err(refused) if refused.code().is_server_error() => {
+            let copy = definition::read(&v, "?consistency=stale").await;
+            (copy.map_err(|_| refused)?, Told::default(), List::default())
+        }
+        read => read?,
+    };
+    Ok(v.show(
+        &v.id,
         &OneTask {
-            frame: Frame::of("tasks", task.id.clone()),
+            v: &v,
             task,
-            explanation: ask.get(&format!("/v1/tasks/{id}/explain?{namespace}")).await?,
-            fires: fires.fires,
-            done: done.map_or("", |action| action.done),
-            host,
+            definition,
+            told,
+            fires,
         },
     ))
 }
 
-/// `POST /tasks/{id}`: a button was pressed.
-pub(super) async fn act(State(api): State<Router>, Path(id): Path<String>, request: Request) -> Page {
-    let ask = Ask::new(api, &request);
-    let form = ask.form(request).await?;
-    let namespace = form.query(&["namespace"], &[]);
-    let Some(action) = ACTIONS.iter().find(|action| action.name == form.get("do")) else {
-        return Err(Refused::new("No such button", "go back, and load the page again"));
+/// A button was pressed.
+pub(super) async fn act(v: Arc<Visit>) -> Page {
+    let action = v.fields.get("do");
+    let (method, rest, next) = match action {
+        "run" | "pause" | "resume" | "skip-next" => (
+            Method::POST,
+            format!("/{action}"),
+            v.task(&v.id, &format!("?done={action}")),
+        ),
+        "delete" => (Method::DELETE, String::new(), v.to("/tasks?done=delete")),
+        _ => return Err(v.no_such_button()),
     };
-    let path = format!("/v1/tasks/{}{}?{namespace}", encoded(&id), action.path);
-    let note = form.get("note");
-    let body = if action.name == "pause" && !note.is_empty() {
-        json!({ "note": note }).to_string()
-    } else {
-        String::new()
-    };
-    let _: Value = ask.send(action.method.clone(), &path, body).await?;
-    let name = Some(form.get("namespace")).filter(|name| !name.is_empty());
-    let name = name.unwrap_or(DEFAULT);
-    if action.method == Method::DELETE {
-        return Ok(see(&list_path(name, "")));
-    }
-    let path = task_path(&id, name);
-    let separator = if path.contains('?') { '&' } else { '?' };
-    Ok(see(&format!("{path}{separator}done={}", action.name)))
+    let body = (action == "pause").then(|| v.fields.object(&["note", "until"], &[]).to_string());
+    let (path, key) = (v.task_call(&v.id, &rest), [("idempotency-key", v.fields.get("key"))]);
+    let IgnoredAny = v.api.send(method, &path, body.unwrap_or_default(), &key).await?;
+    Ok(see(&next))
 }

@@ -1,18 +1,14 @@
 //! `/tasks`: the tasks of the whole cluster, by the filters of `GET /v1/tasks`. The address has all of them, so it can be kept.
 
-use askama::Template;
-use axum::Router;
-use axum::extract::{Request, State};
-use hyper::StatusCode;
+use std::sync::Arc;
 
-use crate::api::dashboard::Page;
-use crate::api::dashboard::ask::{Ask, Fields};
-use crate::api::dashboard::frame::{Frame, html};
+use askama::Template;
+
 use crate::api::dashboard::model::{List, Task};
+use crate::api::dashboard::visit::{Page, Visit};
 
 /// The parameters of `GET /v1/tasks` that this page hands on. It ignores others.
-const FILTERS: [&str; 11] = [
-    "namespace",
+pub(super) const FILTERS: &[&str] = &[
     "status",
     "id_prefix",
     "label",
@@ -24,36 +20,29 @@ const FILTERS: [&str; 11] = [
     "due_after",
     "due_before",
 ];
+/// A page is filled up to this number of rows, if the first part of the list is shorter.
+const ROWS_MIN: usize = 25;
 
 #[derive(Template)]
 #[template(path = "tasks.html", config = "src/api/dashboard/askama.toml")]
-struct Tasks {
-    frame: Frame,
-    filters: Fields,
-    page: List<Task>,
-    /// The address of the next page, if there is one.
-    next: Option<String>,
-    /// Whether there is no filter: then an empty list means an empty namespace.
-    is_whole: bool,
+struct Tasks<'a> {
+    v: &'a Visit,
+    /// `None` if the list was refused: the filters stay, so that they can be corrected.
+    page: Option<List<Task>>,
+    query: String,
 }
 
-/// `GET /tasks`.
-pub(super) async fn page(State(api): State<Router>, request: Request) -> Page {
-    let ask = Ask::new(api, &request);
-    let filters = Fields::of(request.uri().query().unwrap_or_default().as_bytes());
-    let token = filters.get("page_token");
-    let query = filters.query(&FILTERS, &[]);
-    let page: List<Task> = ask.list(&format!("/v1/tasks?{query}"), token, 1).await?;
-    let next = page.next_page_token.as_deref();
-    let next = next.map(|next| format!("/tasks?{}", filters.query(&FILTERS, &[("page_token", next)])));
-    Ok(html(
-        StatusCode::OK,
-        &Tasks {
-            frame: Frame::of("tasks", "Tasks"),
-            next,
-            is_whole: query.is_empty() && token.is_empty(),
-            filters,
-            page,
-        },
-    ))
+pub(super) async fn page(v: Arc<Visit>) -> Page {
+    v.who.as_ref().map_err(Clone::clone)?;
+    let query = v.fields.query(FILTERS);
+    let page = v
+        .api
+        .list(
+            &v.to(format!("/v1/tasks?{query}")),
+            v.fields.get("page_token"),
+            ROWS_MIN,
+        )
+        .await;
+    let page = page.map_err(|refused| v.refuse(refused)).ok();
+    Ok(v.show(v.t("Tasks"), &Tasks { v: &v, page, query }))
 }

@@ -64,15 +64,6 @@ pub(in crate::api) fn is_wanted(request: &Request) -> bool {
     accepted.any(|types| types.to_str().is_ok_and(|types| types.contains("text/html")))
 }
 
-/// The page of a node that does not serve yet.
-pub(in crate::api) fn not_yet(reason: &str) -> Response {
-    let body = format!(
-        "<h1>Not ready yet</h1>\n<p>{}</p>\n<p>Then load this page again.</p>\n",
-        escaped(reason)
-    );
-    page(StatusCode::SERVICE_UNAVAILABLE, "Not ready yet", &body)
-}
-
 /// `GET /openapi.json`.
 pub(in crate::api) async fn openapi() -> Response {
     let json = serde_json::to_vec(&*DOCUMENT).expect("a JSON value always encodes");

@@ -88,10 +88,22 @@ async fn a_quiet_connection_is_kept_alive() {
     assert_eq!(comment, ": nothing new\n\n");
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_activity_comes_whole_once_and_without_fires() {
+    let [_, first, second] = heard("?type=activity", [fire("a", "x")]).await;
+    // One of the periods is the whole minute.
+    assert_eq!([first, second].map(|text| text.matches("from_secs").count()), [121, 4]);
+    let [_, first, second] = heard("?type=tick&type=node", [fire("a", "x")]).await;
+    assert!(
+        first.starts_with("event: tick") && second.starts_with("event: tick"),
+        "{first} {second}"
+    );
+}
+
 #[tokio::test]
 async fn an_unknown_filter_is_refused() {
     let (app, _readiness) = app_with(FakeTasks::default());
-    for query in ["?team=x", "?label=x", "?task=a%20b"] {
+    for query in ["?team=x", "?label=x", "?task=a%20b", "?type=x"] {
         let answer = get(&app, &format!("/v1/events{query}")).await;
         assert_eq!(answer.status, StatusCode::BAD_REQUEST, "{query}");
     }

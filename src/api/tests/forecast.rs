@@ -1,6 +1,7 @@
 //! The fires of the next day.
 
 use super::*;
+use crate::core::flow::flow_key_of;
 use crate::core::forecast::{Forecast, TargetForecast};
 use crate::core::target::Target;
 use crate::id::GroupId;
@@ -17,7 +18,10 @@ pub(super) fn outlook() -> Outlook {
             targets: [(Target([1; 16]), target.clone())].into(),
             is_estimate: true,
         },
-        targets: vec![("http://h:81/path?secret".to_owned(), target)],
+        targets: vec![(
+            flow_key_of(&TaskId::parse("t").expect("an id"), None, "http://h:81/path?secret"),
+            target,
+        )],
         missing: vec![Missing {
             group: GroupId(5),
             reason: "no leader".to_owned(),

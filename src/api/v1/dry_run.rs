@@ -15,6 +15,7 @@ use crate::api::v1::paging::{malformed, parameters};
 use crate::api::v1::task::Written;
 use crate::core::form::table::FieldKind;
 use crate::core::intent::{self, Intent, Rejection, rehearse};
+use crate::core::language::Language;
 use crate::id::TaskId;
 use crate::router::{Consistency, Failed};
 
@@ -74,5 +75,5 @@ pub(super) async fn answer(
     let rejected = |rejection| words.error(Failed::Rejected(rejection));
     let view = rehearse(&request, stored, now_ms).map_err(rejected)?;
     let view = view.ok_or_else(|| rejected(Rejection::NotFound))?;
-    explained(api, &view, id.as_ref().map(TaskId::id)).await
+    explained(api, &view, id.as_ref().map(TaskId::id), Language::English).await
 }

@@ -8,41 +8,57 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::Response;
-use bytes::Bytes;
-use futures_util::stream;
+use futures_util::stream::{self, BoxStream, SelectAll, StreamExt};
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use serde::Serialize;
 use serde_json::json;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
+use crate::api::ApiState;
+use crate::api::access::Identified;
 use crate::api::call::namespace;
 use crate::api::context::Context;
-use crate::api::error::ApiError;
+use crate::api::error::{ApiError, Kind};
 use crate::api::reference::{Answer, Call, LABEL, NAMESPACE, Parameter, READS};
 use crate::api::request;
-use crate::api::v1::paging::{label, parameters};
+use crate::api::v1::paging::{label, malformed, parameters};
 use crate::api::v1::{Shared, answer};
 use crate::core::form::OutcomeForm;
+use crate::core::form::table::FieldKind;
 use crate::core::form::task::ID;
+use crate::core::instant::rfc3339_ms;
 use crate::events::Event;
 use crate::id::{Namespace, NodeHex, TaskId};
 
 /// A comment is sent after this time without an event, so that both sides notice a lost connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 const EVENT_STREAM: &str = "text/event-stream";
+/// The events that a client gets without asking, and those that come once a second.
+const USUAL_TYPES: [&str; 3] = ["fire", "leader", "node"];
+const PERIODIC_TYPES: [&str; 2] = ["tick", "activity"];
+const PERIOD: Duration = Duration::from_secs(1);
+/// Seconds that an `activity` repeats from the one before: a node may have told of them late.
+const REPEATED_SECS: u64 = 3;
 
 pub(super) static EVENTS: Call = Call {
     id: "events",
     title: "Tells what happens on this node, as it happens",
     about: "Server-sent events. `fire`: a fire of a group that this node leads has ended, with the fields of an outcome. `leader`: the node \
             leads a group, or no longer. `node`: another node comes or goes. `lost`: so many events were dropped, because they were read \
-            too slowly. To see all fires, ask every node.",
+            too slowly. To see all fires, ask every node. On request, every second: `tick`, the time of the node, and `activity`, \
+            as `GET /v1/activity` with the latest `seconds` and the newest of `changes`.",
     parameters: &[
         NAMESPACE,
         Parameter::query("task", ID, "Only the fires of this task", "clearing"),
         LABEL,
+        Parameter::query(
+            "type",
+            FieldKind::List(&FieldKind::Choice(types)),
+            "The events to send. Default: `fire`, `leader` and `node`",
+            "tick",
+        ),
     ],
     answers: &[Answer::text(
         EVENT_STREAM,
@@ -58,6 +74,7 @@ struct Filter {
     namespace: Namespace,
     task: Option<TaskId>,
     labels: Vec<(String, String)>,
+    types: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -73,26 +90,66 @@ struct FireFields<'a> {
 pub(super) async fn events(State(api): Shared, request: Request) -> Response {
     let context = Context::of(&request, api.entropy.as_ref());
     let filter = Filter::read(request.uri().query().unwrap_or_default());
+    let caller = request.extensions().get::<Identified>();
+    let is_confined = !matches!(caller, Some(Identified(Ok(caller))) if caller.namespace.is_none());
     drop(request);
     answer(&api, &EVENTS, async {
-        let listener = (api.events.listen(), filter?, context);
+        let filter = filter?;
+        if is_confined && filter.wants("activity") {
+            let message = "the token is for one namespace alone, and `activity` is about the whole cluster";
+            return Err(ApiError::new(Kind::NotAllowed, message));
+        }
         // The first comment sends the head of the answer at once.
-        let begin = stream::iter([Ok::<_, Infallible>(Bytes::from_static(b": listening\n\n"))]);
-        let events = stream::unfold(listener, async |(mut events, filter, context)| {
-            let text = tokio::select! {
-                biased;
-                () = context.stopped() => None,
-                text = next(&mut events, &filter) => text,
-            };
-            text.map(|text| (Ok(Bytes::from(text)), (events, filter, context)))
-        });
-        let mut response = Response::new(Body::from_stream(futures_util::StreamExt::chain(begin, events)));
+        let texts = stream::iter([": listening\n\n".to_owned()]).chain(texts(&api, filter));
+        let texts = texts.take_until(async move { context.stopped().await });
+        let mut response = Response::new(Body::from_stream(texts.map(Ok::<_, Infallible>)));
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         Ok(response)
     })
     .await
+}
+
+fn types() -> Vec<&'static str> {
+    [USUAL_TYPES.as_slice(), &PERIODIC_TYPES].concat()
+}
+
+/// The wanted events. Each kind has a stream of its own, so that a slow peer delays no tick.
+fn texts(api: &Arc<ApiState>, filter: Filter) -> SelectAll<BoxStream<'static, String>> {
+    let mut all = SelectAll::new();
+    if filter.wants("tick") {
+        let ticks = stream::unfold((api.clone(), Duration::ZERO), async |(api, pause)| {
+            sleep(pause).await;
+            Some((
+                frame("tick", &json!({"at": rfc3339_ms(api.clock.wall_ms())})),
+                (api, PERIOD),
+            ))
+        });
+        all.push(ticks.boxed());
+    }
+    if filter.wants("activity") {
+        let activities = stream::unfold((api.clone(), None), async |(api, sent_secs): (_, Option<u64>)| {
+            sleep(sent_secs.map_or(Duration::ZERO, |_| PERIOD)).await;
+            let mut activity = api.cluster.observe().await.activity.clone();
+            let newest_secs = activity.seconds.last().map_or(0, |second| second.from_secs);
+            let known_secs = sent_secs.unwrap_or(0).min(newest_secs);
+            activity
+                .seconds
+                .retain(|second| second.from_secs + REPEATED_SECS > known_secs);
+            activity.changes.truncate(1);
+            Some((frame("activity", &activity), (api, Some(newest_secs))))
+        });
+        all.push(activities.boxed());
+    }
+    // Every fire wakes every listener, so only those listen who want to.
+    if USUAL_TYPES.iter().any(|name| filter.wants(name)) {
+        let events = stream::unfold((api.events.listen(), filter), async |(mut events, filter)| {
+            Some((next(&mut events, &filter).await?, (events, filter)))
+        });
+        all.push(events.boxed());
+    }
+    all
 }
 
 /// The next text for the client. `None`: there are no more events.
@@ -156,20 +213,32 @@ impl Filter {
             match name.as_str() {
                 "task" => filter.task = Some(request::task_id(&value, "task")?.within(&filter.namespace)),
                 "label" => filter.labels.push(label(&value)?),
+                "type" if types().contains(&value.as_str()) => filter.types.push(value),
+                "type" => return Err(malformed(format!("`type` is {value:?}: give one of {:?}", types()))),
                 _ => {}
             }
         }
+        if filter.types.is_empty() {
+            filter.types = USUAL_TYPES.map(str::to_owned).into();
+        }
         Ok(filter)
+    }
+
+    fn wants(&self, name: &str) -> bool {
+        self.types.iter().any(|wanted| wanted == name)
     }
 
     fn matches(&self, event: &Event) -> bool {
         match event {
             Event::Fire { task, labels, .. } => {
-                self.namespace.as_str() == task.namespace()
+                self.wants("fire")
+                    && self.namespace.as_str() == task.namespace()
                     && self.task.as_ref().is_none_or(|wanted| wanted == task)
                     && self.labels.iter().all(|wanted| labels.contains(wanted))
             }
-            _ => self.task.is_none() && self.labels.is_empty(),
+            _ if self.task.is_some() || !self.labels.is_empty() => false,
+            Event::Leader { .. } => self.wants("leader"),
+            Event::Node { .. } => self.wants("node"),
         }
     }
 }

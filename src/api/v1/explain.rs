@@ -5,27 +5,27 @@ use axum::response::Response;
 use hyper::StatusCode;
 use schemars::JsonSchema;
 use serde::Serialize;
-use url::Url;
 
 use crate::api::ApiState;
 use crate::api::body::WholeBody;
-use crate::api::call::{namespace, read, show};
+use crate::api::call::{choice, namespace, read, show};
 use crate::api::context::Context;
 use crate::api::envelope::respond;
 use crate::api::error::{ApiError, Kind};
 use crate::api::problem::codes;
-use crate::api::reference::{Answer, BODIES, Body, Call, NAMESPACE, READS, TASK_ID};
+use crate::api::reference::{Answer, BODIES, Body, Call, NAMESPACE, Parameter, READS, TASK_ID};
 use crate::api::request::task_id;
 use crate::api::v1::{Shared, TaskInPath, answer};
 use crate::core::access::Scope;
 use crate::core::explain::{explain, schedule};
-use crate::core::flow::flow_key;
+use crate::core::flow::{flow_key_of, parts_of};
 use crate::core::form::fields::Fields;
 use crate::core::form::schedule::{first_due, read_schedule};
 use crate::core::form::table::{FieldKind, Form, FormField};
 use crate::core::form::task::{ID, SCHEDULE};
 use crate::core::instant::{duration, rfc3339_ms};
-use crate::core::schedule::{CronError, Seed, Timetable};
+use crate::core::language::Language;
+use crate::core::schedule::{Cron, CronError, Seed, Timetable};
 use crate::core::task::{Schedule, TaskView};
 use crate::id::Namespace;
 use crate::router::Consistency;
@@ -35,6 +35,12 @@ const DUES_SHOWN: usize = 5;
 /// Most due times of a preview.
 const DUES_MAX: u64 = 1_000;
 
+const LANGUAGE: Parameter = Parameter::query(
+    "language",
+    FieldKind::Choice(|| vec!["en", "zh"]),
+    "The language of the sentences. Default `en`",
+    "zh",
+);
 const PREVIEW_FIELDS: Form = Form::new(
     "PreviewOf",
     &[
@@ -51,7 +57,7 @@ const PREVIEW_FIELDS: Form = Form::new(
 pub(super) static EXPLAIN: Call = Call {
     id: "explain",
     title: "Tells in words when a task fires, what it waits for, and why",
-    parameters: &[TASK_ID, NAMESPACE],
+    parameters: &[TASK_ID, NAMESPACE, LANGUAGE],
     answers: &[Answer::json::<Explanation<'_>>(
         200,
         "Sentences, and the next due times",
@@ -63,7 +69,7 @@ pub(super) static PREVIEW: Call = Call {
     id: "preview",
     title: "Shows the next due times of a schedule",
     about: "It needs no task.",
-    parameters: &[NAMESPACE],
+    parameters: &[NAMESPACE, LANGUAGE],
     body: Some(Body::new(
         &PREVIEW_FIELDS,
         &[r#"{"schedule":{"cron":"0 9 L * *","timezone":"Europe/Berlin"},"count":3}"#],
@@ -81,16 +87,24 @@ pub(super) struct Explanation<'a> {
     /// Sentences.
     text: Vec<String>,
     next: Vec<Due>,
+    /// What the next changes of the clocks, as for daylight saving time, do to a crontab line.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
 struct Preview {
     text: String,
     next: Vec<Due>,
+    /// What the next changes of the clocks, as for daylight saving time, do to a crontab line.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
 struct Due {
+    #[serde(skip)]
+    at_ms: u64,
     at: String,
     /// In the time zone of a crontab line.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -103,47 +117,57 @@ struct Due {
 /// `GET /v1/tasks/{id}/explain`.
 pub(super) async fn task(State(api): Shared, id: TaskInPath, request: Request) -> Response {
     let limit = Context::of(&request, api.entropy.as_ref()).limit;
+    let language = language(&request);
     drop(request);
     answer(&api, &EXPLAIN, async {
         let view = show(&api, limit, id.0?, Consistency::Linearizable, "id").await?;
-        explained(&api, &view, Some(view.task.id.id())).await
+        explained(&api, &view, Some(view.task.id.id()), language?).await
     })
     .await
 }
 
 /// The task in words, and its next due times.
-pub(super) async fn explained(api: &ApiState, view: &TaskView, id: Option<&str>) -> Result<Response, ApiError> {
+pub(super) async fn explained(
+    api: &ApiState,
+    view: &TaskView,
+    id: Option<&str>,
+    language: Language,
+) -> Result<Response, ApiError> {
     let now_ms = api.clock.wall_ms();
-    let mut text = explain(view, now_ms);
-    text.extend(limits(api, view));
+    let mut text = explain(view, now_ms, language);
+    text.extend(limits(api, view, language));
     let timetable = view.task.timetable().map_err(|error| unreadable(&error))?;
     let runs_left = match view.task.definition.bounds.runs_max {
         0 => DUES_SHOWN,
         runs_max => usize::try_from(u64::from(runs_max).saturating_sub(view.state.begun)).unwrap_or(DUES_SHOWN),
     };
-    let explanation = Explanation {
-        id,
-        text,
-        next: dues(
-            timetable.as_ref(),
-            view.state.next_due_ms,
-            view.state.delay_ms,
-            DUES_SHOWN.min(runs_left),
-        )
-        .await,
-    };
+    let (state, count) = (&view.state, DUES_SHOWN.min(runs_left));
+    let next = dues(timetable.as_ref(), state.next_due_ms, state.delay_ms, count).await;
+    let notes = notes(timetable.as_ref(), &next, now_ms, language);
+    let explanation = Explanation { id, text, next, notes };
     Ok(json(&explanation))
 }
 
 /// The limits of the task's flow in words, if it has any.
-fn limits(api: &ApiState, view: &TaskView) -> Option<String> {
+fn limits(api: &ApiState, view: &TaskView, language: Language) -> Option<String> {
     let definition = &view.task.definition;
-    let target = || Url::parse(&definition.callback.url).map(|url| url.origin().ascii_serialization());
-    let name = definition.flow.clone().or_else(|| target().ok())?;
-    let namespace = Namespace::parse(view.task.id.namespace()).ok()?;
-    let directory = api.directory.known()?;
-    let limits = directory.flows.get(&flow_key(&namespace, &name))?;
-    Some(limits.in_words(&name))
+    let key = flow_key_of(&view.task.id, definition.flow.as_deref(), &definition.callback.url);
+    let (directory, (_, name)) = (api.directory.known()?, parts_of(&key));
+    Some(directory.flows.get(&key)?.in_words(name, language))
+}
+
+fn language(request: &Request) -> Result<Language, ApiError> {
+    let tag = choice(request.uri().query().unwrap_or_default(), &LANGUAGE)?;
+    Ok(tag.and_then(Language::of_tag).unwrap_or_default())
+}
+
+/// What changes of the clocks do to the schedule.
+fn notes(timetable: Option<&Timetable>, next: &[Due], now_ms: u64, language: Language) -> Vec<String> {
+    let (Some(timetable), Some(first), Some(last)) = (timetable, next.first(), next.last()) else {
+        return Vec::new();
+    };
+    let notes = |cron: &Cron| cron.clock_notes(now_ms.max(timetable.start_ms), &(first.at_ms..=last.at_ms), language);
+    timetable.rhythm.cron().map(notes).unwrap_or_default()
 }
 
 /// `POST /v1/schedules:preview`.
@@ -151,16 +175,22 @@ pub(super) async fn preview(State(api): Shared, request: Request) -> Response {
     let context = Context::of(&request, api.entropy.as_ref());
     answer(&api, &PREVIEW, async {
         let namespace = namespace(request.uri().query().unwrap_or_default())?;
+        let language = language(&request)?;
         let WholeBody {
             bytes,
             reservation: _reservation,
         } = read(request, &context).await?;
-        preview_of(&api, &namespace, &bytes).await
+        preview_of(&api, &namespace, &bytes, language).await
     })
     .await
 }
 
-async fn preview_of(api: &ApiState, namespace: &Namespace, bytes: &[u8]) -> Result<Response, ApiError> {
+async fn preview_of(
+    api: &ApiState,
+    namespace: &Namespace,
+    bytes: &[u8],
+    language: Language,
+) -> Result<Response, ApiError> {
     let now_ms = api.clock.wall_ms();
     let fields = Fields::of_request(bytes, &PREVIEW_FIELDS)?;
     let id = fields.text("id")?.map(|id| task_id(&id, "id")).transpose()?;
@@ -184,17 +214,19 @@ async fn preview_of(api: &ApiState, namespace: &Namespace, bytes: &[u8]) -> Resu
         0 => count,
         runs => count.min(runs as usize),
     };
-    let mut text = schedule(&when, &bounds, seed, now_ms);
+    let mut text = schedule(&when, &bounds, seed, now_ms, language);
     if bounds.jitter_ms != 0 {
         let jitter = duration(bounds.jitter_ms);
-        text.push(format!(
-            "Each fire starts up to {jitter} after its due time; how long after, the id of the task decides."
-        ));
+        let told =
+            language.t("Each fire starts up to {} after its due time; how long after, the id of the task decides.");
+        text.push(told.with(jitter).into());
     }
     let delay_ms = own_seed.map_or(0, |seed| seed.delay_ms(bounds.jitter_ms));
+    let next = dues(timetable.as_ref(), Some(first_ms), delay_ms, most).await;
     let preview = Preview {
         text: text.join(" "),
-        next: dues(timetable.as_ref(), Some(first_ms), delay_ms, most).await,
+        notes: notes(timetable.as_ref(), &next, now_ms, language),
+        next,
     };
     Ok(json(&preview))
 }
@@ -204,6 +236,7 @@ async fn dues(timetable: Option<&Timetable>, first: Option<u64>, delay_ms: u64, 
     let (mut dues, mut next_ms) = (Vec::new(), first);
     while let Some(due_ms) = next_ms.filter(|_| dues.len() < count) {
         dues.push(Due {
+            at_ms: due_ms,
             at: rfc3339_ms(due_ms),
             local: timetable.and_then(|timetable| timetable.local_text(due_ms)),
             starts_at: (delay_ms != 0).then(|| rfc3339_ms(due_ms + delay_ms)),

@@ -2,31 +2,38 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
 use hyper::StatusCode;
 use schemars::JsonSchema;
 use serde::Serialize;
-use url::Url;
 
 use crate::api::ApiState;
-use crate::api::call::{timed_out, within};
+use crate::api::call::{choice, timed_out, within};
 use crate::api::context::Context;
 use crate::api::envelope::respond;
-use crate::api::reference::{Answer, Call, READS};
+use crate::api::reference::{Answer, CACHED, Call, READS};
 use crate::api::v1::answer;
-use crate::api::v1::paging::malformed;
+use crate::core::flow::parts_of;
 use crate::core::forecast::FORECAST_MINUTES;
 use crate::core::instant::rfc3339_ms;
+use crate::recent::Recent;
+use crate::router;
 
 const MINUTE_MS: u64 = 60_000;
 /// Minutes that are named as the busiest.
 const BUSIEST_MAX: usize = 10;
+/// A forecast is cached so many times as long as it took to make, within the following bounds.
+const CACHED_FACTOR: u32 = 200;
+const CACHED_MIN: Duration = Duration::from_secs(2);
+const CACHED_MAX: Duration = Duration::from_mins(2);
 
 pub(super) static FORECAST: Call = Call {
     id: "forecast",
     title: "Shows how many fires each minute of the next 24 hours has",
+    parameters: &[CACHED],
     answers: &[Answer::json::<Outlook>(200, "In all, and for the busiest targets")],
     problems: &[READS],
     ..Call::get("/v1/forecast")
@@ -56,7 +63,8 @@ struct BusyMinute {
 
 #[derive(Serialize, JsonSchema)]
 struct TargetAnswer {
-    /// Scheme, host and port.
+    namespace: String,
+    /// Scheme, host and port, or the `flow` of tasks that have one.
     target: String,
     fires: u64,
     minutes: Vec<u64>,
@@ -73,15 +81,14 @@ struct Incomplete {
 /// `GET /v1/forecast`.
 pub(super) async fn forecast(State(api): State<Arc<ApiState>>, request: Request) -> Response {
     let limit = Context::of(&request, api.entropy.as_ref()).limit;
-    let has_query = request.uri().query().is_some_and(|query| !query.is_empty());
+    let cached = choice(request.uri().query().unwrap_or_default(), &CACHED);
     drop(request);
     answer(&api, &FORECAST, async {
-        if has_query {
-            return Err(malformed("this call has no parameters"));
-        }
-        let from_ms = api.clock.wall_ms();
-        let outlook = within(limit, api.tasks.forecast(from_ms)).await;
-        let outlook = outlook.ok_or_else(|| timed_out(limit, "the fires were not counted", "try again"))?;
+        let own = Recent::default();
+        let recent = if cached? == Some("true") { &api.forecast } else { &own };
+        let counted = within(limit, recent.get(api.clock.as_ref(), count(&api))).await;
+        let (from_ms, outlook) =
+            &*counted.ok_or_else(|| timed_out(limit, "the fires were not counted", "try again"))?;
         let begin_ms = from_ms / MINUTE_MS * MINUTE_MS;
         let found = &outlook.forecast.minutes;
         let mut order: Vec<(u16, u64)> = found.iter().map(|(minute, fires)| (*minute, *fires)).collect();
@@ -99,18 +106,19 @@ pub(super) async fn forecast(State(api): State<Arc<ApiState>>, request: Request)
             targets: outlook
                 .targets
                 .iter()
-                .map(|(url, target)| TargetAnswer {
-                    target: origin(url),
+                .map(|(key, target)| TargetAnswer {
+                    namespace: parts_of(key).0.to_owned(),
+                    target: parts_of(key).1.to_owned(),
                     fires: target.fires(),
                     minutes: all_minutes(&target.minutes),
                 })
                 .collect(),
             incomplete: outlook
                 .missing
-                .into_iter()
+                .iter()
                 .map(|missing| Incomplete {
                     group: missing.group.0,
-                    reason: missing.reason,
+                    reason: missing.reason.clone(),
                 })
                 .collect(),
         };
@@ -120,15 +128,21 @@ pub(super) async fn forecast(State(api): State<Arc<ApiState>>, request: Request)
     .await
 }
 
+/// The forecast from now on, and how long it may be cached.
+async fn count(api: &ApiState) -> ((u64, router::Outlook), Duration) {
+    let (from_ms, began) = (api.clock.wall_ms(), api.clock.monotonic());
+    let outlook = api.tasks.forecast(from_ms).await;
+    let took = api.clock.monotonic().saturating_sub(began);
+    // With missing groups the time was spent waiting, and they may be back soon.
+    let longest = if outlook.missing.is_empty() {
+        CACHED_MAX
+    } else {
+        CACHED_MIN
+    };
+    ((from_ms, outlook), (took * CACHED_FACTOR).clamp(CACHED_MIN, longest))
+}
+
 fn all_minutes(found: &BTreeMap<u16, u64>) -> Vec<u64> {
     let fires = |minute| found.get(&minute).copied().unwrap_or(0);
     (0..FORECAST_MINUTES).map(fires).collect()
-}
-
-/// Scheme, host and port of a URL; the port only if it is not that of the scheme.
-fn origin(url: &str) -> String {
-    match Url::parse(url) {
-        Ok(url) => url.origin().ascii_serialization(),
-        Err(_) => "of a task that was deleted meanwhile".to_owned(),
-    }
 }

@@ -96,6 +96,10 @@ impl DevNodes {
         self.nodes.len()
     }
 
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        self.nodes.iter().map(|node| node.api).collect()
+    }
+
     /// The API of a node.
     pub fn api(&self, number: usize) -> String {
         format!("http://{}", self.nodes[number - 1].api)

@@ -32,7 +32,7 @@ pub struct DemoTally {
 }
 
 /// How the tasks stand.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Summary {
     /// Acknowledged by a node.
     pub created: usize,

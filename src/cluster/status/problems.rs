@@ -11,7 +11,7 @@ use crate::limits::CLOCK_OFFSET_MS_MAX;
 pub(super) fn of(status: &ClusterStatus) -> Vec<String> {
     let mut problems = Vec::new();
     problems.extend(without_leader(status));
-    let dead = || status.nodes.iter().filter(|node| is_missing(node));
+    let dead = || status.nodes.iter().filter(|node| node.is_missing());
     problems.extend(dead().map(|node| match &node.successor {
         None => format!("node {} has been dead for {}", node.id, time(node.since_secs)),
         Some(successor) => format!(
@@ -147,11 +147,6 @@ pub(super) fn hidden(status: &ClusterStatus) -> impl Iterator<Item = String> + '
 /// Whether a dead node may come back to its replicas.
 fn may_return(node: &NodeStatus) -> bool {
     !node.alive && node.successor.is_none() && node.replicas != Some(0)
-}
-
-/// Whether a node is dead that somebody misses: it is forgotten as soon as no group counts on it.
-fn is_missing(node: &NodeStatus) -> bool {
-    !node.alive && !node.left && node.replicas != Some(0)
 }
 
 /// Number of nodes that may hold replicas.

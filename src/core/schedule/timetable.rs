@@ -92,7 +92,7 @@ impl Rhythm {
     }
 
     /// The first crontab line.
-    fn cron(&self) -> Option<&Cron> {
+    pub fn cron(&self) -> Option<&Cron> {
         let series = match self {
             Self::Single(series) => std::slice::from_ref(series),
             Self::Mixed(mixed) => &mixed.series,

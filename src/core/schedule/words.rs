@@ -2,6 +2,9 @@
 //!
 //! Owns the wording. Two lines get the same sentence exactly if they match the same local times; `tests/laws.rs` checks that.
 
+mod chinese;
+
+use crate::core::language::Language;
 use crate::core::schedule::Cron;
 use crate::core::schedule::error::Field;
 use crate::core::schedule::field::{Bits, Parsed, Sign};
@@ -37,6 +40,13 @@ const WEEKDAYS: [&str; 7] = [
 ];
 
 impl Cron {
+    pub fn describe_in(&self, language: Language) -> String {
+        match language {
+            Language::English => self.describe(),
+            Language::Chinese => chinese::describe(&self.fields, self.timezone()),
+        }
+    }
+
     /// The schedule in one English sentence, such as `At 02:30, on the 1st of the month and also on every Friday (UTC).`
     pub fn describe(&self) -> String {
         let fields = &self.fields;

@@ -15,8 +15,6 @@ use crate::core::task::{Delivery, MisfirePolicy, TaskState};
 use crate::fire::deliver::{Attempt, Delivered, LocalLimit, MaySend};
 use crate::fire::dispatch::fired::{Ended, Fired};
 use crate::fire::dispatch::{Dispatcher, Queued, REQUEUE_MS};
-use crate::fire::metrics::AnswerClass;
-use crate::fire::queues::Reaction;
 use crate::fire::window::Window;
 use crate::limits::LIVE_FIRES_MAX;
 use crate::raft::{FireGuard, Group};
@@ -192,14 +190,8 @@ impl Dispatcher {
             match self.deliver(fire, task, attempt, now_ms, may_send).await {
                 Delivered::Ended { answer, is_sent } => {
                     let parts = &self.0.parts;
-                    parts.metrics.attempted(
-                        now_ms.saturating_sub(attempt.since_ms(&task.state, now_ms)),
-                        attempt.attempt,
-                    );
-                    parts.metrics.answers.inc(class(&answer));
-                    if let Some(reaction) = reaction(&answer) {
-                        self.0.queues.lock().record_reaction(fire.target, reaction);
-                    }
+                    let lateness_ms = now_ms.saturating_sub(attempt.since_ms(&task.state, now_ms));
+                    self.count(fire.target, attempt.attempt, lateness_ms, &answer);
                     // Not from the wall clock: it may have jumped since.
                     let took = parts.clock.monotonic().saturating_sub(began);
                     let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
@@ -256,6 +248,7 @@ impl Dispatcher {
             needs_own_connection: task.is_once || attempt.attempt > 1,
         };
         let began = parts.clock.monotonic();
+        self.0.recorder.lock().begin(now_ms, fire.target, || task.flow_key());
         self.0.calling.fetch_add(1, Ordering::SeqCst);
         let delivered = parts.deliver.deliver(request, may_send).await;
         self.0.calling.fetch_sub(1, Ordering::SeqCst);
@@ -319,6 +312,7 @@ impl Dispatcher {
             timetable: rules.timetable,
             retention_ms: definition.retention_ms.unwrap_or(parts.retention_ms),
             url: definition.callback.url.into(),
+            flow: definition.flow,
             method: definition.callback.method,
             headers: headers.into(),
             body: Bytes::from(definition.callback.body),
@@ -394,38 +388,4 @@ fn put_back(fire: Queued, state: &TaskState) -> Then {
     let is_its = |entry: &DueEntry| fire.is_result == (entry.kind == TimerKind::Result);
     let entries = timers_of(state).into_iter().filter(|(_, entry)| is_its(entry));
     Then::PutBack(entries.collect())
-}
-
-/// What a result tells about the health of the target. A broken connection tells nothing.
-fn reaction(answer: &TargetAnswer) -> Option<Reaction> {
-    use NoAnswer::{
-        BadAnswer, BadUrl, Connect, ConnectTimeout, Dns, NotAllowed, Other, Refused, Reset, Timeout, Tls, Unreachable,
-    };
-    match answer {
-        TargetAnswer::Status { code: 429 | 503, .. } => Some(Reaction::TooMuch),
-        TargetAnswer::Status { .. } => Some(Reaction::Answer),
-        TargetAnswer::None {
-            kind: Dns | Refused | Unreachable | Tls | ConnectTimeout | Connect | Timeout,
-        } => Some(Reaction::Silence),
-        TargetAnswer::None {
-            kind: Reset | BadAnswer | BadUrl | Other | NotAllowed,
-        } => None,
-    }
-}
-
-fn class(answer: &TargetAnswer) -> AnswerClass {
-    match answer {
-        TargetAnswer::Status { code, .. } => AnswerClass::of_status(*code),
-        TargetAnswer::None { kind } => match kind {
-            NoAnswer::Dns
-            | NoAnswer::Refused
-            | NoAnswer::Unreachable
-            | NoAnswer::Tls
-            | NoAnswer::ConnectTimeout
-            | NoAnswer::Connect => AnswerClass::Connect,
-            NoAnswer::Timeout => AnswerClass::Timeout,
-            NoAnswer::Reset => AnswerClass::Reset,
-            NoAnswer::BadUrl | NoAnswer::BadAnswer | NoAnswer::Other | NoAnswer::NotAllowed => AnswerClass::Other,
-        },
-    }
 }

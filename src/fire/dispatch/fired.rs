@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::core::due::DueAttempt;
+use crate::core::flow::flow_key_of;
 use crate::core::form::result_body;
 use crate::core::retry::{RetryPolicy, TargetAnswer};
 use crate::core::schedule::Timetable;
@@ -22,6 +23,7 @@ pub(super) struct Fired {
     /// How long the task is kept after its end, in milliseconds.
     pub(super) retention_ms: u64,
     pub(super) url: Arc<str>,
+    pub(super) flow: Option<String>,
     pub(super) method: Method,
     pub(super) headers: Arc<[(String, String)]>,
     pub(super) body: Bytes,
@@ -47,6 +49,7 @@ impl Fired {
         let json = ("content-type".to_owned(), "application/json".to_owned());
         Self {
             url: self.on_result.clone().unwrap_or_default(),
+            flow: None,
             method: Method::Post,
             headers: [json].into(),
             body: body.unwrap_or_default().into(),
@@ -55,6 +58,10 @@ impl Fired {
             is_once: false,
             ..self
         }
+    }
+
+    pub(super) fn flow_key(&self) -> String {
+        flow_key_of(&self.id, self.flow.as_deref(), &self.url)
     }
 
     /// When the next fire of the schedule starts, if it waits for the outcome of this attempt's fire.

@@ -80,6 +80,8 @@ HELP xcron_log_batch_bytes Bytes written for one sync of the log.
 TYPE xcron_log_batch_bytes histogram
 HELP xcron_log_sync_seconds Time of one sync of the log.
 TYPE xcron_log_sync_seconds histogram
+HELP xcron_log_latest_sync_us Time of the latest sync of the log, in microseconds.
+TYPE xcron_log_latest_sync_us gauge
 HELP xcron_proposal_batch_ops Operations in one log entry.
 TYPE xcron_proposal_batch_ops histogram
 HELP xcron_snapshots_sent Snapshots of groups that another node has installed.

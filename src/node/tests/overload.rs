@@ -28,6 +28,7 @@ fn api_of(node: &Node) -> api::ApiState {
         directory: node.directory.clone(),
         cluster: Arc::new(node.cluster.clone()),
         operations: Arc::default(),
+        forecast: Arc::default(),
         clock: node.clock.clone(),
         entropy: node.entropy.clone(),
         readiness: watch::channel(Readiness::Ready).1,

@@ -1,7 +1,7 @@
 //! A real browser, driven through chromedriver: Debian's `chromium`, if the machine has it.
 
+use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -28,14 +28,19 @@ pub struct Browser {
     driver: Child,
     client: Client,
     session: String,
+    _files: tempfile::TempDir,
 }
 
 impl Browser {
     /// `None` if the machine has no such browser.
     pub async fn start() -> Option<Self> {
         let address = free_address();
+        let files = tempfile::tempdir().expect("a temporary directory");
         let driver = Command::new("chromedriver")
             .arg(format!("--port={}", address.port()))
+            .process_group(0)
+            .env("TMPDIR", files.path())
+            .env("HOME", files.path())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
@@ -47,6 +52,7 @@ impl Browser {
             driver,
             client: Client::new(address),
             session: String::new(),
+            _files: files,
         };
         let mut arguments = ARGUMENTS.to_vec();
         if rustix::process::geteuid().is_root() {
@@ -76,6 +82,11 @@ impl Browser {
     }
 
     async fn ask(&mut self, path: &str, body: Value) -> Value {
+        let answer = self.try_ask(path, &body).await;
+        answer.unwrap_or_else(|error| panic!("{path} {body}: {error}"))
+    }
+
+    async fn try_ask(&mut self, path: &str, body: &Value) -> Result<Value, Value> {
         let path = format!("/session/{}/{path}", self.session);
         let answer = self
             .client
@@ -83,8 +94,11 @@ impl Browser {
             .await
             .expect("the driver answers");
         let answer: Value = serde_json::from_slice(&answer.body).expect("JSON");
-        assert!(answer["value"]["error"].is_null(), "{path} {body}: {answer}");
-        answer["value"].clone()
+        if answer["value"]["error"].is_null() {
+            Ok(answer["value"].clone())
+        } else {
+            Err(answer)
+        }
     }
 
     pub async fn open(&mut self, url: &str) {
@@ -100,29 +114,44 @@ impl Browser {
         .await
     }
 
-    /// Presses the first element that this selector finds.
+    /// Clicks on the first element that this selector finds.
     pub async fn press(&mut self, selector: &str) {
-        self.value(&format!("document.querySelector({}).click()", json!(selector)))
-            .await;
+        self.on_element(selector, "click", json!({})).await;
     }
 
-    /// Waits until the expression is true.
-    pub async fn until(&mut self, expression: &str) {
-        eventually(&format!("in the browser: {expression}"), async || {
-            (self.value(expression).await == true).then_some(())
+    /// Types into it.
+    pub async fn write(&mut self, selector: &str, text: &str) {
+        self.on_element(selector, "value", json!({ "text": text })).await;
+    }
+
+    /// Waits until a person could do it: the element may not be there yet, or be hidden.
+    async fn on_element(&mut self, selector: &str, action: &str, body: Value) {
+        eventually(&format!("{selector} can be used"), async || {
+            let found = self
+                .try_ask("element", &json!({"using": "css selector", "value": selector}))
+                .await
+                .ok()?;
+            let element = found.as_object()?.values().next()?.as_str()?;
+            self.try_ask(&format!("element/{element}/{action}"), &body).await.ok()
         })
         .await;
     }
 
-    /// Whether the expression becomes true soon.
-    pub async fn soon(&mut self, expression: &str) -> bool {
-        for _ in 0..60 {
-            if self.value(expression).await == true {
-                return true;
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        false
+    /// Waits until the expression is true. It may fail while the browser goes to another page.
+    pub async fn until(&mut self, expression: &str) {
+        let script = json!({"script": format!("return Boolean({expression})"), "args": []});
+        eventually(&format!("in the browser: {expression}"), async || {
+            (self.try_ask("execute/sync", &script).await.ok()? == true).then_some(())
+        })
+        .await;
+    }
+
+    /// Waits until this text is visible in the element.
+    pub async fn shows(&mut self, selector: &str, text: &str) {
+        self.until(&format!(
+            "document.querySelector({selector:?}).innerText.includes({text:?})"
+        ))
+        .await;
     }
 
     /// The addresses that the browser has asked, and what pages have complained of.
@@ -147,9 +176,9 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // The driver ends its browser on this signal, and not when it is killed.
+        // The browser outlives its driver, so their whole process group is ended.
         let id = rustix::process::Pid::from_child(&self.driver);
-        let _ = rustix::process::kill_process(id, rustix::process::Signal::TERM);
+        let _ = rustix::process::kill_process_group(id, rustix::process::Signal::KILL);
         drop(self.driver.wait());
     }
 }

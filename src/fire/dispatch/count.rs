@@ -1,0 +1,60 @@
+//! Counts the end of an attempt: in the metrics, in the node's activity, and for the health of its target. Called by `attempt.rs`.
+
+use crate::core::reason::{NoAnswer, Reason};
+use crate::core::retry::TargetAnswer;
+use crate::core::target::Target;
+use crate::fire::dispatch::Dispatcher;
+use crate::fire::metrics::AnswerClass;
+use crate::fire::queues::Reaction;
+
+impl Dispatcher {
+    /// `attempt` counts from 1.
+    pub(super) fn count(&self, target: Target, attempt: u16, lateness_ms: u64, answer: &TargetAnswer) {
+        let parts = &self.0.parts;
+        parts.metrics.attempted(lateness_ms, attempt);
+        parts.metrics.answers.inc(class(answer));
+        if let Some(reaction) = reaction(answer) {
+            self.0.queues.lock().record_reaction(target, reaction);
+        }
+        let reason = match *answer {
+            TargetAnswer::Status { code, .. } => Reason::Http(code),
+            TargetAnswer::None { kind } => Reason::None(kind),
+        };
+        let (now_ms, lateness_ms) = (parts.trusted_clock.best_ms(), (attempt == 1).then_some(lateness_ms));
+        self.0.recorder.lock().end(now_ms, reason.label(), lateness_ms);
+    }
+}
+
+/// What a result tells about the health of the target. A broken connection tells nothing.
+fn reaction(answer: &TargetAnswer) -> Option<Reaction> {
+    use NoAnswer::{
+        BadAnswer, BadUrl, Connect, ConnectTimeout, Dns, NotAllowed, Other, Refused, Reset, Timeout, Tls, Unreachable,
+    };
+    match answer {
+        TargetAnswer::Status { code: 429 | 503, .. } => Some(Reaction::TooMuch),
+        TargetAnswer::Status { .. } => Some(Reaction::Answer),
+        TargetAnswer::None {
+            kind: Dns | Refused | Unreachable | Tls | ConnectTimeout | Connect | Timeout,
+        } => Some(Reaction::Silence),
+        TargetAnswer::None {
+            kind: Reset | BadAnswer | BadUrl | Other | NotAllowed,
+        } => None,
+    }
+}
+
+fn class(answer: &TargetAnswer) -> AnswerClass {
+    match answer {
+        TargetAnswer::Status { code, .. } => AnswerClass::of_status(*code),
+        TargetAnswer::None { kind } => match kind {
+            NoAnswer::Dns
+            | NoAnswer::Refused
+            | NoAnswer::Unreachable
+            | NoAnswer::Tls
+            | NoAnswer::ConnectTimeout
+            | NoAnswer::Connect => AnswerClass::Connect,
+            NoAnswer::Timeout => AnswerClass::Timeout,
+            NoAnswer::Reset => AnswerClass::Reset,
+            NoAnswer::BadUrl | NoAnswer::BadAnswer | NoAnswer::Other | NoAnswer::NotAllowed => AnswerClass::Other,
+        },
+    }
+}
