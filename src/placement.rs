@@ -335,6 +335,9 @@ fn replicas(members: &Members, standing: &Standing) -> Vec<Replica> {
 }
 
 async fn take(group: &Group, step: &Step, mode: TransferMode, standing: &Standing) -> Result<(), ChangeError> {
+    if matches!(step, Step::SetVoters { .. } | Step::RemoveLearner(_)) {
+        group.call_the_roll(standing).await?;
+    }
     match step {
         Step::Wait => Ok(()),
         Step::AddLearner(node) => group.add_learner(*node).await,

@@ -31,6 +31,7 @@ pub mod proposer;
 mod records;
 pub mod recover;
 mod removal;
+mod roll_call;
 mod runtime;
 pub mod serve;
 mod shorten;

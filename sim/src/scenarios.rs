@@ -43,6 +43,7 @@ scenarios! {
     at_most_once_under_every_fault(three): "no target gets a fire twice, whatever happens to its leader";
     growth_with_node_crashes(five): "one node becomes five under load, while some are killed";
     drain_during_load(|seed| Options::without_faults(seed, 4)): "a node is drained without an effect on clients";
+    drain_just_after_a_crash(three): "a node is drained before anybody knows that another one is dead";
     snapshot_to_a_lagging_node_during_partition(three): "a node that missed much catches up over one link that fails";
     low_water_marks_after_a_pause(low_water_marks_after_a_pause::options):
         "a node receives missed entries while it raises its low-water marks";
