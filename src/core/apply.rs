@@ -129,6 +129,7 @@ impl<'v, V: View> Batch<'v, V> {
             Op::Create(create) => self.create(create, 0),
             Op::CreateDelayed(create, delay_ms) => self.create(create, *delay_ms),
             Op::Replace(replace) => self.replace(replace, 0),
+            Op::Amend(amend) => self.amend(amend),
             Op::ReplaceDelayed(replace, delay_ms) => self.replace(replace, *delay_ms),
             Op::Delete(delete) => self.delete(delete),
             Op::Claim(claim) => self.claim(claim),

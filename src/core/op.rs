@@ -64,6 +64,8 @@ pub enum Op<'a> {
     CreateDelayed(#[serde(borrow)] Create<'a>, u64),
     /// Replaces a definition by one with such a delay.
     ReplaceDelayed(#[serde(borrow)] Replace<'a>, u64),
+    #[serde(borrow)]
+    Amend(Amend<'a>),
 }
 
 impl Op<'_> {
@@ -72,6 +74,7 @@ impl Op<'_> {
         match self {
             Self::Create(create) | Self::CreateDelayed(create, _) => Some(&create.task),
             Self::Replace(replace) | Self::ReplaceDelayed(replace, _) => Some(&replace.task),
+            Self::Amend(amend) => Some(&amend.task),
             _ => None,
         }
     }
@@ -80,6 +83,7 @@ impl Op<'_> {
     pub fn ends_fires_of(&self) -> Option<TaskKey> {
         match self {
             Self::Replace(replace) | Self::ReplaceDelayed(replace, _) => Some(replace.key),
+            Self::Amend(amend) => Some(amend.key),
             Self::Delete(delete) => Some(delete.key),
             Self::Claim(claim) => Some(claim.of.key),
             Self::Settle(settle) => Some(settle.of.key),
@@ -120,6 +124,7 @@ pub fn needs(op: &Op<'_>) -> u16 {
         | Op::Redrive(_)
         | Op::SkipNext(_)
         | Op::Edit(_)
+        | Op::Amend(_)
         | Op::CreateDelayed(..)
         | Op::ReplaceDelayed(..) => FIRST,
     };
@@ -194,6 +199,21 @@ pub struct Replace<'a> {
     /// Set if the progress of the task goes on: `due_ms` was taken from it, or its runs count. It must not have changed since. Otherwise
     /// the runs are counted from 0.
     pub seen: Option<Seen>,
+}
+
+/// Replaces the definition of a task whose schedule is over, and leaves it so. Its failed fires can then be sent with the new content.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Amend<'a> {
+    pub key: TaskKey,
+    /// The encoded task, with its new revision.
+    #[serde(borrow, serialize_with = "raw_cow")]
+    pub task: Cow<'a, [u8]>,
+    /// The new revision: one more than the old one.
+    pub revision: u32,
+    pub target: Target,
+    pub stamp: Stamp,
+    /// When its record is dropped if this ends its last open fire, in milliseconds since the Unix epoch.
+    pub expire_ms: u64,
 }
 
 /// The progress of a task when a decision was made.

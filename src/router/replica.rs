@@ -245,7 +245,7 @@ impl Replicas {
             checked.map_err(Refusal::Quota)?;
         }
         let mut adds = written.is_new;
-        if !adds && op.task().is_some() {
+        if !adds && matches!(op, Op::Replace(_) | Op::ReplaceDelayed(..)) {
             let state = group.store().state(request.id.key())?;
             adds = state.is_some_and(|state| state.life == Life::Finished);
         }

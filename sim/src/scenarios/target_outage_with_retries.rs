@@ -1,7 +1,7 @@
 //! Some targets are unreachable when their tasks are due, and come back before the last retry. One does not: its failed fires are
 //! sent again later. A leader crashes between two attempts.
 
-use crate::history::{Answered, Attempt, Call};
+use crate::history::{Answered, Attempt, Call, Task};
 use crate::stage::{Act, Stage, once};
 
 /// Tasks of each kind.
@@ -48,6 +48,8 @@ pub(super) async fn play(stage: Stage) {
         }
     }
     stage.targets.set_outage("lost", false);
+    // The URL of one is corrected first.
+    client.update(Task { body: r#"{"corrected":true}"#.into(), ..once("lost-0", second, "http://ok.test/") }, None).await;
     for (id, fire_id) in client.failed_fires().await {
         if id.starts_with("lost") {
             client.call(Call::Redrive { id, fire_id }).await;
@@ -59,5 +61,7 @@ pub(super) async fn play(stage: Stage) {
         let is_sent_again = attempts.last().is_some_and(|last| last.trigger == "redrive" && is_ok(last));
         stage.demand(is_sent_again, &format!("a failed fire reaches the target at last: {attempts:?}"));
     }
+    let is_corrected = stage.attempts("lost-0").iter().filter(|attempt| attempt.url == "http://ok.test/").count() == 1;
+    stage.demand(is_corrected, "a corrected task is sent once, to its new URL");
     stage.recover(20_000).await;
 }

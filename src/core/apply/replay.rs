@@ -1,12 +1,13 @@
 //! The operations of clients on single due times: a backfill fires those of the past once more, a redrive sends a failed fire again,
-//! and a skip leaves the next one out.
+//! an amendment corrects the task before that, and a skip leaves the next one out.
 
-use crate::core::apply::fire::{finish_if_done, skip};
+use crate::core::apply::fire::{cancel_results, finish_if_done, skip};
 use crate::core::apply::write::{answered, is_done, pass, queue};
-use crate::core::apply::{Batch, View};
-use crate::core::op::{Backfill, Redrive, Reply, SkipNext};
+use crate::core::apply::{Batch, TaskChange, View};
+use crate::core::op::{Amend, Backfill, Redrive, Reply, SkipNext};
 use crate::core::reason::Reason;
-use crate::core::task::{FireKey, TaskState, Trigger};
+use crate::core::stored::extract_of;
+use crate::core::task::{FireKey, Life, TaskState, Trigger};
 use crate::limits::REPLAYS_MAX;
 
 impl<V: View> Batch<'_, V> {
@@ -50,6 +51,29 @@ impl<V: View> Batch<'_, V> {
         let again = fire.again(revision, state.next_number());
         queue(state, again, redrive.stamp.at_ms);
         answered(state, redrive.stamp);
+        Ok(Reply::Done)
+    }
+
+    /// Open fires go on with the new content, as after any update that keeps the schedule.
+    pub(super) fn amend(&mut self, amend: &Amend<'_>) -> Result<Reply, V::Error> {
+        let (touched, tally) = self.touch(amend.key)?;
+        let found = touched.live(amend.revision.saturating_sub(1));
+        let Some(state) = found.filter(|state| state.next_due_ms.is_none()) else {
+            return Ok(Reply::Changed);
+        };
+        let extract = extract_of(&amend.task);
+        if extract.on_result.is_none() {
+            cancel_results(state, amend.stamp.at_ms, Reason::Updated, tally);
+        }
+        (state.revision, state.target, state.extract) = (amend.revision, amend.target, extract);
+        state.carried = state.carried.saturating_add(1);
+        if state.life == Life::Pending {
+            finish_if_done(state, amend.expire_ms);
+        }
+        answered(state, amend.stamp);
+        touched.task = TaskChange::Put(amend.task.to_vec());
+        touched.is_cancelled = true;
+        tally.updated += 1;
         Ok(Reply::Done)
     }
 

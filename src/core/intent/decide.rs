@@ -10,14 +10,15 @@ use crate::core::apply::View;
 use crate::core::form::read;
 use crate::core::form::schedule::first_due;
 use crate::core::intent::{Condition, Intent, Rejection, Request, Written};
-use crate::core::op::{Create, Delete, Op, Passed, Replace, Seen, Stamp};
+use crate::core::op::{Create, Delete, Op, Passed, Stamp};
 use crate::core::schedule::{Seed, Timetable};
 use crate::core::stored;
 use crate::core::target::{target_in, target_of};
-use crate::core::task::{Callback, Definition, Life, Schedule, Task, TaskState, Trigger};
+use crate::core::task::{Callback, Definition, Life, Schedule, Task, TaskState};
 use crate::id::TaskKey;
 use crate::limits::RECEIVED_BEFORE_MS_MAX;
 
+mod update;
 mod with_task;
 
 /// The leader's time and settings for one decision.
@@ -170,137 +171,6 @@ impl<V: View> Decider<'_, V> {
         }
         self.first_due(definition, self.at.now_ms, 0)?;
         Err(Rejection::Taken.into())
-    }
-
-    fn put(&self, definition: &Definition, condition: Condition, state: &TaskState) -> Decided<V> {
-        let task = self.task(state)?;
-        let definition = &without_hidden(definition, Some(&task.definition))?;
-        // Without a revision, the client asks for a result, not for a change: if the task is the same already, nothing is done. A
-        // periodic task that has ended before its schedule was over starts again. A one-shot that has fired at this instant does not fire
-        // again.
-        let is_once = !definition.schedule.is_periodic();
-        let is_done = match condition {
-            Condition::None => {
-                is_once || state.life == Life::Pending || self.next_due(definition, &task, state).is_err()
-            }
-            Condition::Revision(replaced) => replaced.checked_add(1) == Some(state.revision),
-            Condition::Absent => state.revision == 1,
-        };
-        if is_done && task.definition.is_same(definition) {
-            return Ok(Decision::Already(written(state.revision)));
-        }
-        check(condition, state.revision)?;
-        let due = self.due_after_update(definition, &task, state, true)?;
-        self.replace(task, definition, due, state)
-    }
-
-    fn patch(&self, patch: &str, condition: Condition, state: &TaskState) -> Decided<V> {
-        let task = self.task(state)?;
-        let patched = read::patched(&task.definition, patch, self.at.now_ms);
-        let (patched, has_schedule) = patched.map_err(Rejection::Invalid)?;
-        let patched = &without_hidden(&patched, Some(&task.definition))?;
-        let is_same = patched.is_same(&task.definition);
-        let is_repeated = matches!(condition, Condition::Revision(old) if old.checked_add(1) == Some(state.revision));
-        if !(is_same && is_repeated) {
-            check(condition, state.revision)?;
-        }
-        if is_same {
-            return Ok(Decision::Already(written(state.revision)));
-        }
-        let due = self.due_after_update(patched, &task, state, has_schedule)?;
-        self.replace(task, patched, due, state)
-    }
-
-    /// The next due time of a new revision, and the progress for which it was decided if that goes on. It does if the schedule stays.
-    /// But if the client names the schedule (`is_named`), a countdown begins again, and a one-shot that was moved is due at its instant.
-    fn due_after_update(
-        &self,
-        definition: &Definition,
-        old: &Task,
-        state: &TaskState,
-        is_named: bool,
-    ) -> Result<(u64, Option<Seen>), Rejection> {
-        let stays = (&definition.schedule, &definition.bounds) == (&old.definition.schedule, &old.definition.bounds);
-        let begins_again = is_named
-            && match definition.schedule {
-                Schedule::After { .. } => true,
-                Schedule::Once { .. } => state.is_touched,
-                Schedule::Cron { .. } | Schedule::Every { .. } | Schedule::Any(_) => false,
-            };
-        let kept_ms = if stays && !begins_again {
-            self.kept_due(old, state)?
-        } else {
-            None
-        };
-        match kept_ms {
-            Some(due_ms) => Ok((due_ms, Some(Seen::of(state)))),
-            None => self.next_due(definition, old, state),
-        }
-    }
-
-    /// The due time that stays when the schedule does. It may have come already: then its fire goes on with the new content. `None`:
-    /// take the next one of the schedule.
-    fn kept_due(&self, old: &Task, state: &TaskState) -> Result<Option<u64>, Rejection> {
-        if let Some(due_ms) = state.next_due_ms {
-            // Those that have passed during a pause are skipped.
-            let passed = self.passed(old, state)?;
-            return Ok(passed.map_or(Some(due_ms), |passed| passed.next_due_ms));
-        }
-        let mut live = state.live.iter();
-        match live.find(|live| live.fire.trigger == Trigger::Schedule) {
-            Some(last) => Ok(Some(last.fire.due_ms)),
-            None if old.definition.schedule.is_periodic() => Ok(None),
-            None => Err(Rejection::Finished),
-        }
-    }
-
-    /// The first due time of a new revision. One that was fired before is not fired again. If the schedule stays and has a limit of
-    /// runs, those before count: then the task must not have made progress when this is applied.
-    fn next_due(
-        &self,
-        definition: &Definition,
-        old: &Task,
-        state: &TaskState,
-    ) -> Result<(u64, Option<Seen>), Rejection> {
-        let Definition { schedule, bounds, .. } = definition;
-        let runs_max = u64::from(bounds.runs_max);
-        let stays = (schedule, bounds) == (&old.definition.schedule, &old.definition.bounds);
-        let counts_on = runs_max != 0 && stays;
-        if counts_on && state.begun >= runs_max {
-            return Err(Rejection::Finished);
-        }
-        let due = self.first_due(definition, old.created_ms, state.latest_due_ms().unwrap_or(0));
-        let due_ms = due.map_err(|rejection| match rejection {
-            // The client has not touched it.
-            Rejection::BadSchedule(_) if stays => Rejection::Finished,
-            other => other,
-        })?;
-        Ok((due_ms, counts_on.then(|| Seen::of(state))))
-    }
-
-    /// `due`: the first due time of the new revision; and the state that it was decided for, if the task's progress goes on.
-    fn replace(&self, old: Task, definition: &Definition, due: (u64, Option<Seen>), state: &TaskState) -> Decided<V> {
-        let passed = self.passed(&old, state)?;
-        let task = Task {
-            definition: definition.clone(),
-            revision: old.revision.saturating_add(1),
-            ..old
-        };
-        let replace = Replace {
-            key: task.id.key(),
-            task: stored::encode_task(&task).into(),
-            revision: task.revision,
-            due_ms: due.0,
-            target: target_in(task.id.other_namespace(), &definition.callback.url),
-            passed,
-            stamp: self.stamp(),
-            seen: due.1,
-        };
-        let op = match self.delay_ms(definition) {
-            0 => Op::Replace(replace),
-            delay_ms => Op::ReplaceDelayed(replace, delay_ms),
-        };
-        Ok(Decision::Propose(op, written(task.revision)))
     }
 
     fn delete(&self, condition: Condition, state: &TaskState) -> Decided<V> {

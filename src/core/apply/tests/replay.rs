@@ -1,7 +1,8 @@
 //! Backfills, redrives and skipped due times.
 
 use super::*;
-use crate::core::op::{Backfill, Redrive, SkipNext};
+use crate::core::op::{Amend, Backfill, Redrive, SkipNext};
+use crate::core::task::testing;
 
 fn redrive(fire: FireKey, request: u128) -> Op<'static> {
     Op::Redrive(Redrive {
@@ -48,6 +49,33 @@ fn a_failed_fire_is_sent_again_once_with_its_id() {
     assert_eq!(state.failed[0].fire.id(key("a"), 1), fire.id(key("a"), 1));
     assert_eq!(model.one(redrive(state.failed[0].fire, 7)), Reply::Done);
     model.check();
+}
+
+#[test]
+fn an_amended_task_stays_finished_and_keeps_its_failed_fire() {
+    let corrected = Task {
+        revision: 2,
+        ..testing::task("a", testing::once(100, "http://y/"))
+    };
+    let amend = Op::Amend(Amend {
+        key: key("a"),
+        task: stored::encode_task(&corrected).into(),
+        revision: 2,
+        target: Target([7; 16]),
+        stamp: stamp(9, 1_000),
+        expire_ms: 1,
+    });
+    assert_eq!(led_with_task().one(amend.clone()), Reply::Changed, "it has a due time");
+    let model = failed();
+    let before = model.state_of("a");
+    assert_eq!(model.apply(&[amend.clone(), amend]).0, [Reply::Done, Reply::Changed]);
+    model.check();
+    let after = model.state_of("a");
+    assert_eq!(
+        (after.revision, after.life, after.target),
+        (2, Life::Finished, Target([7; 16]))
+    );
+    assert_eq!((after.failed, after.expire_ms), (before.failed, before.expire_ms));
 }
 
 #[test]

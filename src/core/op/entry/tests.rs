@@ -5,8 +5,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::core::directory::Edit;
 use crate::core::op::{
-    AttemptResult, Backfill, Claim, Create, Delete, FireRef, Passed, Pause, Redrive, Replace, Reschedule, Resume, Run,
-    Seen, Settle, SkipNext, Skipped, Stamp, Touch,
+    Amend, AttemptResult, Backfill, Claim, Create, Delete, FireRef, Passed, Pause, Redrive, Replace, Reschedule,
+    Resume, Run, Seen, Settle, SkipNext, Skipped, Stamp, Touch,
 };
 use crate::core::reason::Reason;
 use crate::core::target::Target;
@@ -118,6 +118,17 @@ fn changes() -> Vec<Frozen> {
                 expire_ms: 4,
             }),
             "09 K 01 0101020103 0506 04",
+        ),
+        (
+            Op::Amend(Amend {
+                key: KEY,
+                task: vec![7].into(),
+                revision: 2,
+                target: Target([0xb0; 16]),
+                stamp,
+                expire_ms: 4,
+            }),
+            "12 K 0107 02 T 0506 04",
         ),
         (
             Op::Run(Run {
