@@ -132,6 +132,8 @@ pub enum Call {
     Pause(String),
     /// `POST /v1/tasks/{id}/resume`.
     Resume(String),
+    /// `POST /v1/tasks/{id}/run`.
+    Run(String),
     /// `POST /v1/tasks/{id}/touch`: moves the due time of a one-shot.
     Touch {
         /// The task.
@@ -174,6 +176,7 @@ impl Call {
             Self::Create(task) | Self::Update { task, .. } | Self::Patch { task, .. } => &task.id,
             Self::Pause(id)
             | Self::Resume(id)
+            | Self::Run(id)
             | Self::Touch { id, .. }
             | Self::Backfill { id, .. }
             | Self::Redrive { id, .. }

@@ -102,6 +102,8 @@ impl Operator {
     /// Compares what every node knows with the changes. The cluster must be healed.
     pub async fn check(&mut self) {
         self.stage.sleep_ms(KNOWN_MS).await;
+        // Its old connection may lead to a node that has lost its power since.
+        self.client.hang_up();
         if !self.set.is_empty() {
             self.stage.reach("the directory was changed during faults");
         }

@@ -2,6 +2,7 @@
 //!
 //! Changes to nodes happen between two simulation steps, all others immediately.
 
+mod bulk;
 mod client;
 mod look;
 

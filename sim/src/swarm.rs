@@ -34,6 +34,7 @@ pub const SOMETIMES: &[&str] = &[
     "a restart of all others while a node was down",
     "a node that was drained",
     "another secret",
+    "a bulk action was done",
     "an attempt withdrawn after it had connected",
     "a restored backup that was refused",
     "the directory was changed during faults",

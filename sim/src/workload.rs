@@ -318,8 +318,12 @@ impl Worker {
         self.client.call(change).await;
     }
 
-    /// Fires due times of an own task once more, skips its next one, or sends a failed fire of any task again.
+    /// Fires due times of an own task once more, runs it, skips its next one, sends a failed fire of any task again, or changes tasks in
+    /// bulk.
     async fn replay(&mut self) {
+        if self.replays.chance(250) {
+            return self.bulk().await;
+        }
         if self.replays.chance(400) {
             let failed = self.client.failed_fires().await;
             if failed.is_empty() {
@@ -338,13 +342,30 @@ impl Worker {
         }
         let id = periodic[self.replays.index(periodic.len())].clone();
         let to = self.stage.now_secs();
-        let call = if self.replays.chance(500) {
+        let call = if self.replays.chance(300) {
+            Call::Run(id)
+        } else if self.replays.chance(500) {
             let from = to - self.replays.within(60..400);
             Call::Backfill { id, from, to }
         } else {
             Call::SkipNext(id)
         };
         self.client.call(call).await;
+    }
+
+    /// Pauses, resumes or runs one shared task or all of them, by a filter, and looks at one afterwards.
+    async fn bulk(&mut self) {
+        let one = format!("shared-{}", self.replays.index(SHARED_IDS));
+        let prefix = if self.replays.chance(200) { "shared-" } else { &one };
+        let (action, call): (_, fn(String) -> Call) = match self.replays.within(0..3) {
+            0 => ("pause", Call::Pause),
+            1 => ("resume", Call::Resume),
+            _ => ("run", Call::Run),
+        };
+        let ids = (0..SHARED_IDS).map(|number| format!("shared-{number}"));
+        let calls = ids.filter(|id| id.starts_with(prefix)).map(call).collect();
+        self.client.bulk(action, prefix, calls).await;
+        self.client.show(&one).await;
     }
 
     async fn query(&mut self) {

@@ -171,6 +171,7 @@ async fn use_tasks(number: u64, round: Arc<Round>, shared: Arc<Shared>, mut rand
             18 => Call::Pause,
             19 => Call::Resume,
             20 => Call::Touch(random.random_range(0..LATER_MAX)),
+            21 => Call::Run,
             _ => Call::Query,
         };
         let id = task_id(round.number, task);
@@ -223,6 +224,7 @@ async fn make(client: &mut Client, number: u64, id: &str, call: Call, histories:
         }
         Call::Pause => client.act(id, "pause", "{}").await,
         Call::Resume => client.act(id, "resume", "{}").await,
+        Call::Run => client.act(id, "run", "{}").await,
         Call::Touch(later) => client.act(id, "touch", format!(r#"{{"at":"{FAR}{later}Z"}}"#)).await,
         Call::Delete => client.delete(id).await,
         Call::Query => client.query(id).await,

@@ -134,8 +134,14 @@ fn numbers(task: &Task, spec: Option<&StoredTask>, state: &TaskState) -> Option<
     let known = state.dues_past + u64::from(state.next_due_ms.is_some());
     if let When::Once(second) = task.when {
         let is_its = |at_ms: u64| at_ms == second * 1_000;
-        let dues = state.live.iter().map(|live| live.fire.due_ms).chain(state.next_due_ms);
-        let mut dues = dues.chain(state.outcomes.iter().map(|outcome| outcome.fire.due_ms));
+        let fires = state
+            .live
+            .iter()
+            .map(|live| live.fire)
+            .chain(state.outcomes.iter().map(|outcome| outcome.fire));
+        // A manual fire has the instant of its request. I30 counts those.
+        let fires = fires.filter(|fire| fire.trigger != Trigger::Manual);
+        let mut dues = fires.map(|fire| fire.due_ms).chain(state.next_due_ms);
         let is_right = known == 1 && dues.all(is_its);
         return (!is_right).then(|| format!("a one-shot of {second} s has {known} dues"));
     }

@@ -68,6 +68,7 @@ impl<'a> Contents<'a> {
             }
             Call::Pause(_) => linear::Call::Pause,
             Call::Resume(_) => linear::Call::Resume,
+            Call::Run(_) => linear::Call::Run,
             Call::Touch { later, .. } => linear::Call::Touch(*later),
             // They change nothing that a query shows.
             Call::Backfill { .. } | Call::Redrive { .. } | Call::SkipNext(_) => return None,

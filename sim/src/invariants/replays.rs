@@ -1,7 +1,7 @@
 //! I30: a due time of the past is fired once more only if a client has asked for it, and then it is, each time with a new id. A failed
-//! fire that is sent again has the id that it had.
+//! fire that is sent again has the id that it had. A request to run a task now makes one fire.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{Attempt, Call, CallResult, Violation};
 use crate::invariants::facts::{Facts, Run, broken, describe_attempt, due, ms, wall_ms};
@@ -17,7 +17,7 @@ const LATE_US: u64 = 20_000_000;
 pub fn check(run: &Run<'_>) -> Vec<Violation> {
     let mut found = Vec::new();
     for facts in run.tasks.values() {
-        let what = unasked(facts).or_else(|| lost(run, facts));
+        let what = unasked(facts).or_else(|| lost(run, facts)).or_else(|| runs(run, facts));
         found.extend(what.map(|what| broken(NAME, facts.id, what)));
     }
     found
@@ -35,6 +35,7 @@ fn unasked(facts: &Facts<'_>) -> Option<String> {
                 attempt.trigger == "backfill" && (*from..*to).contains(&(attempt.due_ms / 1_000))
             }
             Call::Redrive { fire_id, .. } => attempt.trigger == "redrive" && *fire_id == attempt.fire_id,
+            Call::Run(_) => attempt.trigger == "manual",
             _ => false,
         };
         let what = if attempt.is_scheduled() {
@@ -52,6 +53,24 @@ fn unasked(facts: &Facts<'_>) -> Option<String> {
     })
 }
 
+/// More manual fires than requests for them, or fewer than were acknowledged. Not for tasks with updates, which change the ids of fires.
+fn runs(run: &Run<'_>, facts: &Facts<'_>) -> Option<String> {
+    let (_, task) = facts.acked().filter(|_| !facts.is_updated())?;
+    let manual = facts.replays.iter().filter(|attempt| attempt.trigger == "manual");
+    let made = manual.map(|attempt| &attempt.fire_id).collect::<BTreeSet<_>>().len();
+    let asked = || facts.asked(|call| matches!(call, Call::Run(_)));
+    let is_reliable = !task.at_most_once && task.url.starts_with("http://ok");
+    let owed = asked().filter(|op| is_reliable && op.result == CallResult::Done && !is_excused(run, facts, op.to_us));
+    let wanted = owed.count()..=asked().count();
+    (!wanted.contains(&made)).then(|| format!("{made} manual fires, and {wanted:?} were asked for"))
+}
+
+/// Whether the run or the task has ended before a fire had to be made that was acknowledged at this time.
+fn is_excused(run: &Run<'_>, facts: &Facts<'_>, acked_us: u64) -> bool {
+    let promised_us = acked_us.max(run.history.healed_us + RECOVERY_US) + LATE_US;
+    promised_us > run.history.ended_us || facts.is_deleted_by(promised_us) || facts.is_stopped_by(promised_us)
+}
+
 /// A due time of an acknowledged backfill without an attempt. Only for targets that always answer.
 fn lost(run: &Run<'_>, facts: &Facts<'_>) -> Option<String> {
     let (_, task) = facts.acked()?;
@@ -64,9 +83,6 @@ fn lost(run: &Run<'_>, facts: &Facts<'_>) -> Option<String> {
         let Call::Backfill { from, to, .. } = &op.call else {
             return None;
         };
-        let promised_us = op.to_us.max(run.history.healed_us + RECOVERY_US) + LATE_US;
-        let is_excused =
-            promised_us > run.history.ended_us || facts.is_deleted_by(promised_us) || facts.is_stopped_by(promised_us);
         // What comes while the request is on its way may be left out.
         let to_ms = (to * 1_000).min(wall_ms(op.from_us).saturating_sub(run.history.skew_ms_max));
         let dues = schedule.dues(from * 1_000 - 1, to_ms);
@@ -75,7 +91,7 @@ fn lost(run: &Run<'_>, facts: &Facts<'_>) -> Option<String> {
             .into_iter()
             .filter(|due_ms| *due_ms < to_ms)
             .find(|due_ms| !is_made(due_ms));
-        let lost = lost.filter(|_| !is_excused)?;
+        let lost = lost.filter(|_| !is_excused(run, facts, op.to_us))?;
         Some(format!(
             "{} was to be fired once more since {}",
             due(lost),

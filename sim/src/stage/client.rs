@@ -59,6 +59,11 @@ impl Client {
         self.node = node;
     }
 
+    /// The next call makes a new connection.
+    pub fn hang_up(&mut self) {
+        self.connection = None;
+    }
+
     /// Makes a call.
     pub async fn call(&mut self, call: Call) -> CallResult {
         let from_us = self.stage.now_us();
@@ -67,6 +72,12 @@ impl Client {
             None
         });
         let result = answer.map_or(CallResult::Unknown, |answer| read(&call, &answer));
+        self.record(call, from_us, result.clone());
+        result
+    }
+
+    /// Notes a call that ends now.
+    pub(super) fn record(&self, call: Call, from_us: u64, result: CallResult) {
         tracing::debug!(client = self.number, node = self.node, ?call, ?result, "call");
         self.stage.recorder.lock().ops.push(Op {
             client: self.number,
@@ -74,9 +85,8 @@ impl Client {
             call,
             from_us,
             to_us: self.stage.now_us(),
-            result: result.clone(),
+            result,
         });
-        result
     }
 
     /// `POST /xcron/createTask`.
@@ -90,7 +100,6 @@ impl Client {
         let items: Vec<String> = tasks.iter().map(with_id).collect();
         let body = format!("[{}]", items.join(","));
         let answer = self.ask_for(Method::POST, "/v1/tasks:batch", body).await;
-        let to_us = self.stage.now_us();
         for (at, task) in tasks.into_iter().enumerate() {
             let call = Call::Create(task);
             let item = answer.as_ref().map(|answer| &answer["results"][at]);
@@ -102,15 +111,7 @@ impl Client {
                 };
                 read_v1(&call, told)
             });
-            tracing::debug!(client = self.number, node = self.node, ?call, ?result, "in a batch");
-            self.stage.recorder.lock().ops.push(Op {
-                client: self.number,
-                node: self.node,
-                call,
-                from_us,
-                to_us,
-                result,
-            });
+            self.record(call, from_us, result);
         }
     }
 
@@ -229,6 +230,7 @@ fn request(call: &Call) -> (Method, String, String) {
         }
         Call::Pause(id) => (Method::POST, format!("/v1/tasks/{id}/pause"), String::new()),
         Call::Resume(id) => (Method::POST, format!("/v1/tasks/{id}/resume"), String::new()),
+        Call::Run(id) => (Method::POST, format!("/v1/tasks/{id}/run"), String::new()),
         Call::Touch { id, second, later } => {
             let body = json!({ "at": rfc3339_ms((second + later) * 1_000) });
             (Method::POST, format!("/v1/tasks/{id}/touch"), body.to_string())

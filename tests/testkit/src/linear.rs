@@ -93,6 +93,8 @@ pub enum Call {
     Pause,
     /// `POST /v1/tasks/{id}/resume`.
     Resume,
+    /// Fires it now, beside its schedule.
+    Run,
     /// `POST /v1/tasks/{id}/touch`.
     Touch(Later),
     /// `deleteTask`.

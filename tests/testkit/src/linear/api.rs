@@ -75,6 +75,7 @@ fn on_task(task: Task, call: Call) -> (Outcome, Task) {
             ..task
         }),
         Call::Touch(later) => done(Task { later, ..task }),
+        Call::Run => done(task),
         Call::Query => (Outcome::Shown(content), task),
         Call::Show => (Outcome::Seen(task), task),
         Call::Delete => unreachable!("it leaves no task"),
