@@ -39,6 +39,7 @@ use crate::api;
 use crate::clock::Clock;
 use crate::cluster::Cluster;
 use crate::config::Config;
+use crate::core::instant::rfc3339_ms;
 use crate::entropy::Entropy;
 use crate::failure::Failure;
 use crate::fire::dispatch::Dispatcher;
@@ -93,7 +94,7 @@ pub async fn run<L: api::Listen, P: net::ListenPeers>(
 ) -> Result<(), NodeError> {
     let mut shutdown = pin!(shutdown);
     let mut renewing = JoinSet::new();
-    let certificate = certificate(&config, &mut renewing)?;
+    let certificate = certificate(&config, &basics, &mut renewing)?;
     let front = Front::start(&config, &basics, certificate, shown, listeners);
     let world = tokio::select! {
         biased;
@@ -141,11 +142,29 @@ pub async fn run<L: api::Listen, P: net::ListenPeers>(
 }
 
 /// Reads the certificate of the API, if there is one, and keeps it up to date.
-fn certificate(config: &Config, renewing: &mut JoinSet<()>) -> Result<Option<api::Certificate>, NodeError> {
+fn certificate(
+    config: &Config,
+    basics: &Basics,
+    renewing: &mut JoinSet<()>,
+) -> Result<Option<api::Certificate>, NodeError> {
     if config.tls_cert_file == Path::new("") {
         return Ok(None);
     }
     let certificate = Arc::new(CertificateFiles::load(&config.tls_cert_file, &config.tls_key_file)?);
+    let (current, metrics, clock) = (certificate.clone(), basics.metrics.api.clone(), basics.clock.clone());
+    renewing.spawn(reload(
+        "clients refuse the API: renew the certificate in tls_cert_file",
+        move || {
+            let Some(expiry_secs) = current.expiry_secs() else {
+                return Ok(());
+            };
+            metrics.certificate_expiry.set(expiry_secs);
+            if expiry_secs < clock.wall_ms() / 1_000 {
+                return Err(format!("it has expired at {}", rfc3339_ms(expiry_secs * 1_000)));
+            }
+            Ok(())
+        },
+    ));
     let current = certificate.clone();
     renewing.spawn(reload("the API goes on with its old certificate", move || {
         current.renew()

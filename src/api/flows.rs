@@ -167,6 +167,8 @@ struct ShownActivity {
     /// `closed`: all is well. `slowed`: it gets fewer requests at a time, after 429, 503 or no answer. `open`: it does not answer, and
     /// gets only probes.
     breaker: &'static str,
+    /// The latest attempt of some node has failed.
+    failing: bool,
 }
 
 impl From<FlowActivity> for ShownActivity {
@@ -176,6 +178,7 @@ impl From<FlowActivity> for ShownActivity {
             in_flight: flow.in_flight,
             waiting: flow.waiting,
             breaker: flow.breaker.name(),
+            failing: flow.is_failing,
         }
     }
 }

@@ -306,7 +306,7 @@ fn service(
         audit,
         clock,
         entropy,
-        ..
+        metrics,
     } = parts;
     move |mut request| {
         slot.set_busy();
@@ -332,7 +332,7 @@ fn service(
         };
         request.extensions_mut().insert(caller);
         request.extensions_mut().insert(context.clone());
-        let mut app = app.clone();
+        let (mut app, metrics) = (app.clone(), metrics.clone());
         Box::pin(async move {
             let mut answer = match refused {
                 Some(refused) => refused,
@@ -342,6 +342,7 @@ fn service(
                 },
             };
             context.finish(&mut answer);
+            metrics.note_status(answer.status());
             Ok(until_end(answer, Busy(slot), revoked))
         })
     }

@@ -182,10 +182,9 @@ impl Dev {
     /// Whether a node may die and nothing is missed: every group is led, and has as many voters as it will get.
     async fn is_settled(&mut self) -> anyhow::Result<bool> {
         let voters = voters(self.nodes.count());
-        let groups = self.cluster().await?.groups;
-        Ok(groups
-            .iter()
-            .all(|group| group.leader.is_some() && group.voters.len() == voters))
+        let status = self.cluster().await?;
+        let mut groups = status.groups.iter().chain(&status.directory);
+        Ok(groups.all(|group| group.leader.is_some() && group.voters.len() >= voters))
     }
 
     fn greeting(&self, pages: &str) -> String {

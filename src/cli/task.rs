@@ -66,7 +66,12 @@ enum Command {
     #[command(alias = "get")]
     Show { id: String },
     /// Tell in words when a task fires, what it waits for, and what became of its latest fires
-    Explain { id: String },
+    Explain {
+        id: String,
+        /// Tell first what became of this due time, such as 2027-01-01T08:00:00Z
+        #[arg(long, value_name = "INSTANT")]
+        due: Option<String>,
+    },
     /// Show the past fires of a task, the newest first
     History(History),
     /// Change what is named, and leave the rest of a task as it is
@@ -120,7 +125,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
             Command::Create(create) => create.run(&api, show).await?,
             Command::List(list) => list.run(&api, show).await?,
             Command::Show { id } => show.one(&api.get(&path(&id, "")?).await?, "id")?,
-            Command::Explain { id } => explain(&api, show, &id).await?,
+            Command::Explain { id, due } => explain(&api, show, &id, due).await?,
             Command::History(history) => history.run(&api, show).await?,
             Command::Due(command) => command.run(&api, show).await?,
             Command::Failed(command) => command.run(&api, show).await?,
@@ -194,8 +199,15 @@ fn path(id: &str, call: &str) -> anyhow::Result<String> {
     Ok(format!("/v1/tasks/{id}{call}"))
 }
 
-async fn explain(api: &Api, show: Show, id: &str) -> anyhow::Result<()> {
-    let answer = api.get(&path(id, "/explain")?).await?;
+async fn explain(api: &Api, show: Show, id: &str, due: Option<String>) -> anyhow::Result<()> {
+    let query = |due: String| {
+        format!(
+            "?due={}",
+            url::form_urlencoded::byte_serialize(due.as_bytes()).collect::<String>()
+        )
+    };
+    let rest = format!("/explain{}", due.map(query).unwrap_or_default());
+    let answer = api.get(&path(id, &rest)?).await?;
     if !show.is_for_people() {
         return show.one(&answer, "id");
     }

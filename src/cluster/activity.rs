@@ -11,11 +11,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::status::{ClusterStatus, node_text};
 use crate::core::activity::{ACTIVITY_SECS, AHEAD_SECS, Attempts, FlowActivity, NodeActivity};
+use crate::core::flow::parts_of;
 use crate::core::instant::rfc3339_ms;
 use crate::id::NodeId;
 
 pub use changes::ClusterChange;
 
+const NAMESPACES_MAX: usize = 50;
 const CHANGES_MAX: usize = 30;
 /// After a longer time without a look, in milliseconds, nobody knows when a change has happened.
 const WATCHED_MS: u64 = 10_000;
@@ -51,6 +53,8 @@ pub struct Activity {
     pub reasons: BTreeMap<String, u64>,
     /// Each of the last 120 whole seconds, the oldest first.
     pub seconds: Vec<Period>,
+    /// Up to 50 namespaces with recent callbacks or with limits of flows, the failing ones first.
+    pub namespaces: Vec<ActiveNamespace>,
     /// The nodes that have answered.
     pub nodes: Vec<NodeDisk>,
     /// The latest elections and moves, the newest first. A node notices them only while somebody asks it for the activity.
@@ -84,6 +88,13 @@ pub struct NodeDisk {
     pub disk_used_bytes: u64,
     /// How long the latest sync of its log has taken, in microseconds.
     pub sync_us: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ActiveNamespace {
+    pub name: String,
+    /// The latest attempt of one of its flows has failed.
+    pub failing: bool,
 }
 
 /// What is kept from one observation to the next.
@@ -146,6 +157,7 @@ impl Observer {
             reasons: minute.reasons,
             seconds: (first_secs..now_secs).map(second).collect(),
             nodes: nodes.iter().map(disk).collect(),
+            namespaces: namespaces(&flows),
             changes: self.changes.clone(),
         };
         Observation {
@@ -162,6 +174,21 @@ impl Observer {
         }
         sum
     }
+}
+
+fn namespaces(flows: &BTreeMap<String, FlowActivity>) -> Vec<ActiveNamespace> {
+    let mut all = BTreeMap::<&str, bool>::new();
+    for (key, flow) in flows {
+        *all.entry(parts_of(key).0).or_default() |= flow.is_failing;
+    }
+    let (failing, well): (Vec<_>, Vec<_>) = all.into_iter().partition(|(_, failing)| *failing);
+    let shown = failing.into_iter().chain(well).take(NAMESPACES_MAX);
+    shown
+        .map(|(name, failing)| ActiveNamespace {
+            name: name.to_owned(),
+            failing,
+        })
+        .collect()
 }
 
 impl Period {

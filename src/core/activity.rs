@@ -100,6 +100,8 @@ pub struct FlowActivity {
     /// Fires in its queue. More may wait in the due index.
     pub waiting: u64,
     pub breaker: Breaker,
+    /// Its latest attempt has failed.
+    pub is_failing: bool,
 }
 
 impl FlowActivity {
@@ -107,6 +109,7 @@ impl FlowActivity {
         self.attempts = self.attempts.saturating_add(other.attempts);
         self.in_flight += other.in_flight;
         self.waiting += other.waiting;
+        self.is_failing |= other.is_failing;
         self.breaker = self.breaker.max(other.breaker);
     }
 }
@@ -147,6 +150,7 @@ mod tests {
             in_flight: 3,
             waiting: 4,
             breaker: Breaker::Open,
+            is_failing: true,
         };
         let activity = NodeActivity {
             seconds: [(9, attempts)].into(),
@@ -162,7 +166,7 @@ mod tests {
             disk_used_bytes: 10,
             sync_us: 11,
         };
-        let bytes = b"\x01\x09\x01\x03dns\x01\x01\x23\x01\x20\x01\x01f\x02\x03\x04\x02\x05\x06\x01\x06\x01\x06\x01\x07\x08\x09\x0a\x0b";
+        let bytes = b"\x01\x09\x01\x03dns\x01\x01\x23\x01\x20\x01\x01f\x02\x03\x04\x02\x01\x05\x06\x01\x06\x01\x06\x01\x07\x08\x09\x0a\x0b";
         assert_eq!(postcard::to_stdvec(&activity).expect("it encodes"), bytes);
     }
 

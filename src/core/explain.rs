@@ -5,7 +5,7 @@
 use crate::core::instant::{duration, rfc3339_ms};
 use crate::core::language::{Language, Phrase};
 use crate::core::reason::Reason;
-use crate::core::schedule::{Cron, Seed};
+use crate::core::schedule::{Cron, Seed, Timetable};
 use crate::core::task::{
     Bounds, Exclusion, FireKey, Life, LiveFire, Outcome, Phase, Schedule, TaskState, TaskView, Trigger, Verdict,
 };
@@ -36,6 +36,52 @@ pub fn explain(view: &TaskView, now_ms: u64, language: Language) -> Vec<String> 
     let latest = state.outcomes.iter().rev().take(OUTCOMES_TOLD);
     told.extend(latest.map(|ended| outcome(ended, language)));
     told
+}
+
+/// What became of one instant, or will. `history` has the outcomes of the task, the newest first.
+pub fn explain_due(view: &TaskView, history: &[Outcome], due_ms: u64, language: Language) -> Vec<String> {
+    let (state, timetable) = (&view.state, view.task.timetable().ok().flatten());
+    let from_ms = timetable
+        .as_ref()
+        .and_then(|timetable| timetable.next_after(due_ms.saturating_sub(1)));
+    let is_scheduled = from_ms == Some(due_ms);
+    let covers = |ended: &&Outcome| {
+        // An outcome for several due times names the first only. The others are known while the schedule is the same.
+        let is_known = is_scheduled && ended.revision.saturating_add(state.carried) >= state.revision;
+        let is_among = |timetable: &Timetable| timetable.missed(ended.fire.due_ms, due_ms).skipped < ended.count;
+        is_known && timetable.as_ref().is_some_and(is_among)
+    };
+    let open = state.live.iter().filter(|open| open.fire.due_ms == due_ms);
+    let mut told: Vec<String> = open.map(|open| live(open, state.is_held(open), language)).collect();
+    let several = history
+        .iter()
+        .find(|ended| ended.count > 1 && ended.fire.due_ms < due_ms);
+    let own = history.iter().filter(|ended| ended.fire.due_ms == due_ms);
+    told.extend(own.chain(several.filter(covers)).map(|ended| outcome(ended, language)));
+    if !told.is_empty() {
+        return told;
+    }
+    let is_ahead = state
+        .next_due_ms
+        .is_some_and(|next_ms| next_ms == due_ms || (is_scheduled && next_ms < due_ms));
+    let sentence = if is_ahead {
+        language.t("{} is a due time of its schedule, and has no outcome yet.")
+    } else if due_ms < view.task.created_ms {
+        language.t("At {} the task did not exist yet.")
+    } else if is_scheduled {
+        language
+            .t("{} fits its schedule, but is not in its history: it is too old, or the task was changed or had ended.")
+    } else if from_ms.is_some() {
+        language.t("{} is no due time of its present schedule. The first one after it is {}.")
+    } else {
+        language.t("Nothing is due at {}, and its history has no such fire.")
+    };
+    vec![
+        sentence
+            .with(rfc3339_ms(due_ms))
+            .with(from_ms.map(rfc3339_ms).unwrap_or_default())
+            .into(),
+    ]
 }
 
 /// When a schedule is due, in sentences.
@@ -249,6 +295,34 @@ mod tests {
     use crate::core::task::testing::{cron, once, task, view};
 
     const HOUR: u64 = 3_600_000;
+
+    #[test]
+    fn one_instant_is_explained() {
+        let mut view = view(task("t", cron("0 * * * *", "http://h/")), 20 * HOUR);
+        view.task.created_ms = 5 * HOUR;
+        let paused = Outcome {
+            fire: FireKey::scheduled(10 * HOUR),
+            revision: 1,
+            count: 3,
+            attempts: 0,
+            verdict: Verdict::Skipped,
+            reason: Reason::Paused,
+            is_sent: false,
+            at_ms: 13 * HOUR,
+        };
+        for (due_ms, part) in [
+            (HOUR, "did not exist"),
+            (9 * HOUR, "not in its history"),
+            (10 * HOUR, "was paused"),
+            (12 * HOUR, "was paused"),
+            (13 * HOUR, "not in its history"),
+            (11 * HOUR + 1, "after it is 1970-01-01T12:00"),
+            (21 * HOUR, "no outcome yet"),
+        ] {
+            let told = explain_due(&view, &[paused], due_ms, Language::English);
+            assert!(told.len() == 1 && told[0].contains(part), "{due_ms}: {told:?}");
+        }
+    }
 
     #[test]
     fn a_task_is_told_from_its_schedule_to_its_latest_fires() {

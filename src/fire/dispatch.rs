@@ -244,11 +244,14 @@ impl Dispatcher {
             (recorder.flows(now_ms), recorder.seconds())
         };
         for key in limited {
-            flows.entry(target_of_flow(key)).or_insert_with(|| (key.clone(), 0));
+            flows
+                .entry(target_of_flow(key))
+                .or_insert_with(|| (key.clone(), FlowActivity::default()));
         }
-        let flow = |(target, (key, attempts))| {
-            let queued = self.0.queues.lock().activity(target);
-            (key, FlowActivity { attempts, ..queued })
+        let flow = |(target, (key, recorded))| {
+            let mut activity = self.0.queues.lock().activity(target);
+            activity.add(recorded);
+            (key, activity)
         };
         let (queued, in_flight) = self.load();
         NodeActivity {

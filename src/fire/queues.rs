@@ -272,7 +272,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         }
     }
 
-    /// What a target has, for people. The queues do not count its `attempts`.
+    /// What a target has, for people. The queues know neither `attempts` nor `is_failing`.
     pub fn activity(&self, target: K) -> FlowActivity {
         let Some(queue) = self.targets.get(&target) else {
             return FlowActivity::default();
@@ -280,6 +280,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         let is_slowed = queue.allowed < self.limits.in_flight_per_target_max && queue.in_flight >= queue.allowed;
         FlowActivity {
             attempts: 0,
+            is_failing: false,
             in_flight: queue.in_flight as u64,
             waiting: queue.waiting.len() as u64,
             breaker: match queue.health() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::activity::{ACTIVE_FLOWS_MAX, ACTIVITY_SECS, Attempts, FLOW_RATE_SECS};
+use crate::core::activity::{ACTIVE_FLOWS_MAX, ACTIVITY_SECS, Attempts, FLOW_RATE_SECS, FlowActivity};
 use crate::core::target::Target;
 
 /// A flow is forgotten so long after its last attempt began, in seconds. No attempt takes longer.
@@ -19,6 +19,7 @@ pub(super) struct Recorder {
 #[derive(Debug)]
 struct Flow {
     key: String,
+    is_failing: bool,
     /// Attempts by the second in which they began, of the latest seconds that had any.
     began: BTreeMap<u64, u32>,
 }
@@ -32,6 +33,7 @@ impl Recorder {
         }
         let flow = self.flows.entry(target).or_insert_with(|| Flow {
             key: key(),
+            is_failing: false,
             began: BTreeMap::new(),
         });
         *flow.began.entry(self.now_secs).or_default() += 1;
@@ -48,18 +50,28 @@ impl Recorder {
             .count(reason, lateness_ms);
     }
 
+    pub(super) fn note_result(&mut self, target: Target, has_failed: bool) {
+        if let Some(flow) = self.flows.get_mut(&target) {
+            flow.is_failing = has_failed;
+        }
+    }
+
     pub(super) fn seconds(&self) -> BTreeMap<u64, Attempts> {
         self.seconds.clone()
     }
 
     /// The key of each flow, and its attempts in the last whole seconds.
-    pub(super) fn flows(&mut self, now_ms: u64) -> BTreeMap<Target, (String, u32)> {
+    pub(super) fn flows(&mut self, now_ms: u64) -> BTreeMap<Target, (String, FlowActivity)> {
         self.advance(now_ms);
         let measured = self.now_secs.saturating_sub(FLOW_RATE_SECS.into())..self.now_secs;
-        let attempts = |flow: &Flow| flow.began.range(measured.clone()).map(|(_, count)| count).sum();
+        let activity = |flow: &Flow| FlowActivity {
+            attempts: flow.began.range(measured.clone()).map(|(_, count)| count).sum(),
+            is_failing: flow.is_failing,
+            ..FlowActivity::default()
+        };
         let flows = self.flows.iter();
         flows
-            .map(|(target, flow)| (*target, (flow.key.clone(), attempts(flow))))
+            .map(|(target, flow)| (*target, (flow.key.clone(), activity(flow))))
             .collect()
     }
 
@@ -95,9 +107,9 @@ mod tests {
             recorder.begin(now_ms, target, || "a".to_owned());
             recorder.end(now_ms, "http_200", Some(1));
         }
-        assert_eq!(recorder.flows(500_000)[&target], ("a".to_owned(), 40));
+        assert_eq!(recorder.flows(500_000)[&target].1.attempts, 40);
         assert_eq!(recorder.seconds().len(), 121);
-        assert_eq!(recorder.flows(520_000)[&target].1, 0);
+        assert_eq!(recorder.flows(520_000)[&target].1.attempts, 0);
         assert!(
             recorder.flows(100_000).is_empty() && recorder.seconds().is_empty(),
             "the clock is set back"

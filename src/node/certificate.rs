@@ -5,13 +5,15 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::RwLock;
-use rustls::crypto;
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use rustls::{CertificateError, RootCertStore, crypto};
 
 /// The files cannot be used as a certificate and its key.
 #[derive(Debug, thiserror::Error)]
@@ -46,6 +48,20 @@ impl CertificateFiles {
             key: key.to_owned(),
             current: RwLock::new(Arc::new(read(cert, key)?)),
         })
+    }
+
+    /// When the certificate expires, in seconds since the Unix epoch.
+    pub fn expiry_secs(&self) -> Option<u64> {
+        let current = self.current.read().clone();
+        let parsed = ParsedCertificate::try_from(current.cert.first()?).ok()?;
+        // rustls tells the date only in the error for a time after it. That saves a second parser of certificates.
+        let never = UnixTime::since_unix_epoch(Duration::MAX);
+        match verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], never, &[]) {
+            Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
+                Some(not_after.as_secs())
+            }
+            _ => None,
+        }
     }
 
     /// Reads the files again. New connections get the new certificate.

@@ -89,6 +89,8 @@ async fn a_token_holds_on_every_node_until_it_is_revoked() {
         assert_eq!(status(&mut bills, Method::GET, path, "").await, wanted, "{path}");
     }
 
+    assert_eq!(reads.count(r#"xcron_api_refusals_total{status="403"}"#).await, 1);
+
     // A node that demands tokens, in the same cluster.
     cluster.stop(1).await;
     let launch = cluster.launch_again(1).argument("--require-token");
@@ -288,6 +290,10 @@ async fn commands_speak_tls_with_a_token() {
     eventually("the new certificate is used, and it has expired", async || {
         let (code, _, error) = types(&node, "token whoami", &[trusting, own]);
         (code == 5 && error.contains("expired")).then_some(())
+    })
+    .await;
+    eventually("the node warns of it", async || {
+        node.stderr().contains("it has expired at 20").then_some(())
     })
     .await;
     node.terminate().await;

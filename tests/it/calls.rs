@@ -110,6 +110,13 @@ async fn the_past_and_the_next_due(api: &Api, sink: &Sink) {
     api.post("/v1/tasks/daily/skip-next", json!({})).await;
     let after = api.get("/v1/tasks/daily").await["next_due_at"].clone();
     assert!(after.as_str() > before.as_str(), "{before} {after}");
+    let told = api
+        .get(&format!(
+            "/v1/tasks/daily/explain?due={}",
+            before.as_str().expect("an instant")
+        ))
+        .await;
+    assert!(told["text"][0].to_string().contains("a client asked for it"), "{told}");
 }
 
 /// `POST /v1/tasks:batch` and `/v1/tasks:bulk` with its operation.

@@ -12,6 +12,7 @@ use crate::harness::eventually;
 use crate::harness::node::Place;
 use crate::harness::sink::Sink;
 
+mod forms;
 mod in_browser;
 
 /// The value of the first field with this name on a page.

@@ -103,7 +103,15 @@ async fn test(v: &Visit) -> Result<Outcome, Refused> {
     // If nobody deletes it, it must not fire hours later.
     let task = json!({"name": "test call", "schedule": {"after": "0s"}, "retry": "none", "delivery": "at_most_once",
         "misfire": {"grace": TEST_TIMEOUT}, "retention": "1m", "flow": v.fields.given("flow")});
-    let path = v.task_call(&make(v, task, Some(TEST_TIMEOUT), "").await?, "");
+    let key = v
+        .fields
+        .given("test_key")
+        .map(|key| format!("test {key}"))
+        .unwrap_or_default();
+    let path = match make(v, task, Some(TEST_TIMEOUT), &key).await {
+        Err(Refused { status: 409, .. }) => return Err(Refused::new(v.t("This test call was sent already."))),
+        id => v.task_call(&id?, ""),
+    };
     let outcome = timeout(TEST_WAIT, async {
         loop {
             if let Some(outcome) = v.api.get::<Task>(&path).await?.outcomes.pop() {

@@ -25,6 +25,11 @@ struct Edit<'a> {
     review: Option<(Vec<Difference>, Told<IgnoredAny>)>,
 }
 
+/// Only a text that was compared is saved. If it was changed after that, it is compared again.
+fn checksum(text: &str) -> String {
+    crc32fast::hash(text.as_bytes()).to_string()
+}
+
 pub(super) async fn page(v: Arc<Visit>) -> Page {
     let (task, stored) = definition::read(&v, "").await?;
     Ok(v.show(
@@ -45,7 +50,7 @@ pub(super) async fn submit(v: Arc<Visit>) -> Page {
     let (patch, differences) = stored.patch_to(&typed);
     let tag = format!("\"{revision}\"");
     let unchanged = [("if-match", tag.as_str())];
-    if v.fields.is("do", "save") {
+    if v.fields.is("do", "save") && v.fields.is("compared", &checksum(text)) {
         let IgnoredAny = v
             .api
             .send(Method::PATCH, &v.task_call(&v.id, ""), patch, &unchanged)

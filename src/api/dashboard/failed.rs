@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use askama::Template;
+use hyper::Method;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
@@ -68,10 +69,11 @@ pub(super) async fn send_again(v: Arc<Visit>) -> Page {
     if fires.is_empty() {
         return Err(Refused::new(v.t("Mark the fires that are to be sent again.")));
     }
-    let sent: SentAgain = v
-        .api
-        .post(&v.to("/v1/fires:redrive"), &json!({ "fires": fires }))
-        .await?;
+    let (body, key) = (
+        json!({ "fires": fires }).to_string(),
+        [("idempotency-key", v.fields.get("key"))],
+    );
+    let sent: SentAgain = v.api.send(Method::POST, &v.to("/v1/fires:redrive"), body, &key).await?;
     Ok(v.go(format!(
         "/failed?sent={}&refused={}&{query}",
         sent.redriven,

@@ -1,7 +1,7 @@
 //! What is wrong, each with the command or the page that mends it. The overview and the page of the cluster begin with these.
 
 use crate::api::dashboard::flows::Flow;
-use crate::api::dashboard::model::{FailedFire, Task, short};
+use crate::api::dashboard::model::{FailedFire, Task, filter_of, short};
 use crate::api::dashboard::visit::Visit;
 use crate::cluster::status::{ClusterStatus, NodeStatus};
 use crate::core::language::Phrase;
@@ -52,7 +52,7 @@ pub(super) fn of_cluster(v: &Visit, status: &ClusterStatus) -> Vec<Finding> {
         Finding {
             what: v.t("Some groups lack a leader or a copy."),
             advice: v.t("This usually ends by itself. Stop no node until this finds nothing wrong:"),
-            remedy: Remedy::Command("xcron cluster status".to_owned()),
+            remedy: Remedy::Command(format!("xcron cluster status {}", v.api_flag())),
         }
     });
     found
@@ -60,7 +60,13 @@ pub(super) fn of_cluster(v: &Visit, status: &ClusterStatus) -> Vec<Finding> {
 
 fn of_node(v: &Visit, node: &NodeStatus) -> Option<Finding> {
     let command = |text: &str| Remedy::Command(text.to_owned());
-    let (what, advice, remedy) = if node.is_missing() && node.successor.is_none() {
+    let (what, advice, remedy) = if node.is_missing() && v.is_dev {
+        (
+            v.t("Node {} ({}) is lost."),
+            v.t("Start it with its button"),
+            Remedy::Page("#dev".to_owned()),
+        )
+    } else if node.is_missing() && node.successor.is_none() {
         let advice = v.t("Start it again, with its data directory and its old arguments:");
         (
             v.t("Node {} ({}) is lost."),
@@ -108,14 +114,26 @@ pub(super) fn of_overdue(v: &Visit, first: &Task) -> Option<Finding> {
     })
 }
 
+/// Those of the visit's namespace, and then the other namespaces.
 pub(super) fn of_flows(v: &Visit, flows: &[Flow]) -> Vec<Finding> {
     let finding = |flow: &Flow| {
-        let (what, advice) = if flow.paused.is_some() {
-            (v.t("{} is paused: its callbacks wait."), v.t("Resume it"))
+        let (what, advice, path) = if flow.paused.is_some() {
+            (
+                v.t("{} is paused: its callbacks wait."),
+                v.t("Resume it"),
+                v.to("/flows"),
+            )
         } else if flow.activity.breaker == "open" {
             (
                 v.t("{} did not answer its last callbacks."),
                 v.t("Pause it until it is repaired"),
+                v.to("/flows"),
+            )
+        } else if flow.activity.failing {
+            (
+                v.t("The latest callback to {} has failed."),
+                v.t("See why"),
+                v.tasks(filter_of(&flow.name), &flow.name),
             )
         } else {
             return None;
@@ -123,10 +141,23 @@ pub(super) fn of_flows(v: &Visit, flows: &[Flow]) -> Vec<Finding> {
         Some(Finding {
             what: what.with(&flow.name),
             advice,
-            remedy: Remedy::Page(v.to("/flows")),
+            remedy: Remedy::Page(path),
         })
     };
-    flows.iter().filter_map(finding).take(FLOWS_NAMED).collect()
+    let others = v.activity.iter().flat_map(|activity| &activity.namespaces);
+    let others = others
+        .filter(|other| other.failing && other.name != v.namespace())
+        .map(|other| Finding {
+            what: v.t("Callbacks fail in the namespace {}.").with(&other.name),
+            advice: v.t("Switch to it"),
+            remedy: Remedy::Page(format!("/?namespace={}", other.name)),
+        });
+    flows
+        .iter()
+        .filter_map(finding)
+        .take(FLOWS_NAMED)
+        .chain(others.take(FLOWS_NAMED))
+        .collect()
 }
 
 pub(super) fn of_failed(v: &Visit, first: &FailedFire, since: &str) -> Finding {

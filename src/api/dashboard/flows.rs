@@ -38,12 +38,13 @@ pub(super) struct FlowNow {
     in_flight: u64,
     waiting: u64,
     pub(super) breaker: String,
+    pub(super) failing: bool,
 }
 
 /// Those that need attention first.
 pub(super) async fn list(v: &Visit) -> Result<Vec<Flow>, Refused> {
     let mut flows = v.api.get::<List<Flow>>(&v.to("/v1/flows?activity=true")).await?.entries;
-    flows.sort_by_key(|flow| Reverse((flow.paused.is_some(), flow.activity.breaker == "open")));
+    flows.sort_by_key(|flow| Reverse((flow.paused.is_some(), flow.activity.failing)));
     Ok(flows)
 }
 

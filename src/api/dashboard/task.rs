@@ -63,7 +63,10 @@ impl Fire {
 }
 
 pub(super) async fn page(v: Arc<Visit>) -> Page {
-    let explain = v.task_call(&v.id, &format!("/explain?language={}", v.language.tag()));
+    let explain = v.task_call(
+        &v.id,
+        &format!("/explain?language={}&{}", v.language.tag(), v.fields.query(&["due"])),
+    );
     let fires = v.task_call(&v.id, "/fires?page_size=25");
     let fires = v.api.list(&fires, v.fields.get("page_token"), 0);
     let ((task, definition), told, fires) = match try_join3(definition::read(&v, ""), v.api.get(&explain), fires).await

@@ -20,7 +20,7 @@ use crate::cluster::activity::Activity;
 use crate::core::access::Scope;
 use crate::core::language::{Language, Phrase};
 use crate::entropy::SystemEntropy;
-use crate::id::DEFAULT;
+use crate::id::{DEFAULT, Namespace};
 
 /// What a handler answers: a page, or the reason why there is none.
 pub(super) type Page = Result<Response, Refused>;
@@ -126,9 +126,19 @@ impl Visit {
     pub(super) fn to(&self, path: impl Display) -> String {
         let path = path.to_string();
         let separator = if path.contains('?') { '&' } else { '?' };
-        match self.namespace() {
-            DEFAULT => path,
-            other => format!("{path}{separator}namespace={}", encoded(other)),
+        // Also `default` is handed on: for a token of another namespace it is not the same as none.
+        match self.fields.given("namespace") {
+            None => path,
+            Some(name) => format!("{path}{separator}namespace={}", encoded(name)),
+        }
+    }
+
+    /// The same for the navigation, which must lead out of a namespace that is refused.
+    pub(super) fn away_to(&self, path: &str) -> String {
+        if self.sees_cluster() && Namespace::parse(self.namespace()).is_ok() {
+            self.to(path)
+        } else {
+            path.to_owned()
         }
     }
 

@@ -33,11 +33,12 @@ use crate::core::form::table::{FieldKind, Form, FormField, names};
 use crate::core::intent::{self, Condition, Intent, Rejection};
 use crate::core::task::TaskView;
 use crate::id::Namespace;
-use crate::limits::{BULK_CONFIRM_MS, OPERATIONS_RUNNING_MAX};
+use crate::limits::{BULK_CONFIRM_MS, CLOCK_OFFSET_MS_MAX, OPERATIONS_RUNNING_MAX};
 use crate::router::Failed;
 
 /// A dry run ends after this time, even if there are more tasks.
 const COUNT_TIME: Duration = Duration::from_secs(1);
+const CLOCKS_APART_MS: u64 = 2 * CLOCK_OFFSET_MS_MAX;
 const SAMPLES: usize = 10;
 /// How often an operation repeats what could not be done at the moment, and the pause before that.
 const TRIES_MAX: u32 = 60;
@@ -237,21 +238,25 @@ fn query(filter: &str, namespace: &Namespace) -> Result<String, ApiError> {
 /// Counts what the action would reach.
 async fn preview(api: &ApiState, order: &Order, mut matching: Matching) -> Result<Response, ApiError> {
     let began = api.clock.monotonic();
-    let (mut count, mut samples) = (0, Vec::new());
+    let (mut count, mut samples, mut newest_ms) = (0, Vec::new(), 0);
     while let Some(tasks) = matching.next(api).await? {
         count += tasks.len() as u64;
+        newest_ms = tasks.iter().map(|view| view.task.created_ms).fold(newest_ms, u64::max);
         let ids = tasks.iter().take(SAMPLES - samples.len());
         samples.extend(ids.map(|view| view.task.id.id().to_owned()));
         if api.clock.monotonic().saturating_sub(began) >= COUNT_TIME {
             break;
         }
     }
+    // Every counted task is older than the dry run, even if a node with a faster clock has accepted it.
+    let now_ms = api.clock.wall_ms();
+    let counted_ms = newest_ms.clamp(now_ms, now_ms + CLOCKS_APART_MS);
     let body = Preview {
         action: order.action.name(),
         count,
         more: !matching.is_over(),
         samples,
-        confirm: order.token(api.cluster.id(), api.clock.wall_ms()),
+        confirm: order.token(api.cluster.id(), counted_ms),
     };
     let body = serde_json::to_vec(&body).expect("plain structs always encode");
     Ok(respond(StatusCode::OK, body))
@@ -266,15 +271,16 @@ impl Order {
         format!("{issued_ms:x}-{:016x}", u64::from_be_bytes(half))
     }
 
-    fn check(&self, token: &str, cluster: u128, now_ms: u64) -> Result<(), ApiError> {
+    /// Returns the time of the dry run.
+    fn check(&self, token: &str, cluster: u128, now_ms: u64) -> Result<u64, ApiError> {
         let issued = token
             .split_once('-')
             .and_then(|(issued, _)| u64::from_str_radix(issued, 16).ok());
-        let is_right = issued.is_some_and(|issued_ms| {
+        let right = issued.filter(|&issued_ms| {
             issued_ms.abs_diff(now_ms) <= BULK_CONFIRM_MS && self.token(cluster, issued_ms) == token
         });
-        if is_right {
-            return Ok(());
+        if let Some(issued_ms) = right {
+            return Ok(issued_ms);
         }
         let message =
             "`confirm` is not that of a dry run with this filter and action within the last hour: repeat the dry run";
@@ -291,7 +297,7 @@ fn start(
     token: &str,
 ) -> Result<Response, ApiError> {
     let now_ms = api.clock.wall_ms();
-    order.check(token, api.cluster.id(), now_ms)?;
+    let counted_ms = order.check(token, api.cluster.id(), now_ms)?;
     let id = new_id(api.entropy.as_ref());
     let namespace = order.namespace.clone();
     let operation = api
@@ -310,6 +316,7 @@ fn start(
         action: order.action,
         intent: order.intent,
         token: token.to_owned(),
+        counted_ms,
     };
     tokio::spawn(async move {
         let end = tokio::select! {
@@ -338,6 +345,8 @@ struct Work {
     intent: Intent,
     /// The client's confirmation. A write has the same key each time the same token is sent, so it is done once.
     token: String,
+    /// The time of the dry run. Nobody has confirmed anything for tasks that were created later.
+    counted_ms: u64,
 }
 
 impl Work {
@@ -362,7 +371,10 @@ impl Work {
     /// Does the action to these tasks. What could not be done at the moment is repeated.
     async fn act(&self, tasks: &[TaskView]) {
         let received_ms = self.api.clock.wall_ms();
-        let mut requests: Vec<_> = tasks.iter().map(|view| self.request(view, received_ms)).collect();
+        // A task from a clock that was far ahead is not new.
+        let later_ms = self.counted_ms + 1..=received_ms + CLOCKS_APART_MS;
+        let counted = tasks.iter().filter(|view| !later_ms.contains(&view.task.created_ms));
+        let mut requests: Vec<_> = counted.map(|view| self.request(view, received_ms)).collect();
         for tries in 0.. {
             let results = self.api.tasks.write_all(&requests).await;
             let (mut done, mut refused, mut left) = (0, Vec::new(), Vec::new());

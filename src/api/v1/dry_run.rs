@@ -75,5 +75,5 @@ pub(super) async fn answer(
     let rejected = |rejection| words.error(Failed::Rejected(rejection));
     let view = rehearse(&request, stored, now_ms).map_err(rejected)?;
     let view = view.ok_or_else(|| rejected(Rejection::NotFound))?;
-    explained(api, &view, id.as_ref().map(TaskId::id), Language::English).await
+    explained(api, &view, id.as_ref().map(TaskId::id), Vec::new(), Language::English).await
 }

@@ -8,16 +8,17 @@ use serde::Serialize;
 
 use crate::api::ApiState;
 use crate::api::body::WholeBody;
-use crate::api::call::{choice, namespace, read, show};
+use crate::api::call::{choice, namespace, read, show, timed_out, within};
 use crate::api::context::Context;
 use crate::api::envelope::respond;
-use crate::api::error::{ApiError, Kind};
+use crate::api::error::{ApiError, Kind, read_error};
 use crate::api::problem::codes;
 use crate::api::reference::{Answer, BODIES, Body, Call, NAMESPACE, Parameter, READS, TASK_ID};
 use crate::api::request::task_id;
+use crate::api::v1::paging::{instant, parameters};
 use crate::api::v1::{Shared, TaskInPath, answer};
 use crate::core::access::Scope;
-use crate::core::explain::{explain, schedule};
+use crate::core::explain::{explain, explain_due, schedule};
 use crate::core::flow::{flow_key_of, parts_of};
 use crate::core::form::fields::Fields;
 use crate::core::form::schedule::{first_due, read_schedule};
@@ -26,8 +27,9 @@ use crate::core::form::task::{ID, SCHEDULE};
 use crate::core::instant::{duration, rfc3339_ms};
 use crate::core::language::Language;
 use crate::core::schedule::{Cron, CronError, Seed, Timetable};
-use crate::core::task::{Schedule, TaskView};
+use crate::core::task::{Outcome, Schedule, TaskView};
 use crate::id::Namespace;
+use crate::limits::LIST_TASKS_MAX;
 use crate::router::Consistency;
 
 /// Due times that are shown of a task, and of a schedule if the request does not say more.
@@ -40,6 +42,12 @@ const LANGUAGE: Parameter = Parameter::query(
     FieldKind::Choice(|| vec!["en", "zh"]),
     "The language of the sentences. Default `en`",
     "zh",
+);
+const DUE: Parameter = Parameter::query(
+    "due",
+    FieldKind::Instant,
+    "The first sentences tell what became of this due time",
+    "2026-03-01T01:00:00Z",
 );
 const PREVIEW_FIELDS: Form = Form::new(
     "PreviewOf",
@@ -57,7 +65,7 @@ const PREVIEW_FIELDS: Form = Form::new(
 pub(super) static EXPLAIN: Call = Call {
     id: "explain",
     title: "Tells in words when a task fires, what it waits for, and why",
-    parameters: &[TASK_ID, NAMESPACE, LANGUAGE],
+    parameters: &[TASK_ID, NAMESPACE, DUE, LANGUAGE],
     answers: &[Answer::json::<Explanation<'_>>(
         200,
         "Sentences, and the next due times",
@@ -118,23 +126,46 @@ struct Due {
 pub(super) async fn task(State(api): Shared, id: TaskInPath, request: Request) -> Response {
     let limit = Context::of(&request, api.entropy.as_ref()).limit;
     let language = language(&request);
+    let given = parameters(request.uri().query().unwrap_or_default(), &EXPLAIN);
     drop(request);
     answer(&api, &EXPLAIN, async {
         let view = show(&api, limit, id.0?, Consistency::Linearizable, "id").await?;
-        explained(&api, &view, Some(view.task.id.id()), language?).await
+        let (language, mut first) = (language?, Vec::new());
+        if let Some((name, due)) = given?.iter().find(|(name, _)| name == DUE.field.name) {
+            let due_ms = instant(name, due)?;
+            let history = within(limit, history(&api, &view)).await;
+            let history = history.ok_or_else(|| timed_out(limit, "the history was not read", "try again"))??;
+            first = explain_due(&view, &history, due_ms, language);
+        }
+        explained(&api, &view, Some(view.task.id.id()), first, language).await
     })
     .await
 }
 
-/// The task in words, and its next due times.
+/// All outcomes that the task keeps, the newest first.
+async fn history(api: &ApiState, view: &TaskView) -> Result<Vec<Outcome>, ApiError> {
+    let (mut outcomes, mut next) = (Vec::new(), Some(u64::MAX));
+    while let Some(before) = next {
+        let found = api.tasks.fires(view.task.id.clone(), before, LIST_TASKS_MAX).await;
+        let found = found.map_err(|failed| read_error(failed, "id"))?;
+        outcomes.extend(found.fires.iter().map(|fire| fire.outcome));
+        next = found.next.filter(|next| *next < before);
+    }
+    Ok(outcomes)
+}
+
+/// The task in words, after the sentences in `text`, and its next due times.
 pub(super) async fn explained(
     api: &ApiState,
     view: &TaskView,
     id: Option<&str>,
+    mut text: Vec<String>,
     language: Language,
 ) -> Result<Response, ApiError> {
     let now_ms = api.clock.wall_ms();
-    let mut text = explain(view, now_ms, language);
+    let mut usual = explain(view, now_ms, language);
+    usual.retain(|sentence| !text.contains(sentence));
+    text.append(&mut usual);
     text.extend(limits(api, view, language));
     let timetable = view.task.timetable().map_err(|error| unreadable(&error))?;
     let runs_left = match view.task.definition.bounds.runs_max {

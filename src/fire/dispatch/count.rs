@@ -3,13 +3,21 @@
 use crate::core::reason::{NoAnswer, Reason};
 use crate::core::retry::TargetAnswer;
 use crate::core::target::Target;
+use crate::core::task::Success;
 use crate::fire::dispatch::Dispatcher;
 use crate::fire::metrics::AnswerClass;
 use crate::fire::queues::Reaction;
 
 impl Dispatcher {
     /// `attempt` counts from 1.
-    pub(super) fn count(&self, target: Target, attempt: u16, lateness_ms: u64, answer: &TargetAnswer) {
+    pub(super) fn count(
+        &self,
+        target: Target,
+        attempt: u16,
+        lateness_ms: u64,
+        answer: &TargetAnswer,
+        success: &Success,
+    ) {
         let parts = &self.0.parts;
         parts.metrics.attempted(lateness_ms, attempt);
         parts.metrics.answers.inc(class(answer));
@@ -21,7 +29,9 @@ impl Dispatcher {
             TargetAnswer::None { kind } => Reason::None(kind),
         };
         let (now_ms, lateness_ms) = (parts.trusted_clock.best_ms(), (attempt == 1).then_some(lateness_ms));
-        self.0.recorder.lock().end(now_ms, reason.label(), lateness_ms);
+        let mut recorder = self.0.recorder.lock();
+        recorder.note_result(target, !matches!(reason, Reason::Http(code) if success.includes(code)));
+        recorder.end(now_ms, reason.label(), lateness_ms);
     }
 }
 

@@ -74,6 +74,10 @@ HELP xcron_api_duration_seconds Time to answer a request, by call.
 TYPE xcron_api_duration_seconds histogram
 HELP xcron_api_connections Open connections to the API.
 TYPE xcron_api_connections gauge
+HELP xcron_api_refusals Requests refused for their token, their origin or a limit, by HTTP status.
+TYPE xcron_api_refusals counter
+HELP xcron_api_certificate_expiry_seconds When the certificate of the API expires, in seconds since the Unix epoch; 0 without TLS.
+TYPE xcron_api_certificate_expiry_seconds gauge
 HELP xcron_log_batch_jobs Writes of all groups that shared one sync of the log.
 TYPE xcron_log_batch_jobs histogram
 HELP xcron_log_batch_bytes Bytes written for one sync of the log.
@@ -136,6 +140,7 @@ fn names_types_and_help_are_stable() {
     metrics.api.answered("createTask", 0, Duration::ZERO);
     metrics.fire.failures.inc("dns");
     metrics.fire.not_tried.inc("files");
+    metrics.api.refusals.inc("401");
     metrics.net.refusals.inc("secret");
     metrics.membership.dropped.inc("magic");
     metrics.trusted_clock.accepted.inc("time");
