@@ -22,8 +22,8 @@ async fn two_hundred_one_shots_arrive_once_each_and_never_early() {
     let (place, sink, oracle) = (Place::new(), Sink::start().await, Oracle::default());
     let node = place.node().start().await;
     let mut client = node.client();
-    let start = wall_secs() + 2;
     for number in 0..200_u64 {
+        let start = wall_secs() + 2;
         let (id, due, body) = (format!("calm-{number}"), start + number % 3, format!("[{number}]"));
         // The body must be a JSON object.
         let body = format!(r#"{{"n":{body}}}"#);

@@ -70,8 +70,12 @@ async fn serves_with_few_files(files: u64, idle: usize) {
     let mut node = node.start().await;
     let held = hold_idle(&node, idle);
     let mut client = node.client();
-    let (targets, due) = (200, wall_secs() + 5);
+    let (targets, mut due) = (200, 0);
     for number in 0..targets {
+        // As many are due together as this machine creates in time.
+        if due < wall_secs() + 3 {
+            due = wall_secs() + 7;
+        }
         let url = sink.url_at(&format!("127.1.{}.{}", number / 100, number % 100 + 1), "/ok");
         let task = one_shot(&format!("due-{number}"), due, &url, "{}");
         create(&node, &mut client, task).await;

@@ -21,7 +21,7 @@ use crate::harness::{eventually, wall_ms, wall_secs};
 
 /// Later than the end of any trial.
 const FAR_SECS: u64 = 4_000_000_000;
-/// Seconds to create the tasks that become due while no node runs.
+/// Seconds to create the tasks that become due while no node runs, in addition to the time that all others have taken.
 const OVERDUE_AFTER_SECS: u64 = 6;
 const FILLER_BYTES: usize = 60_000;
 /// Size of the header of a segment.
@@ -46,6 +46,7 @@ impl Prepared {
         let node = place.node().start().await;
         let mut client = node.client();
         fill(&node, &sink, fillers).await;
+        let began_secs = wall_secs();
         let finished: Vec<String> = (0..20).map(|number| format!("finished-{number}")).collect();
         for id in &finished {
             let task = one_shot(id, wall_secs() + 1, &sink.url("/ok"), r#"{"finished":true}"#);
@@ -72,14 +73,11 @@ impl Prepared {
             Some(())
         })
         .await;
-        let due = wall_secs() + OVERDUE_AFTER_SECS;
+        // Only what needs the due time is done after it is chosen, and it is as far away as this machine needs.
+        let mut kept = query_all(&mut client, &ids).await;
+        let due = wall_secs() + OVERDUE_AFTER_SECS + (wall_secs() - began_secs);
         let (overdue, deleted) = create_overdue(&mut client, &sink, due).await;
-        ids.extend(overdue.iter().cloned());
-        let mut kept = Vec::new();
-        for id in ids {
-            let answer = client.query(&id).await.done();
-            kept.push((id, answer));
-        }
+        kept.extend(query_all(&mut client, &overdue).await);
         node.kill();
         assert!(
             wall_secs() < due,
@@ -284,4 +282,12 @@ async fn create_overdue(client: &mut Client, sink: &Sink, due: u64) -> (Vec<Stri
         }
     }
     (overdue, deleted)
+}
+
+async fn query_all(client: &mut Client, ids: &[String]) -> Vec<(String, Value)> {
+    let mut answers = Vec::new();
+    for id in ids {
+        answers.push((id.clone(), client.query(id).await.done()));
+    }
+    answers
 }
