@@ -41,11 +41,16 @@ pub struct Threads(mpsc::Sender<Job>);
 impl Threads {
     /// Starts the threads.
     pub fn start() -> io::Result<Self> {
+        Self::named("xcron-blocking", THREADS)
+    }
+
+    /// Starts `count` threads for one kind of work.
+    pub fn named(name: &str, count: usize) -> io::Result<Self> {
         let (sender, receiver) = mpsc::channel();
         let receiver = Arc::new(Mutex::new(receiver));
-        for _ in 0..THREADS {
+        for _ in 0..count {
             let receiver = Arc::clone(&receiver);
-            let thread = std::thread::Builder::new().name("xcron-blocking".into());
+            let thread = std::thread::Builder::new().name(name.into());
             thread.spawn(move || work(&receiver))?;
         }
         Ok(Self(sender))

@@ -27,6 +27,23 @@ impl Failure {
         });
     }
 
+    /// Reports a fault if the guard is dropped by a panic. It is for a `part` without which the node would look healthy and do
+    /// nothing.
+    pub fn on_panic(&self, part: &'static str) -> impl Drop {
+        struct Guard<'a>(&'a Failure, &'static str);
+        impl Drop for Guard<'_> {
+            fn drop(&mut self) {
+                if std::thread::panicking() {
+                    self.0.report(format!(
+                        "{} has stopped unexpectedly; see the log for the cause",
+                        self.1
+                    ));
+                }
+            }
+        }
+        Guard(self, part)
+    }
+
     /// The fault, if there was one.
     pub fn get(&self) -> Option<String> {
         self.0.borrow().clone()

@@ -75,6 +75,14 @@ impl Service {
     }
 }
 
+/// The queue of a notice: a message of Raft that gets no answer and may be lost. The notices of one lane stay in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lane {
+    /// Before everything else.
+    Urgent,
+    Bulk,
+}
+
 /// Why a call got no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
@@ -96,6 +104,9 @@ pub trait AddressBook: Debug + Send + Sync + 'static {
 pub trait Handle: Send + Sync + 'static {
     /// Answers one request. The future is dropped when the deadline has passed or the connection has ended.
     fn handle(&self, from: NodeId, service: Service, request: Bytes) -> BoxFuture<'_, Bytes>;
+
+    /// Takes one notice. The connection waits for this, so it must be quick.
+    fn hear(&self, _from: NodeId, _notice: &[u8]) {}
 }
 
 /// This node: its identity for peers, and the parts that connections need.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::id::NodeId;
-use crate::net::{CallError, Peers, Service};
+use crate::net::{CallError, Lane, Peers, Service};
 
 /// A boxed future, so that the traits here can be trait objects.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -25,6 +25,9 @@ pub trait Call: Debug + Send + Sync + 'static {
         request: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Bytes, CallError>>;
+
+    /// Sends a notice, which gets no answer and may be lost.
+    fn tell(&self, to: NodeId, lane: Lane, notice: Bytes);
 }
 
 /// The implementation for a node without peers. Every call fails.
@@ -32,6 +35,8 @@ pub trait Call: Debug + Send + Sync + 'static {
 pub struct NoPeers;
 
 impl Call for NoPeers {
+    fn tell(&self, _: NodeId, _: Lane, _: Bytes) {}
+
     fn call(&self, to: NodeId, _: Service, _: Bytes, _: Duration) -> BoxFuture<'_, Result<Bytes, CallError>> {
         let error = CallError::NotSent(format!("node {to:016x} is not known here: this node has no peers"));
         Box::pin(async move { Err(error) })
@@ -39,6 +44,10 @@ impl Call for NoPeers {
 }
 
 impl Call for Peers {
+    fn tell(&self, to: NodeId, lane: Lane, notice: Bytes) {
+        Self::tell(self, to, lane, notice);
+    }
+
     fn call(
         &self,
         to: NodeId,

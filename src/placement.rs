@@ -178,7 +178,7 @@ impl Placement {
                     && (mode != TransferMode::Opportunistic
                         || state.passes >= PASSES_LED_MIN && state.transfer_backoff.0 == 0),
             };
-            // A change that another leader has begun is finished first: openraft does not continue it automatically.
+            // A change that another leader has begun is finished first.
             let step = if members.changing_to.is_some() {
                 Step::FinishChange
             } else {

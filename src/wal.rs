@@ -294,6 +294,18 @@ impl Wal {
         &self.handles.0
     }
 
+    /// Until the guard is dropped, new jobs do not wake the writer. So they share one sync. Only one guard may exist at a time.
+    pub fn batch(&self) -> impl Drop + use<> {
+        struct Batch(Wal);
+        impl Drop for Batch {
+            fn drop(&mut self) {
+                self.0.shared().set_batching(false);
+            }
+        }
+        self.shared().set_batching(true);
+        Batch(self.clone())
+    }
+
     /// Appends entries. The first one gets `first_index`, which must be the index after the last entry. For a group
     /// that never had an entry or a purge it can be any index. The entries can be read as soon as this returns, before
     /// they are durable.

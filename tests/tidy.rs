@@ -324,8 +324,8 @@ fn a_module_without_a_row_is_found() {
 fn each_limited_crate_is_found_outside_its_place() {
     for (name, identity_store) in [
         ("fjall", "src/store/a.rs"),
-        ("openraft", "src/raft/log.rs"),
-        ("openraft_multi", "src/raft/network.rs"),
+        ("raft_rs", "src/raft/log.rs"),
+        ("slog", "src/raft/library.rs"),
         ("chitchat", "src/membership/gossip.rs"),
         ("axum", "src/api/a.rs"),
         ("reqwest", "src/fire/deliver.rs"),

@@ -29,7 +29,7 @@ use crate::history::Violation;
 use crate::net::{self, Net};
 use crate::options::STEP_US;
 use crate::targets::Targets;
-use blocking::{Jobs, Roomy};
+use blocking::{Applying, Jobs, Roomy};
 use log_runner::Turns;
 
 /// Port of the API on every node.
@@ -385,6 +385,7 @@ async fn life(parts: Parts, is_ready: Arc<AtomicBool>, stopped: oneshot::Receive
             kv: Arc::new(kv),
             spools: Arc::new(mount.clone()),
             blocking: Arc::new(Jobs(mount.clone())),
+            applying: Arc::new(Applying(mount.clone())),
             disk: Arc::new(Roomy),
             view: bootstrapped.view,
             peers: bootstrapped.peers,

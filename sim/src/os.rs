@@ -1,7 +1,7 @@
 //! Replaces the clock and the entropy of the operating system, so that libraries also use virtual time and seeded random
 //! numbers.
 //!
-//! tokio's first instant, its `select!`, hash maps, and openraft's election timeouts use these functions of the C library.
+//! tokio's first instant, its `select!`, and hash maps use these functions of the C library.
 //! They behave normally until [`enter`] is called. There is one run per process, because other global counters (of tokio and
 //! `futures`) are not reset. Used by `world.rs` only.
 #![expect(unsafe_code, reason = "the C library's functions can only be overridden as such")]

@@ -27,7 +27,7 @@ static LINES: OnceLock<Lines> = OnceLock::new();
 
 /// Starts the log. An error if it was started before, or if no thread can be started.
 pub(super) fn start(log: &Log) -> anyhow::Result<()> {
-    let filter = EnvFilter::builder().parse(with_defaults(&log.filter))?;
+    let filter = EnvFilter::builder().parse(&log.filter)?;
     let report_lost = |lines| tracing::warn!(lines, "lines of the log were lost: they could not be written");
     let lines = Lines::start(io::stderr(), report_lost).context("cannot start the log's thread")?;
     let lines = LINES.get_or_init(|| lines);
@@ -58,16 +58,6 @@ pub(super) fn flush() {
     if let Some(lines) = LINES.get() {
         lines.flush();
     }
-}
-
-/// The filter, with the Raft library silent unless the filter names it. The node logs the important events of the library
-/// itself.
-fn with_defaults(filter: &str) -> Cow<'_, str> {
-    let names_it = filter.split(',').any(|part| part.trim_start().starts_with("openraft"));
-    if names_it || filter.trim().is_empty() {
-        return Cow::Borrowed(filter);
-    }
-    Cow::Owned(format!("{filter},openraft=off"))
 }
 
 /// Writes each buffer as one line. The subscriber passes one event in each buffer.
@@ -131,13 +121,6 @@ mod tests {
     fn a_clean_line_is_unchanged() {
         assert_eq!(clean("zürich 料金 \"quoted\"\n"), "zürich 料金 \"quoted\"\n");
         assert_eq!(clean(""), "");
-    }
-
-    #[test]
-    fn the_raft_library_is_silent_unless_it_is_named() {
-        assert_eq!(with_defaults("debug"), "debug,openraft=off");
-        assert_eq!(with_defaults("info, openraft=error"), "info, openraft=error");
-        assert_eq!(with_defaults(""), "");
     }
 
     #[test]

@@ -18,9 +18,6 @@ use crate::config::{Config, Flags, Source};
 use crate::id::NodeHex;
 use crate::node::{self, Basics, World};
 
-/// A write to the store can block its thread for hundreds of milliseconds during a compaction. Even on a small machine, the
-/// fires of other groups need free threads then.
-const WORKER_THREADS_MIN: usize = 4;
 /// Time for blocking threads to end after the node has stopped. Less than [`signals::END_GRACE`], which is added to the
 /// setting `stop_timeout_ms`.
 const BLOCKING_END_TIMEOUT: Duration = Duration::from_secs(1);
@@ -93,8 +90,10 @@ fn start(mut config: Config, until_stdin_ends: bool) -> anyhow::Result<()> {
         warn!(variable, "no setting has this variable: it is ignored");
     }
     let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+    // Threads that compete for a core spend their time waking each other (doc/decisions/034-engine.md).
+    let threads = NonZero::new(config.threads as usize).map_or(cores.div_ceil(2), NonZero::get);
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(cores.max(WORKER_THREADS_MIN))
+        .worker_threads(threads)
         .enable_all()
         .build()
         .context("cannot start threads")?;

@@ -138,8 +138,7 @@ impl Config {
 fn misspelt_level(filter: &str) -> Option<&str> {
     let parts = filter.split(',').map(str::trim).filter(|part| !part.is_empty());
     let is_level = |part: &str| part.parse::<LevelFilter>().is_ok();
-    let is_module =
-        |part: &str| part.contains(['=', ':', '[']) || part.starts_with("xcron") || part.starts_with("openraft");
+    let is_module = |part: &str| part.contains(['=', ':', '[']) || part.starts_with("xcron");
     parts.into_iter().find(|part| !is_level(part) && !is_module(part))
 }
 

@@ -46,7 +46,10 @@ pub(crate) fn raw_cow<S: Serializer>(bytes: &Cow<'_, [u8]>, serializer: S) -> Re
 
 /// One version byte, then the postcard of `record`.
 pub fn versioned<T: Serialize>(version: u8, record: &T) -> Vec<u8> {
-    postcard::to_extend(record, vec![version]).expect("plain structs encode into memory")
+    // Most records fit, so the buffer seldom grows.
+    let mut bytes = Vec::with_capacity(192);
+    bytes.push(version);
+    postcard::to_extend(record, bytes).expect("plain structs encode into memory")
 }
 
 /// The reverse of [`versioned`]. Refuses another version, damaged bytes, and surplus bytes.

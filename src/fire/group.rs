@@ -228,7 +228,7 @@ impl GroupFiring {
                     key: ticket.work.key,
                     at_ms,
                 };
-                self.group.proposer().propose_waiting(&op).await.is_ok()
+                self.group.propose_waiting(&op).await.is_ok()
             });
             let dropped = futures_util::future::join_all(drops).await;
             let mut may_go_on = !taken.is_empty();

@@ -130,7 +130,7 @@ impl Scrub {
         round.next = last
             .filter(|_| states.len() == BATCH_TASKS)
             .ok_or_else(|| self.clock.monotonic());
-        let replies = join_all(ops.iter().map(|op| group.proposer().propose_waiting(op))).await;
+        let replies = join_all(ops.iter().map(|op| group.propose_waiting(op))).await;
         // A correction that was not recorded is found by the next check.
         Ok(replies.iter().filter(|reply| matches!(reply, Ok(Reply::Done))).count() as u64)
     }

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::limits::PEER_MESSAGE_BYTES_MAX;
 use crate::net::frame::{Frame, HEADER_BYTES, Kind, Stamp};
 use crate::net::offset::Moment;
-use crate::net::{CallError, Service};
+use crate::net::{CallError, Lane, Service};
 
 /// Maximum number of unanswered calls of one connection, sent or not.
 const CALLS_MAX: usize = 4_096;
@@ -24,8 +24,7 @@ const QUEUE_BYTES_MAX: usize = 32 << 20;
 /// Number of bytes that are taken for sending at a time. Later calls can still be cancelled without being sent, and
 /// small calls can still overtake them.
 const BATCH_BYTES: usize = 256 << 10;
-/// Calls of at most this many bytes are sent before larger ones. Heartbeats and votes are that small, and the leases
-/// depend on them.
+/// Calls of at most this many bytes are sent before larger ones.
 const SMALL_BYTES: usize = 1 << 10;
 
 // The largest allowed message must fit into an empty queue.
@@ -48,6 +47,8 @@ struct Inner {
     small: VecDeque<u64>,
     large: VecDeque<u64>,
     queued_bytes: usize,
+    /// The notices of each [`Lane`], and their bytes.
+    notices: [(VecDeque<Frame>, usize); 2],
     waiting: BTreeMap<u64, Waiting>,
     /// Set when the connection has ended: the reason why no more calls are accepted.
     closed: Option<String>,
@@ -72,6 +73,23 @@ impl Calls {
             ..Frame::bare(Kind::Request, 0)
         };
         self.ask(frame, asked, deadline).await
+    }
+
+    /// Queues a notice, or drops it if its lane is full.
+    pub(super) fn tell(&self, lane: Lane, body: Bytes) {
+        let frame = Frame {
+            body,
+            ..Frame::bare(Kind::Notice, 0)
+        };
+        let mut inner = self.inner.lock();
+        let is_open = inner.closed.is_none();
+        let (queue, bytes) = &mut inner.notices[lane as usize];
+        if is_open && *bytes + frame.bytes() <= QUEUE_BYTES_MAX {
+            *bytes += frame.bytes();
+            queue.push_back(frame);
+            drop(inner);
+            self.added.notify_one();
+        }
     }
 
     /// Sends a ping and waits for the answer.
@@ -123,6 +141,14 @@ impl Calls {
     /// calls count as sent.
     pub(super) fn take(&self, stamp: Stamp, frames: &mut Vec<Frame>) {
         let mut inner = self.inner.lock();
+        // Each lane has a share of its own in every batch, and so have the calls.
+        for (queue, queued_bytes) in &mut inner.notices {
+            let left = queued_bytes.saturating_sub(BATCH_BYTES);
+            while let Some(frame) = queue.pop_front_if(|_| *queued_bytes > left) {
+                *queued_bytes -= frame.bytes();
+                frames.push(frame.stamped(stamp));
+            }
+        }
         let mut bytes = 0;
         // Half of each batch is reserved for large calls, so that small ones cannot block them forever.
         while bytes < BATCH_BYTES {
@@ -149,7 +175,7 @@ impl Calls {
             Kind::Failed => Err(CallError::Unknown(
                 "the peer accepted the request but has no answer".into(),
             )),
-            Kind::Response | Kind::Pong | Kind::Request | Kind::Ping => Ok(frame.body),
+            Kind::Response | Kind::Pong | Kind::Request | Kind::Ping | Kind::Notice => Ok(frame.body),
         };
         if let Some(waiter) = waiting.answer {
             // The caller may have stopped waiting at this moment.
@@ -166,6 +192,7 @@ impl Calls {
             inner.small.clear();
             inner.large.clear();
             inner.queued_bytes = 0;
+            inner.notices = Default::default();
             std::mem::take(&mut inner.waiting)
         };
         for waiting in waiting.into_values() {
@@ -219,7 +246,7 @@ impl Inner {
 
     /// Whether there is nothing to send.
     fn is_idle(&self) -> bool {
-        self.small.is_empty() && self.large.is_empty()
+        self.small.is_empty() && self.large.is_empty() && self.notices.iter().all(|(queue, _)| queue.is_empty())
     }
 
     fn next_id(&mut self, small_first: bool) -> Option<u64> {

@@ -13,7 +13,7 @@ use crate::net::calls::Calls;
 use crate::net::dialing::{LinkParts, PeerParts};
 use crate::net::link::Link;
 use crate::net::peer_log::PeerLog;
-use crate::net::{CallError, Offset, Service};
+use crate::net::{CallError, Lane, Offset, Service};
 
 /// Calls other nodes. A cheap handle: the connections are closed when the last one is dropped.
 #[derive(Clone)]
@@ -51,6 +51,13 @@ impl Peers {
         calls
             .call(service, request, self.0.link_parts.parts.local.now(), deadline)
             .await
+    }
+
+    /// Sends a notice of at most `PEER_MESSAGE_BYTES_MAX` bytes. It is lost if `to` cannot be reached now.
+    pub fn tell(&self, to: NodeId, lane: Lane, notice: Bytes) {
+        if let Ok(calls) = self.calls(to) {
+            calls.tell(lane, notice);
+        }
     }
 
     /// Connects to `to` and measures the offset of its clock, without a request.

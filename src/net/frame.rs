@@ -32,12 +32,14 @@ pub(super) enum Kind {
     Ping = 6,
     /// The answer to a ping.
     Pong = 7,
+    /// A message that gets no answer.
+    Notice = 8,
 }
 
 impl Kind {
     fn from_byte(byte: u8) -> Option<Self> {
-        use Kind::{Busy, Failed, Ping, Pong, Request, Response, Unserved};
-        [Request, Response, Busy, Unserved, Failed, Ping, Pong]
+        use Kind::{Busy, Failed, Notice, Ping, Pong, Request, Response, Unserved};
+        [Request, Response, Busy, Unserved, Failed, Ping, Pong, Notice]
             .into_iter()
             .find(|kind| *kind as u8 == byte)
     }

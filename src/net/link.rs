@@ -256,7 +256,7 @@ async fn receive<R: AsyncRead + Unpin>(
     loop {
         let frame = reader.next().await?;
         *is_heard = true;
-        if matches!(frame.kind, Kind::Request | Kind::Ping) {
+        if matches!(frame.kind, Kind::Request | Kind::Ping | Kind::Notice) {
             return Err(Breach::Garbage.into());
         }
         let wall_ms = frame.wall_ms;

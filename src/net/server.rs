@@ -182,6 +182,7 @@ async fn receive<R: AsyncRead + Unpin>(
         mark.raise(frame.log);
         match frame.kind {
             Kind::Ping => requests.answer(Frame::bare(Kind::Pong, frame.id)),
+            Kind::Notice => shared.handler.hear(from, &frame.body),
             Kind::Request => {
                 if let Some(work) = begin(from, frame, shared, requests) {
                     running.spawn(work);

@@ -16,6 +16,10 @@ pub(super) struct Answers {
 }
 
 impl net::Handle for Answers {
+    fn hear(&self, from: NodeId, notice: &[u8]) {
+        self.groups.hear(from, notice);
+    }
+
     fn handle(&self, from: NodeId, service: Service, request: Bytes) -> BoxFuture<'_, Bytes> {
         Box::pin(async move {
             match service {

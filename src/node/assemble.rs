@@ -42,20 +42,7 @@ impl Node {
         let trusted_clock = trusted_clock(&config, &world);
         let (local, peers) = peers(&world).unzip();
         let call: Arc<dyn Call> = peers.clone().map_or(Arc::new(NoPeers), |peers| Arc::new(peers));
-        let parts = raft::RaftParts {
-            node: world.identity.node,
-            wal: open_log(&world, &failure)?,
-            kv: world.kv.clone(),
-            spools: world.spools.clone(),
-            blocking: world.blocking.clone(),
-            count: world.identity.groups,
-            log_steps: world.log.steps,
-            hook: Arc::new(windows.clone()),
-            call: call.clone(),
-            failure: failure.clone(),
-            metrics: world.metrics.raft.clone(),
-            clock: world.clock.clone(),
-        };
+        let parts = raft_parts(&world, &windows, &call, &failure)?;
         let founds_cluster = world.identity.stage == Stage::Founding;
         let (groups, hosted) = Groups::start(parts, founds_cluster).await?;
         mark_settled(&world)?;
@@ -107,7 +94,31 @@ impl Node {
     }
 }
 
-/// Keeps the logs short while there is little space.
+fn raft_parts<P>(
+    world: &World<P>,
+    windows: &Windows,
+    call: &Arc<dyn Call>,
+    failure: &Failure,
+) -> Result<raft::RaftParts, NodeError> {
+    Ok(raft::RaftParts {
+        node: world.identity.node,
+        wal: open_log(world, failure)?,
+        kv: world.kv.clone(),
+        spools: world.spools.clone(),
+        blocking: world.blocking.clone(),
+        applying: world.applying.clone(),
+        entropy: world.entropy.clone(),
+        count: world.identity.groups,
+        log_steps: world.log.steps,
+        hook: Arc::new(windows.clone()),
+        call: call.clone(),
+        failure: failure.clone(),
+        metrics: world.metrics.raft.clone(),
+        clock: world.clock.clone(),
+    })
+}
+
+/// Keeps the logs short, and even shorter while there is little space.
 fn shorten_logs(groups: &Groups, space: Space, watches: &mut JoinSet<()>) {
     watches.spawn(raft::shorten_logs(groups.clone(), move || space.is_short()));
 }
@@ -223,7 +234,6 @@ fn cluster_loops<P: net::ListenPeers>(
         }
     });
     loops.spawn(cluster.clone().publish());
-    loops.spawn(raft::check_quorum(groups.clone()));
     let placement = Placement::new(placement::PlacementParts {
         node: world.identity.node,
         groups: groups.clone(),

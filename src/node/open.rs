@@ -111,6 +111,7 @@ impl World<TcpListener> {
             log,
             kv,
             spools,
+            applying: Arc::new(Threads::named("xcron-apply", 1).map_err(NodeError::Thread)?),
             blocking: Arc::new(Threads::start().map_err(NodeError::Thread)?),
             disk: Arc::new(DiskOf(config.data.clone())),
             view,

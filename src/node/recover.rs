@@ -103,18 +103,18 @@ impl Offline {
         let wal = self.log().await?.clone();
         let state: Arc<dyn Kv> = Arc::new(Overlay::new(self.kv.clone()));
         self.kv = state.clone();
-        Ok(recover::replay(&wal, &state, self.identity.groups).await?)
+        Ok(recover::replay(&wal, &state, self.identity.groups)?)
     }
 
     pub async fn survey(&self) -> Result<Survey, NodeError> {
-        self.survey_in(self.log().await?).await
+        self.survey_in(self.log().await?)
     }
 
-    async fn survey_in(&self, wal: &Wal) -> Result<Survey, NodeError> {
+    fn survey_in(&self, wal: &Wal) -> Result<Survey, NodeError> {
         let Identity {
             node, cluster, groups, ..
         } = self.identity;
-        let held = recover::held(wal, &self.kv, groups).await?;
+        let held = recover::held(wal, &self.kv, groups)?;
         let voters = held.iter().flat_map(|held| &held.voters).copied();
         Ok(Survey {
             cluster,
@@ -131,7 +131,7 @@ impl Offline {
     pub async fn become_sole_voter(self) -> Result<u128, NodeError> {
         let fresh = Identity::founding(self.identity.groups, &SystemEntropy::default());
         let wal = self.log().await?;
-        let survey = self.survey_in(wal).await?;
+        let survey = self.survey_in(wal)?;
         self.data.save(&Identity {
             node: self.identity.node,
             start: self.identity.start,

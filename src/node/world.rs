@@ -62,6 +62,8 @@ pub struct World<P> {
     pub spools: Arc<dyn Spools>,
     /// Runs work that blocks for long.
     pub blocking: Arc<dyn Blocking>,
+    /// Applies log entries to the store.
+    pub applying: Arc<dyn Blocking>,
     /// The free space for log and state.
     pub disk: Arc<dyn Disk>,
     /// The nodes as gossip shows them. A single node sees only itself.

@@ -2,29 +2,25 @@
 
 use std::collections::BTreeMap;
 
-use openraft::raft::SnapshotResponse;
-use openraft::type_config::alias::{LogIdOf, StoredMembershipOf, VoteOf};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::id::{GroupId, NodeId};
-use crate::raft::types::TypeConfig;
+use crate::raft::records::LogId;
 
 /// Identifies the snapshot that is to be installed.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Wanted {
     /// The node that has sent it.
     pub from: NodeId,
-    /// The sender's vote.
-    pub vote: VoteOf<TypeConfig>,
+    /// The term in which the sender leads.
+    pub term: u64,
     /// Last entry in it.
-    pub last: Option<LogIdOf<TypeConfig>>,
-    /// Membership at that entry.
-    pub membership: StoredMembershipOf<TypeConfig>,
+    pub last: LogId,
 }
 
-/// The result of an install: the response to openraft, or an error text.
-pub(super) type Result = std::result::Result<SnapshotResponse<TypeConfig>, String>;
+/// The result of an install, with the text of its error.
+pub(super) type Result = std::result::Result<(), String>;
 /// Receives the result of an install when it has ended.
 pub(super) type Following = watch::Receiver<Option<Result>>;
 
@@ -50,7 +46,7 @@ impl Installs {
         if let Some((before, result)) = installs.get(&group) {
             // If the sender was dropped without a result, the install is no longer running.
             let goes_on = result.borrow().is_none() && result.has_changed().is_ok();
-            let has_succeeded = matches!(&*result.borrow(), Some(Ok(_)));
+            let has_succeeded = matches!(&*result.borrow(), Some(Ok(())));
             if before == wanted && (goes_on || has_succeeded) {
                 return Some(result.clone());
             }

@@ -7,26 +7,25 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use openraft::async_runtime::WatchReceiver;
 
 use crate::id::NodeId;
-use crate::raft::group::{Group, is_within};
+use crate::raft::group::Group;
 use crate::raft::groups::Groups;
 
 impl Groups {
     /// Records that the node's `run` will stop soon. From now on nothing starts that needs its vote.
     pub fn begin_departure(&self, node: NodeId, run: u64) {
-        self.0.departing.begin(node, run);
+        self.0.shared.departing.begin(node, run);
     }
 
     /// Records that this run of the node has stopped.
     pub fn end_departure(&self, node: NodeId, run: u64) {
-        self.0.departing.end(node, run);
+        self.0.shared.departing.end(node, run);
     }
 
     /// Whether the node will stop soon.
     pub fn is_departing(&self, node: NodeId) -> bool {
-        self.0.departing.nodes().contains_key(&node)
+        self.0.shared.departing.nodes().contains_key(&node)
     }
 
     /// Waits for the fires whose outcomes need a node that will stop soon. Waits at most for `longest`.
@@ -43,20 +42,13 @@ impl Groups {
 impl Group {
     /// Whether this leader has a majority without the nodes that will stop soon.
     pub(super) fn has_lasting_quorum(&self) -> bool {
-        let departing = self.0.built.departing.nodes();
+        let departing = self.0.shared.departing.nodes();
         if departing.is_empty() {
             return true;
         }
-        let (own, lease) = (*self.raft().node_id(), self.0.built.lease);
-        let data = self.raft().data_metrics();
-        let data = data.borrow_watched();
-        let stays = |node: &NodeId| {
-            let acked = data.heartbeat.as_ref().and_then(|acked| acked.get(node)?.as_ref());
-            *node == own || !departing.contains_key(node) && is_within(acked.map(|acked| **acked), lease)
-        };
-        let server = self.raft().server_metrics();
-        let members = server.borrow_watched().membership_config.clone();
-        let mut configs = members.membership().get_joint_config().iter();
-        configs.all(|voters| 2 * voters.iter().filter(|node| stays(node)).count() > voters.len())
+        self.with(|replica| {
+            let stays = |node| node == self.parts().node || !departing.contains_key(&node) && replica.is_in_touch(node);
+            replica.log().members.is_quorum(stays)
+        })
     }
 }

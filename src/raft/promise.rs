@@ -4,43 +4,34 @@
 //! still count on that vote. So the last vote and the end of the log are kept. A new replica of the group on this node
 //! refuses every vote that the earlier one would have refused. An interrupted removal is finished at the next start.
 
-use openraft::storage::{RaftLogReader, RaftLogStorage};
-use openraft::type_config::alias::LogIdOf;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use crate::core::stored;
 use crate::id::GroupId;
-use crate::raft::log::RaftLog;
-use crate::raft::parts::{RaftParts, StartError, refused};
-use crate::raft::records::{LogIdRecord, VoteRecord};
-use crate::raft::types::TypeConfig;
+use crate::raft::error::{StartError, refused};
+use crate::raft::log::Log;
+use crate::raft::parts::RaftParts;
+use crate::raft::records::{self, LogId, Vote};
 use crate::store::{StoreError, departure};
-
-const PROMISED_V1: u8 = 1;
 
 /// The promises of a replica that was removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Promised {
-    vote: Option<VoteRecord>,
+    vote: Vote,
     /// Last entry of its log.
-    last: Option<LogIdRecord>,
+    last: LogId,
 }
 
-/// Stores the promises of the replica, and removes it.
-pub(super) async fn begin(parts: &RaftParts, id: GroupId) -> Result<(), StartError> {
-    let before = promised(parts, id)?.unwrap_or_default();
-    let mut log = RaftLog::new(parts.wal.clone(), id, parts.blocking.clone());
-    let vote = log.read_vote().await.map_err(refused(id))?;
-    let state = log.get_log_state().await.map_err(refused(id))?;
+/// Stores the promises of the replica with this log, and removes it.
+pub(super) async fn begin(parts: &RaftParts, id: GroupId, log: &Log) -> Result<(), StartError> {
     let promised = Promised {
         // A new replica starts with the vote of the earlier one, so its own vote is never older.
-        vote: vote.map(Into::into).or(before.vote),
-        last: state.last_log_id.max(before.last.map(Into::into)).map(Into::into),
+        vote: log.vote,
+        last: log.last.max(promised(parts, id)?.last),
     };
     let departure = departure::Departure {
         is_done: false,
-        promised: stored::versioned(PROMISED_V1, &promised),
+        promised: records::encode(&promised).into(),
     };
     departure::keep(parts.kv.as_ref(), id, &departure).await?;
     finish(parts, id).await
@@ -72,24 +63,20 @@ pub(super) async fn finish(parts: &RaftParts, id: GroupId) -> Result<(), StartEr
     Ok(())
 }
 
-/// Restores the promises of an earlier replica of the group: its vote, unless there is a newer one, and the end of its log.
-pub(super) async fn restore(parts: &RaftParts, id: GroupId) -> Result<Option<LogIdOf<TypeConfig>>, StartError> {
-    let Some(promised) = promised(parts, id)? else {
-        return Ok(None);
-    };
-    let mut log = RaftLog::new(parts.wal.clone(), id, parts.blocking.clone());
-    if let Some(vote) = promised.vote
-        && log.read_vote().await.map_err(refused(id))?.is_none()
-    {
-        log.save_vote(&vote.into()).await.map_err(refused(id))?;
+/// Gives a new log the vote of an earlier replica of the group. Returns the end of that replica's log.
+pub(super) async fn restore(parts: &RaftParts, id: GroupId, log: &mut Log) -> Result<LogId, StartError> {
+    let promised = promised(parts, id)?;
+    // Also without an earlier replica: the next start finds a group by its log, and a snapshot may reach the store first.
+    if parts.wal.group(id.0).vote.is_none() {
+        log.sync(promised.vote).await?;
     }
-    Ok(promised.last.map(Into::into))
+    Ok(promised.last)
 }
 
-fn promised(parts: &RaftParts, id: GroupId) -> Result<Option<Promised>, StartError> {
+fn promised(parts: &RaftParts, id: GroupId) -> Result<Promised, StartError> {
     let Some(departure) = departure::load(parts.kv.as_ref(), id)? else {
-        return Ok(None);
+        return Ok(Promised::default());
     };
-    let promised = stored::decode("departure", PROMISED_V1, &departure.promised);
-    Ok(Some(promised.map_err(|error| StoreError::Record { group: id, error })?))
+    let promised = records::decode("departure", &departure.promised);
+    Ok(promised.map_err(|error| StoreError::Record { group: id, error })?)
 }

@@ -1,179 +1,181 @@
-//! The stored and sent forms of Raft's data: log ids, votes, memberships and entries.
+//! The stored forms of Raft's data: log ids, votes, memberships and entries.
 //!
-//! openraft's own encoding is never used, because it may change with each release of that library. Its feature `serde`
-//! is off, so the compiler refuses to encode one of its types. `log.rs`, `machine.rs` and `promise.rs` store these
-//! records, `wire.rs` sends them. Variants may only be appended; `records/tests.rs` freezes the bytes.
+//! The library's own encoding is never used. `log.rs`, `machine.rs` and `promise.rs` store these records, `wire.rs` sends them.
+//! The tests freeze the bytes.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use openraft::entry::RaftEntry;
-use openraft::type_config::alias::{LeaderIdOf, LogIdOf, StoredMembershipOf, VoteOf};
-use openraft::vote::{RaftLeaderIdExt, RaftVote};
-use openraft::{EntryPayload, Membership};
 use serde::{Deserialize, Serialize};
 
 use crate::core::stored::{self, RecordError};
 use crate::id::NodeId;
-use crate::raft::types::{Entry, Payload, TypeConfig};
 
-const ENTRY_V1: u8 = 1;
+/// Version 1 was written before the first release, by an engine that ordered its log ids in another way.
+const RECORD_V2: u8 = 2;
 
-/// The members of a group, as openraft has them.
-type Members = Membership<NodeId, openraft::EmptyNode>;
-
-/// The identity of a log entry. Two logs that have the same one agree on all entries up to it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogIdRecord {
+/// The identity of a log entry. Two logs that have the same one agree on all entries up to it. The log with the higher last id is
+/// the more up to date one. The default stands before the first entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LogId {
     /// Term of the leader that wrote the entry.
     pub term: u64,
-    /// That leader.
-    pub leader: NodeId,
-    /// Place in the log.
+    /// Place in the log, from 1.
     pub index: u64,
 }
 
-impl From<LogIdOf<TypeConfig>> for LogIdRecord {
-    fn from(id: LogIdOf<TypeConfig>) -> Self {
-        Self {
-            term: id.leader_id.term,
-            leader: id.leader_id.node_id,
-            index: id.index,
-        }
-    }
-}
-
-impl From<LogIdRecord> for LogIdOf<TypeConfig> {
-    fn from(id: LogIdRecord) -> Self {
-        Self::new(LeaderIdOf::<TypeConfig>::new_committed(id.term, id.leader), id.index)
-    }
-}
-
-/// The candidate or leader that a replica has voted for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VoteRecord {
-    /// Term of the election.
+/// The newest term that a replica knows, and its vote in that term.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Vote {
     pub term: u64,
-    /// Who gets the vote.
+    /// 0 if it has not voted.
     pub candidate: NodeId,
-    /// Whether a majority has voted for the candidate, so that it leads.
-    pub is_elected: bool,
-}
-
-impl From<VoteOf<TypeConfig>> for VoteRecord {
-    fn from(vote: VoteOf<TypeConfig>) -> Self {
-        Self {
-            term: vote.leader_id.term,
-            candidate: vote.leader_id.node_id,
-            is_elected: vote.committed,
-        }
-    }
-}
-
-impl From<VoteRecord> for VoteOf<TypeConfig> {
-    fn from(vote: VoteRecord) -> Self {
-        let leader = LeaderIdOf::<TypeConfig>::new_committed(vote.term, vote.candidate);
-        Self::from_leader_id(leader, vote.is_elected)
-    }
 }
 
 /// The members of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MembersRecord {
-    /// The voters. While they change there are two sets, and a decision needs a majority of each.
-    pub voters: Vec<BTreeSet<NodeId>>,
-    /// Members that get the log, but have no vote.
+pub struct Membership {
+    pub voters: BTreeSet<NodeId>,
+    /// During a joint consensus the voters before it, otherwise empty. A decision needs a majority of each set.
+    pub outgoing: BTreeSet<NodeId>,
+    /// All members that are not in `voters`.
     pub learners: BTreeSet<NodeId>,
 }
 
-impl From<&Members> for MembersRecord {
-    fn from(members: &Members) -> Self {
-        Self {
-            voters: members.get_joint_config().clone(),
-            learners: members.learner_ids().collect(),
-        }
+impl Membership {
+    /// Every voter and learner.
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.voters.union(&self.learners).copied()
+    }
+
+    pub fn is_joint(&self) -> bool {
+        !self.outgoing.is_empty()
+    }
+
+    pub fn is_voter(&self, node: NodeId) -> bool {
+        self.voters.contains(&node) || self.outgoing.contains(&node)
+    }
+
+    /// Whether the nodes for which `counts` holds can decide.
+    pub fn is_quorum(&self, counts: impl Fn(NodeId) -> bool) -> bool {
+        let is_majority = |set: &BTreeSet<NodeId>| 2 * set.iter().filter(|node| counts(**node)).count() > set.len();
+        is_majority(&self.voters) && (!self.is_joint() || is_majority(&self.outgoing))
+    }
+
+    pub fn is_only_voter(&self, node: NodeId) -> bool {
+        self.is_quorum(|voter| voter == node)
     }
 }
 
-impl From<MembersRecord> for Members {
-    fn from(members: MembersRecord) -> Self {
-        Self::new_with_defaults(members.voters, members.learners)
-    }
-}
-
-/// The members of a group, and the entry that set them. A group without entries has neither.
+/// How far the store has applied the log of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MembershipRecord {
-    pub since: Option<LogIdRecord>,
-    pub members: MembersRecord,
+pub struct Position {
+    pub applied: LogId,
+    /// Index of the entry that has set the members.
+    pub members_index: u64,
+    pub members: Membership,
 }
 
-impl From<&StoredMembershipOf<TypeConfig>> for MembershipRecord {
-    fn from(membership: &StoredMembershipOf<TypeConfig>) -> Self {
-        Self {
-            since: membership.log_id().map(Into::into),
-            members: membership.membership().into(),
+impl Position {
+    /// Reads a stored position, which is empty before the first entry.
+    pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
+        if bytes.is_empty() {
+            return Ok(Self::default());
         }
+        decode("position", bytes)
     }
 }
 
-impl From<MembershipRecord> for StoredMembershipOf<TypeConfig> {
-    fn from(membership: MembershipRecord) -> Self {
-        Self::new(membership.since.map(Into::into), membership.members.into())
-    }
+/// One entry of a log. The leader encodes it once; all logs and messages have these same bytes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EntryRecord<'a> {
+    pub term: u64,
+    #[serde(borrow)]
+    pub content: Content<'a>,
 }
 
-/// One entry of a log.
+/// What an entry does. Append-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EntryRecord {
-    pub id: LogIdRecord,
-    pub content: ContentRecord,
-}
-
-/// What an entry does.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ContentRecord {
+pub enum Content<'a> {
     /// Nothing: the first entry of a leader, which commits those of earlier leaders.
     Blank,
     /// Changes tasks (`core/op.rs`).
-    Operations(Payload),
-    /// Sets the members of the group.
-    Members(MembersRecord),
+    Operations(#[serde(serialize_with = "stored::raw_bytes")] &'a [u8]),
+    /// Sets the members of the group, from the moment at which a replica knows that it is committed.
+    Members(Membership),
 }
 
-impl From<&Entry> for EntryRecord {
-    fn from(entry: &Entry) -> Self {
-        Self {
-            id: entry.log_id().into(),
-            content: match &entry.payload {
-                EntryPayload::Blank => ContentRecord::Blank,
-                EntryPayload::Normal(operations) => ContentRecord::Operations(operations.clone()),
-                EntryPayload::Membership(members) => ContentRecord::Members(members.into()),
-            },
-        }
+impl<'a> EntryRecord<'a> {
+    pub fn decode(bytes: &'a [u8]) -> Result<Self, RecordError> {
+        decode("log entry", bytes)
     }
 }
 
-impl From<EntryRecord> for Entry {
-    fn from(entry: EntryRecord) -> Self {
-        let payload = match entry.content {
-            ContentRecord::Blank => EntryPayload::Blank,
-            ContentRecord::Operations(operations) => EntryPayload::Normal(operations),
-            ContentRecord::Members(members) => EntryPayload::Membership(members.into()),
-        };
-        Self::new(entry.id.into(), payload)
-    }
+pub fn encode<T: Serialize>(record: &T) -> Bytes {
+    stored::versioned(RECORD_V2, record).into()
 }
 
-/// Encodes an entry for the log.
-pub fn encode_entry(entry: &Entry) -> Bytes {
-    Bytes::from(stored::versioned(ENTRY_V1, &EntryRecord::from(entry)))
-}
-
-/// Decodes an entry of the log.
-pub fn decode_entry(bytes: &[u8]) -> Result<Entry, RecordError> {
-    stored::decode("log entry", ENTRY_V1, bytes).map(|entry: EntryRecord| entry.into())
+/// Reads a record. `what` names it in an error.
+pub fn decode<'a, T: Deserialize<'a>>(what: &'static str, bytes: &'a [u8]) -> Result<T, RecordError> {
+    stored::decode(what, RECORD_V2, bytes)
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+
+    fn joint() -> Membership {
+        Membership {
+            voters: [1, 2, 4].into(),
+            outgoing: [1, 2, 3].into(),
+            learners: [3].into(),
+        }
+    }
+
+    fn frozen<'a, T: Serialize + Deserialize<'a> + PartialEq + std::fmt::Debug>(record: &T, bytes: &'a [u8]) {
+        assert_eq!(encode(record), bytes);
+        assert_eq!(decode::<T>("record", bytes).as_ref(), Ok(record));
+    }
+
+    #[test]
+    fn the_stored_bytes_are_frozen() {
+        let applied = LogId { term: 7, index: 300 };
+        frozen(&applied, &[2, 7, 0xac, 2]);
+        frozen(&Vote { term: 7, candidate: 9 }, &[2, 7, 9]);
+        let entry = |content| EntryRecord { term: 7, content };
+        frozen(&entry(Content::Blank), &[2, 7, 0]);
+        frozen(&entry(Content::Operations(b"ab")), &[2, 7, 1, 2, b'a', b'b']);
+        frozen(
+            &entry(Content::Members(joint())),
+            &[2, 7, 2, 3, 1, 2, 4, 3, 1, 2, 3, 1, 3],
+        );
+        let position = Position {
+            applied,
+            members_index: 5,
+            members: joint(),
+        };
+        frozen(&position, &[2, 7, 0xac, 2, 5, 3, 1, 2, 4, 3, 1, 2, 3, 1, 3]);
+    }
+
+    #[test]
+    fn a_position_of_the_former_engine_is_refused() {
+        let refused = Position::decode(&[1, 0, 0, 0, 0]);
+        assert!(
+            matches!(refused, Err(RecordError::Version { version: 1, .. })),
+            "{refused:?}"
+        );
+    }
+
+    #[test]
+    fn a_joint_consensus_needs_both_majorities() {
+        for (nodes, decide) in [
+            (&[1, 2][..], true),
+            (&[1, 4], false),
+            (&[1, 3], false),
+            (&[1, 3, 4], true),
+        ] {
+            assert_eq!(joint().is_quorum(|node| nodes.contains(&node)), decide, "{nodes:?}");
+        }
+        assert!(!Membership::default().is_quorum(|_| true));
+    }
+}

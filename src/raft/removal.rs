@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::id::{GroupId, NodeId};
 use crate::net::Service;
+use crate::raft::error::StartError;
 use crate::raft::groups::Groups;
-use crate::raft::parts::StartError;
 use crate::raft::promise;
 use crate::raft::wire::{self, RaftAnswer, RaftRequest};
 
@@ -29,7 +29,7 @@ impl Groups {
             if self.get(id).is_none() || !leaving.insert(id) {
                 return Ok(false);
             }
-            self.put(id, None);
+            self.0.slots.put(id, None);
         }
         group.end().await;
         // The leader may have added this node again in the meantime. The replica is stopped now and confirms no
@@ -38,10 +38,11 @@ impl Groups {
         while self.inbox().is_installing(id) {
             tokio::time::sleep(INSTALL_POLL_INTERVAL).await;
         }
-        group.machine().close();
+        group.machine().close(&self.parts().blocking).await;
+        group.store().close();
         let done = if is_removal_confirmed {
             self.inbox().forget(id);
-            promise::begin(&self.0.parts, id).await
+            promise::begin(self.parts(), id, &group.with(|replica| replica.log().clone())).await
         } else {
             Ok(())
         };
@@ -51,14 +52,14 @@ impl Groups {
             self.host_now(id).await?;
         }
         if let Err(error) = &done {
-            self.0.parts.failure.report(error.to_string());
+            self.parts().failure.report(error.to_string());
         }
         done.map(|()| is_removal_confirmed)
     }
 
     async fn is_removal_confirmed(&self, id: GroupId, leader: NodeId) -> bool {
         let request = wire::encode_request(id, &RaftRequest::ConfirmRemoval);
-        let call = &self.0.parts.call;
+        let call = &self.parts().call;
         let Ok(answer) = call.call(leader, Service::Raft, request, ASK_DEADLINE).await else {
             return false;
         };

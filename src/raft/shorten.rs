@@ -1,38 +1,41 @@
-//! Shortens the logs while disk space is low. Normally a log is purged only after thousands of entries, so a small disk
-//! could be full of data that was deleted long ago. Run by `node.rs`.
+//! Deletes the entries that the store has on its disk. The store is the snapshot, so one sync of it serves all groups.
+//!
+//! A log is kept for a while, because a node that comes back gets entries much faster than a snapshot. While disk space is low it
+//! is not: a small disk could be full of data that was deleted long ago. Run by `node.rs`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
-
-use openraft::async_runtime::WatchReceiver;
-use openraft::errors::Fatal;
 
 use crate::raft::group::Group;
 use crate::raft::groups::Groups;
-use crate::raft::types::TypeConfig;
 
 /// How often the logs are checked.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// A group with constant writes is shortened only once in this many checks, because each time costs a sync of the store.
-const BUSY_POLLS: u32 = 12;
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// While space is low, all logs are emptied once in this many checks.
+const SHORT_POLLS: u32 = 5;
+/// The logs of all groups together may grow by this many bytes before they are shortened.
+const LOGS_BYTES: usize = 256 << 20;
+/// Number of entries that are kept for replicas that are slightly behind.
+const ENTRIES_KEPT: u64 = 200;
+/// A log may become this many times as long as usual for a follower that is catching up.
+const CATCH_UP_FACTOR: u64 = 16;
 
-/// Shortens the logs of all groups of this node while `is_short` returns `true`. Runs until the future is dropped.
+/// Shortens the logs of all groups of this node. Runs until the future is dropped, or the store fails.
 pub async fn shorten_logs(groups: Groups, is_short: impl Fn() -> bool + Send) {
-    let (mut seen, mut polls) = (BTreeMap::new(), 0_u32);
-    loop {
+    for poll in (0..SHORT_POLLS).cycle() {
         tokio::time::sleep(POLL_INTERVAL).await;
-        if !is_short() {
-            seen.clear();
+        let empties = poll == 0 && is_short();
+        let ends: Vec<_> = groups
+            .iter()
+            .filter_map(|group| Some((group.purgeable(empties)?, group)))
+            .collect();
+        if ends.is_empty() {
             continue;
         }
-        polls = polls.wrapping_add(1);
-        for group in groups.iter().filter(|group| group.log_entries() > 0) {
-            let last = group.log_ends().1;
-            let is_busy = seen.insert(group.id(), last) != Some(last);
-            if !is_busy || polls.is_multiple_of(BUSY_POLLS) {
-                // An error means that the group has stopped. It then needs no shorter log.
-                drop(group.shorten_log().await);
-            }
+        if let Err(error) = groups.parts().kv.persist().await {
+            return groups.parts().failure.report(error.to_string());
+        }
+        for (index, group) in ends {
+            group.with(|replica| replica.purge(index));
         }
     }
 }
@@ -40,26 +43,24 @@ pub async fn shorten_logs(groups: Groups, is_short: impl Fn() -> bool + Send) {
 impl Group {
     /// The number of entries in the log.
     pub fn log_entries(&self) -> u64 {
-        let (purged, last) = self.log_ends();
-        last - purged.min(last)
+        self.with(|replica| replica.log().last.index - replica.log().purged.index)
     }
 
-    /// The indexes of the last purged entry and of the last entry.
-    fn log_ends(&self) -> (u64, u64) {
-        let data = self.raft().data_metrics();
-        let data = data.borrow_watched();
-        let index =
-            |id: &Option<openraft::type_config::alias::LogIdOf<TypeConfig>>| id.as_ref().map_or(0, |id| id.index);
-        (index(&data.purged), index(&data.last_log))
-    }
-
-    /// Purges the entries that the latest snapshot covers, and starts the next snapshot. The state itself is the
-    /// snapshot, so it only has to be synced.
-    async fn shorten_log(&self) -> Result<(), Fatal<TypeConfig>> {
-        let snapshot = self.raft().data_metrics().borrow_watched().snapshot;
-        if let Some(snapshot) = snapshot {
-            self.raft().trigger().purge_log(snapshot.index).await?;
-        }
-        self.raft().trigger().snapshot().await
+    /// The index up to which the log should be purged now.
+    fn purgeable(&self, empties: bool) -> Option<u64> {
+        let (applied, usual) = (self.machine().applied_index(), self.parts().log_steps.snapshot_entries);
+        let usual_bytes = LOGS_BYTES / usize::from(self.parts().count.get());
+        self.with(|replica| {
+            let log = replica.log();
+            let entries = applied.saturating_sub(log.purged.index);
+            let end = applied - ENTRIES_KEPT.min(entries / 4);
+            let end = match (entries / usual).max((log.grown_bytes / usual_bytes) as u64) {
+                _ if empties => applied,
+                0 => return None,
+                1..CATCH_UP_FACTOR => end.min(replica.unneeded()),
+                _ => end,
+            };
+            (end > log.purged.index).then_some(end)
+        })
     }
 }

@@ -10,19 +10,22 @@ use parking_lot::Mutex;
 
 use crate::blocking::Threads;
 use crate::clock::{Clock, SystemClock};
-use crate::core::apply::{Changes, GroupState, View};
+use crate::core::apply::View;
 use crate::core::op::{Create, Op, Reply};
 use crate::core::stored;
 use crate::core::target::Target;
 use crate::core::task::testing::{once, task};
+use crate::entropy::SystemEntropy;
 use crate::failure::Failure;
 use crate::id::{GroupCount, GroupId, NodeId, TaskId};
-use crate::net::{CallError, Handle, Service};
+use crate::net::{CallError, Handle, Lane, Service};
 use crate::peer::{BoxFuture, Call};
 use crate::raft::metrics::Metrics;
 use crate::raft::parts::RaftParts;
-use crate::raft::wire::{self, RaftRequest};
-use crate::raft::{AppliedHook, Group, Groups, LogSteps, Standing};
+use crate::raft::records;
+use crate::raft::recover::NoHook;
+use crate::raft::wire::{self, Body};
+use crate::raft::{Group, Groups, LogSteps, Standing};
 use crate::store::fjall_kv::FjallKv;
 use crate::store::{DirSpools, Kv, Spools};
 use crate::wal::{self, Wal};
@@ -32,8 +35,8 @@ pub const GROUP: GroupId = GroupId(0);
 /// How long a test waits for an expected event.
 const EVENTUALLY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Decides whether a call from the first node to the second is delivered. Raft requests are passed decoded.
-type Rule = dyn Fn(NodeId, NodeId, Option<&RaftRequest>) -> bool + Send + Sync;
+/// Decides whether a call from the first node to the second is delivered. It sees each message of Raft.
+type Rule = dyn Fn(NodeId, NodeId, Option<&Body>) -> bool + Send + Sync;
 
 /// The network.
 #[derive(Default)]
@@ -46,7 +49,7 @@ pub struct Net {
 
 impl Net {
     /// Delivers only the calls that `rule` accepts.
-    pub fn only(&self, rule: impl Fn(NodeId, NodeId, Option<&RaftRequest>) -> bool + Send + Sync + 'static) {
+    pub fn only(&self, rule: impl Fn(NodeId, NodeId, Option<&Body>) -> bool + Send + Sync + 'static) {
         *self.rule.lock() = Some(Arc::new(rule));
     }
 
@@ -82,6 +85,15 @@ impl std::fmt::Debug for Endpoint {
 }
 
 impl Call for Endpoint {
+    fn tell(&self, to: NodeId, _: Lane, notice: Bytes) {
+        let (handler, rule) = (self.0.handlers.lock().get(&to).cloned(), self.0.rule.lock().clone());
+        let mut envelope = wire::decode_envelope(&notice).expect("own bytes");
+        envelope.retain(|message| rule.as_ref().is_none_or(|rule| rule(self.1, to, Some(&message.body))));
+        if let Some(handler) = handler.filter(|_| *self.0.receives_nothing.lock() != Some(to)) {
+            handler.hear(self.1, &records::encode(&envelope));
+        }
+    }
+
     fn call(
         &self,
         to: NodeId,
@@ -92,8 +104,7 @@ impl Call for Endpoint {
         Box::pin(async move {
             let handler = self.0.handlers.lock().get(&to).cloned();
             let rule = self.0.rule.lock().clone();
-            let raft = (service == Service::Raft).then(|| wire::decode_request(&request).expect("own bytes").1);
-            let passes = rule.is_none_or(|rule| rule(self.1, to, raft.as_ref()));
+            let passes = rule.is_none_or(|rule| rule(self.1, to, None));
             let receives_nothing = *self.0.receives_nothing.lock();
             let Some(handler) = handler.filter(|_| passes && receives_nothing != Some(to)) else {
                 return Err(CallError::NotSent("lost".into()));
@@ -109,22 +120,19 @@ impl Call for Endpoint {
 
 /// Number of entries of the group's log that this replica has applied.
 pub fn applied_entries(group: &Group) -> u64 {
-    group.machine().applied_index().map_or(0, |index| index + 1)
+    group.machine().applied_index()
 }
 
 struct Replica(Groups);
 
 impl Handle for Replica {
+    fn hear(&self, from: NodeId, notice: &[u8]) {
+        self.0.hear(from, notice);
+    }
+
     fn handle(&self, from: NodeId, _: Service, request: Bytes) -> futures_util::future::BoxFuture<'_, Bytes> {
         Box::pin(async move { self.0.answer(from, &request).await })
     }
-}
-
-#[derive(Debug)]
-struct NoHook;
-
-impl AppliedHook for NoHook {
-    fn applied(&self, _: GroupId, _: &GroupState, _: &Changes) {}
 }
 
 /// The clock of a machine that can be suspended.
@@ -132,9 +140,15 @@ impl AppliedHook for NoHook {
 pub struct SuspendableClock {
     awake: SystemClock,
     suspended_ms: AtomicU64,
+    frozen: std::sync::OnceLock<Duration>,
 }
 
 impl SuspendableClock {
+    /// From now on, monotonic time passes only by [`Self::suspend`].
+    pub fn freeze(&self) {
+        self.frozen.get_or_init(|| self.awake.monotonic());
+    }
+
     /// Simulates a suspension: only this clock advances.
     pub fn suspend(&self, duration: Duration) {
         let suspended_ms = u64::try_from(duration.as_millis()).expect("short");
@@ -148,7 +162,8 @@ impl Clock for SuspendableClock {
     }
 
     fn monotonic(&self) -> Duration {
-        self.awake.monotonic() + Duration::from_millis(self.suspended_ms.load(Ordering::SeqCst))
+        self.frozen.get().copied().unwrap_or_else(|| self.awake.monotonic())
+            + Duration::from_millis(self.suspended_ms.load(Ordering::SeqCst))
     }
 }
 
@@ -202,6 +217,8 @@ impl Disk {
             kv: self.kv.clone(),
             spools: self.spools.clone(),
             blocking: Arc::new(Threads::start().expect("threads")),
+            applying: Arc::new(Threads::named("apply", 1).expect("a thread")),
+            entropy: Arc::new(SystemEntropy::default()),
             count: GroupCount::new(1).expect("a divisor"),
             log_steps: LogSteps::default(),
             hook: Arc::new(NoHook),
@@ -310,7 +327,7 @@ pub async fn create(group: &Group, id: &str) -> bool {
         target: Target::default(),
         stamp: None,
     });
-    let done = tokio::time::timeout(Duration::from_secs(2), group.proposer().propose(&op)).await;
+    let done = tokio::time::timeout(Duration::from_secs(2), group.propose(&op)).await;
     matches!(done, Ok(Ok(Reply::Done)))
 }
 

@@ -2,18 +2,11 @@
 
 use std::time::Duration;
 
-use openraft::alias::LeaderIdOf;
-use openraft::async_runtime::WatchReceiver;
-use openraft::raft::VoteRequest;
-use openraft::storage::RaftStateMachine;
-use openraft::type_config::alias::{LogIdOf, VoteOf};
-use openraft::vote::{RaftLeaderId, RaftVote};
-
+use super::records::{self, LogId};
+use super::replica::LEASE;
 use super::testing::{Cluster, GROUP, create, eventually, has};
-use super::types::{Payload, TypeConfig};
-use super::wire::{self, RaftAnswer, RaftRequest};
-use super::{Groups, Standing, TransferMode, check_quorum};
-use crate::clock::{Clock, SystemClock};
+use super::wire::{self, Body, Election, Message, RaftAnswer, RaftRequest};
+use super::{Groups, Standing, TransferMode};
 use crate::id::NodeId;
 
 mod removed;
@@ -30,7 +23,7 @@ async fn a_transfer_to_a_node_that_does_not_answer_ends_in_an_election() {
     let cluster = Cluster::start(3, 3).await;
     cluster
         .net
-        .only(|_, to, request| !(to == 2 && matches!(request, Some(RaftRequest::Transfer(_)))));
+        .only(|_, to, request| !(to == 2 && matches!(request, Some(Body::TakeOver))));
     let term = cluster.copy(1).led_term().expect("it leads");
     let failed = cluster
         .copy(1)
@@ -38,11 +31,9 @@ async fn a_transfer_to_a_node_that_does_not_answer_ends_in_an_election() {
         .await;
     assert!(failed.is_err() || cluster.copy(1).led_term().is_none(), "{failed:?}");
     assert!(!cluster.copy(1).may_act() || cluster.copy(1).led_term() != Some(term));
-    let clock = SystemClock::default();
     let leader = cluster.leader().await;
     assert!(cluster.copy(leader).led_term() > Some(term));
     assert!(create(&cluster.copy(leader), "after").await);
-    assert!(clock.monotonic() < Duration::from_secs(5), "{:?}", clock.monotonic());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -73,10 +64,6 @@ async fn a_leader_that_sends_but_receives_nothing_ends_its_term() {
     let cluster = Cluster::start(3, 3).await;
     let isolated = cluster.leader().await;
     let term = cluster.copy(isolated).led_term();
-    let mut watches = tokio::task::JoinSet::new();
-    for groups in cluster.groups.values() {
-        watches.spawn(check_quorum(groups.clone()));
-    }
     cluster.net.drop_incoming(isolated);
     let leader = eventually("another leads", || {
         let mut others = cluster.groups.keys().filter(|node| **node != isolated);
@@ -98,11 +85,13 @@ async fn a_leader_acts_after_a_suspension_only_with_a_new_confirmation() {
     let leader = cluster.leader().await;
     let group = cluster.copy(leader);
     eventually("it may act", || group.may_act().then_some(())).await;
+    cluster.net.only(|_, _, _| false);
     cluster.disks[&leader].clock.suspend(Duration::from_mins(5));
     assert!(
         !group.may_act(),
         "another node may have become leader in these five minutes"
     );
+    cluster.net.heal();
     eventually("a leader acts again", || {
         let mut nodes = cluster.groups.keys();
         nodes.find(|node| cluster.copy(**node).may_act()).map(drop)
@@ -173,86 +162,129 @@ async fn a_stop_waits_for_the_fires_and_claims_that_have_begun() {
     last.await;
 }
 
-fn vote(term: u64, candidate: NodeId, leadership_transfer: bool) -> VoteRequest<TypeConfig> {
-    VoteRequest {
-        vote: VoteOf::<TypeConfig>::from_leader_id(LeaderIdOf::<TypeConfig>::new(term, candidate), false),
-        last_log_id: None,
-        leadership_transfer,
-    }
+/// Node 9 asks for a vote in a far later term.
+fn ask_vote(groups: &Groups, election: Election, last: LogId) {
+    let body = Body::AskVote {
+        election,
+        last,
+        commit: LogId::default(),
+    };
+    groups.hear(
+        9,
+        &records::encode(&vec![Message {
+            group: GROUP,
+            term: 1_000,
+            body,
+        }]),
+    );
+}
+
+/// Stops the node's replica. Returns whether it has voted for node 9.
+async fn has_voted(cluster: &Cluster, node: NodeId) -> bool {
+    cluster.copy(node).end().await;
+    cluster.copy(node).with(|replica| replica.log().vote.candidate == 9)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_replica_is_still_bound_by_the_lease_of_its_leader() {
-    let mut cluster = Cluster::start(3, 3).await;
-    assert!(create(&cluster.copy(1), "before").await);
-    cluster.net.only(|_, to, _| to != 3);
-    cluster.restart(3).await;
-    let clock = SystemClock::default();
-    assert_eq!(cluster.copy(3).leader(), None, "no leader has contacted it yet");
-    let last = cluster.copy(1).raft().data_metrics();
-    let last_log_id = last.borrow_watched().last_log;
-    let asks = |transfer| VoteRequest {
-        last_log_id,
-        ..vote(1_000, 2, transfer)
-    };
-    let refused = |answer: &RaftAnswer| matches!(answer, RaftAnswer::Failed(_));
-    for request in [RaftRequest::Vote(asks(false)), RaftRequest::PreVote(asks(false))] {
-        let answer = ask(&cluster.groups[&3], 2, &request).await;
-        assert!(
-            clock.monotonic() > Duration::from_millis(600) || refused(&answer),
-            "{answer:?}"
-        );
+    for (election, after, votes) in [
+        (Election::Timeout, LEASE * 9 / 10, false),
+        (Election::Timeout, LEASE, true),
+        (Election::Transfer, Duration::ZERO, true),
+    ] {
+        let mut cluster = Cluster::start(3, 3).await;
+        cluster.net.only(|_, _, _| false);
+        cluster.disks[&3].clock.freeze();
+        cluster.restart(3).await;
+        assert_eq!(cluster.copy(3).leader(), None, "no leader has contacted it yet");
+        cluster.disks[&3].clock.suspend(after);
+        ask_vote(&cluster.groups[&3], election, LogId { term: 999, index: 999 });
+        assert_eq!(has_voted(&cluster, 3).await, votes, "{election:?} after {after:?}");
     }
-    tokio::time::sleep(Duration::from_millis(700)).await;
-    let answer = ask(&cluster.groups[&3], 2, &RaftRequest::PreVote(asks(false))).await;
-    assert!(matches!(answer, RaftAnswer::Vote(_)), "{answer:?}");
-    cluster.restart(3).await;
-    let answer = ask(&cluster.groups[&3], 2, &RaftRequest::Vote(asks(true))).await;
-    assert!(
-        matches!(answer, RaftAnswer::Vote(_)),
-        "its leader has released it: {answer:?}"
-    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_is_installed_only_at_its_own_log_position() {
     let cluster = Cluster::start(2, 1).await;
     assert!(create(&cluster.copy(1), "before").await);
-    let mut machine = cluster.copy(1).machine().clone();
-    let snapshot = machine
-        .get_current_snapshot()
-        .await
-        .expect("readable")
-        .expect("something is applied");
-    let request = |last: Option<LogIdOf<TypeConfig>>| RaftRequest::Install {
-        vote: cluster.copy(1).raft().server_metrics().borrow_watched().vote.into(),
-        last: last.map(Into::into),
-        membership: (&snapshot.meta.last_membership).into(),
-    };
-    let own = snapshot.meta.last_log_id;
-    let later = own.map(|id| LogIdOf::<TypeConfig>::new(id.leader_id, id.index + 1));
-    for (last, is_taken) in [(later, false), (own, true)] {
-        let mut chunks = snapshot.snapshot.chunks();
+    cluster.groups[&2].host(GROUP).await.expect("an empty copy");
+    let (snapshot, own) = cluster.copy(1).machine().snapshot().expect("it is open");
+    for (last, is_taken) in [
+        (
+            LogId {
+                index: own.index + 1,
+                ..own
+            },
+            false,
+        ),
+        (own, true),
+    ] {
+        let mut chunks = snapshot.chunks();
         while let Some(chunk) = chunks.next_chunk().expect("readable") {
-            let answer = ask(&cluster.groups[&2], 1, &RaftRequest::Chunk(Payload(chunk))).await;
-            assert!(matches!(answer, RaftAnswer::Stored), "{answer:?}");
+            assert_eq!(
+                ask(&cluster.groups[&2], 1, &RaftRequest::Chunk(chunk)).await,
+                RaftAnswer::Stored
+            );
         }
-        let answer = ask(&cluster.groups[&2], 1, &request(last)).await;
-        assert_eq!(matches!(answer, RaftAnswer::Installed(_)), is_taken, "{answer:?}");
+        let mut answer = RaftAnswer::Installing(0);
+        while matches!(answer, RaftAnswer::Installing(_)) {
+            answer = ask(&cluster.groups[&2], 1, &RaftRequest::Install { term: own.term, last }).await;
+        }
+        assert_eq!(answer == RaftAnswer::Installed, is_taken, "{answer:?}");
         assert_eq!(has(&cluster.copy(2), "before"), is_taken);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn after_a_dropped_transfer_a_new_leader_is_elected() {
+async fn a_leader_goes_on_if_its_successor_never_gets_the_whole_log() {
     let cluster = Cluster::start(3, 3).await;
-    let mut watches = tokio::task::JoinSet::new();
-    for groups in cluster.groups.values() {
-        watches.spawn(check_quorum(groups.clone()));
-    }
     cluster
         .net
-        .only(|_, _, request| !matches!(request, Some(RaftRequest::Transfer(_))));
+        .only(|_, to, message| to != 2 || !matches!(message, Some(Body::Append { .. })));
+    let (group, term) = (cluster.copy(1), cluster.copy(1).led_term());
+    assert!(create(&group, "missed").await);
+    assert!(group.transfer_leadership(2, SHORT, TransferMode::Forced).await.is_err());
+    assert_eq!((cluster.leader().await, group.led_term()), (1, term));
+    cluster.net.heal();
+    eventually("lost entries are sent again", || {
+        has(&cluster.copy(2), "missed").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_replica_is_at_most_one_change_of_members_behind_its_log() {
+    let cluster = Cluster::start(3, 3).await;
+    cluster.groups[&1].shutdown().await;
+    // A power cut has taken the state and the commit index, which are not synced with the entries.
+    let wal = &cluster.disks[&1].wal;
+    wal.save_committed(GROUP.0, records::encode(&0_u64));
+    let log = super::log::Log::open(wal, GROUP, &records::Position::default()).expect("undamaged");
+    assert_eq!(
+        (&log.members.outgoing, &log.members.voters),
+        (&[1].into(), &[1, 2, 3].into())
+    );
+    assert!(log.has_open_change() && !log.newest_members().is_joint());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_panic_in_a_replica_ends_its_leadership_and_the_node() {
+    let cluster = Cluster::start(1, 1).await;
+    let group = cluster.copy(1);
+    assert!(
+        tokio::spawn(async move { group.with(|_| -> u8 { panic!("expected in this test") }) })
+            .await
+            .is_err()
+    );
+    assert!(cluster.disks[&1].failure.get().is_some() && !cluster.copy(1).may_act());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_dropped_transfer_a_new_leader_is_elected() {
+    let cluster = Cluster::start(3, 3).await;
+    cluster
+        .net
+        .only(|_, _, request| !matches!(request, Some(Body::TakeOver)));
     let (group, term) = (cluster.copy(1), cluster.copy(1).led_term());
     {
         let mut transfer_leadership = Box::pin(group.transfer_leadership(2, SHORT, TransferMode::Forced));
@@ -260,11 +292,6 @@ async fn after_a_dropped_transfer_a_new_leader_is_elected() {
         assert!(cut.is_err(), "the transfer request was sent and not answered");
         assert_eq!(group.led_term(), term);
         assert!(!group.may_act(), "another may be elected before the lease is over");
-        assert_eq!(
-            group.abandoned_term(),
-            None,
-            "the running transfer ends the term itself"
-        );
     }
     // It is unknown whether the request arrives. So this leader never acts again in this term, and a new term begins soon.
     let leader = cluster.leader().await;
@@ -294,7 +321,7 @@ async fn a_change_of_voters_that_lowers_safety_is_refused_and_counted() {
         assert!(refused.is_err(), "{voters:?} with {standing:?}");
     }
     assert_eq!(leader.members().voters(), members.voters());
-    assert_eq!(leader.0.built.metrics.unsafe_changes.get(), 5);
+    assert_eq!(leader.parts().metrics.unsafe_changes.get(), 5);
     let replaced = leader.set_voters([1, 2, 4].into(), &standing(&[3], &[], 3)).await;
     assert_eq!(replaced, Ok(()));
     let drained = leader.set_voters([1].into(), &standing(&[], &[4], 3)).await;

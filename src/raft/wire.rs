@@ -1,116 +1,220 @@
-//! The messages between the replicas of a group, and their bytes.
+//! The messages between the replicas of groups, and their bytes.
 //!
-//! Only defines the encoding; `network.rs` sends requests, `serve.rs` answers them. Variants may only be appended,
-//! because the other node may run another release.
+//! An [`Envelope`] has messages of many groups for one node, and is not answered. A [`RaftRequest`] is answered. Only defines the
+//! encoding. Variants may only be appended, because the other node may run another release.
 
-use std::marker::PhantomData;
+use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-    VoteResponse,
-};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
-use crate::core::stored::{self, RecordError};
+use crate::core::stored::RecordError;
 use crate::id::GroupId;
-use crate::raft::records::{LogIdRecord, MembershipRecord, VoteRecord};
-use crate::raft::types::{Payload, TypeConfig};
-use crate::raft::wire::messages::{
-    AppendAnswer, AppendRecord, CandidateRecord, TransferAnswer, TransferRecord, VoteAnswer,
-};
+use crate::raft::records::{self, LogId};
 
-mod messages;
-#[cfg(test)]
-mod tests;
+/// Messages from one node to another. They may be lost.
+pub type Envelope = Vec<Message>;
 
-const MESSAGE_V1: u8 = 1;
+/// A message from one replica of a group to another.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Message {
+    pub group: GroupId,
+    /// The sender's term. In a pre-vote, and in its grant, the term of the election that would follow.
+    pub term: u64,
+    pub body: Body,
+}
 
-/// Sends a message of openraft as the record `R`: `#[serde(with = "As::<R>")]`.
-struct As<R>(PhantomData<R>);
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Body {
+    /// Encoded entries that follow `previous`. Without entries, it asks whether the log has `previous`.
+    Append {
+        previous: LogId,
+        commit: u64,
+        entries: Vec<Bytes>,
+    },
+    /// The log on the sender's disk agrees with the leader's up to this index.
+    Appended { index: u64 },
+    /// The log lacks the entry with this index. The logs may agree at `hint`, but not after it.
+    Rejected { index: u64, hint: LogId },
+    /// This entry is committed.
+    Committed(LogId),
+    /// The sender leads. `sent` is a reading of its monotonic clock.
+    Heartbeat { sent: Duration, commit: LogId },
+    /// The sender has received that heartbeat, and helps to elect no other leader for one lease.
+    Confirmed { sent: Duration },
+    AskVote {
+        election: Election,
+        last: LogId,
+        commit: LogId,
+    },
+    Voted {
+        is_pre_vote: bool,
+        is_granted: bool,
+        commit: LogId,
+    },
+    /// The leader asks the receiver to become leader.
+    TakeOver,
+}
 
-impl<R> As<R> {
-    fn serialize<'a, T, S>(message: &'a T, serializer: S) -> Result<S::Ok, S::Error>
-    where
-        R: Serialize + From<&'a T>,
-        S: Serializer,
-    {
-        R::from(message).serialize(serializer)
+/// Why a replica asks for votes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Election {
+    /// It asks whether it would get the vote, before it begins a term.
+    PreVote,
+    Timeout,
+    /// The leader has asked it to take over, so the voters are not bound by that leader's lease.
+    Transfer,
+}
+
+impl Body {
+    /// Whether leases or elections wait for it. Such a message overtakes entries.
+    pub fn is_urgent(&self) -> bool {
+        matches!(
+            self,
+            Self::Heartbeat { .. } | Self::Confirmed { .. } | Self::AskVote { .. } | Self::Voted { .. }
+        )
     }
 
-    fn deserialize<'de, T, D>(deserializer: D) -> Result<T, D::Error>
-    where
-        R: Deserialize<'de> + Into<T>,
-        D: Deserializer<'de>,
-    {
-        R::deserialize(deserializer).map(Into::into)
+    /// Whether a leader sends it to make the receiver its follower.
+    pub fn is_from_leader(&self) -> bool {
+        matches!(self, Self::Append { .. } | Self::Heartbeat { .. })
+    }
+
+    /// Bytes of the entries in it.
+    pub fn entry_bytes(&self) -> usize {
+        match self {
+            Self::Append { entries, .. } => entries.iter().map(Bytes::len).sum(),
+            _ => 0,
+        }
     }
 }
 
 /// A request of one replica to another.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RaftRequest {
-    /// Entries, or none as a heartbeat.
-    Append(#[serde(with = "As::<AppendRecord>")] AppendEntriesRequest<TypeConfig>),
-    /// A candidate asks for a vote.
-    Vote(#[serde(with = "As::<CandidateRecord>")] VoteRequest<TypeConfig>),
-    /// A replica asks whether it would get the vote, before it starts an election.
-    PreVote(#[serde(with = "As::<CandidateRecord>")] VoteRequest<TypeConfig>),
-    /// The leader asks the receiver to become leader.
-    Transfer(#[serde(with = "As::<TransferRecord>")] TransferLeaderRequest<TypeConfig>),
     /// The next chunk of a snapshot, in order.
-    Chunk(Payload),
-    /// The snapshot is complete and can be installed.
-    Install {
-        /// The sender's vote.
-        vote: VoteRecord,
-        /// Last entry in the snapshot.
-        last: Option<LogIdRecord>,
-        /// The members at that entry.
-        membership: MembershipRecord,
-    },
+    Chunk(Bytes),
+    /// The snapshot, which ends with the entry `last`, is complete. The sender leads in `term`.
+    Install { term: u64, last: LogId },
     /// A node with a replica asks the leader whether it is no longer a member.
     ConfirmRemoval,
 }
 
 /// The answer to a [`RaftRequest`].
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RaftAnswer {
-    /// To [`RaftRequest::Append`].
-    Append(#[serde(with = "As::<AppendAnswer>")] AppendEntriesResponse<TypeConfig>),
-    /// To [`RaftRequest::Vote`] and [`RaftRequest::PreVote`].
-    Vote(#[serde(with = "As::<VoteAnswer>")] VoteResponse<TypeConfig>),
-    /// To [`RaftRequest::Transfer`].
-    Transfer(#[serde(with = "As::<TransferAnswer>")] TransferLeaderResponse<TypeConfig>),
-    /// To [`RaftRequest::Chunk`]: the chunk is stored.
-    Stored,
-    /// To [`RaftRequest::Install`]: it is installed. The receiver's vote.
-    Installed(VoteRecord),
     /// The receiver could not execute the request. Nothing was changed.
     Failed(String),
-    /// To [`RaftRequest::ConfirmRemoval`]: whether the receiver leads the group, and the sender is no member according to
-    /// the committed membership.
-    RemovalConfirmed(bool),
-    /// To [`RaftRequest::Install`]: the install is running, and this many parts of it are done. The sender should ask again.
+    /// The chunk is stored.
+    Stored,
+    /// The install is running, and this many parts of it are done. The sender should ask again.
     Installing(u64),
+    Installed,
+    /// Whether the receiver leads the group, and the sender is no member according to the committed membership.
+    RemovalConfirmed(bool),
+}
+
+pub fn decode_envelope(bytes: &[u8]) -> Result<Envelope, RecordError> {
+    records::decode("raft messages", bytes)
 }
 
 /// The bytes of a request to a group.
 pub fn encode_request(group: GroupId, request: &RaftRequest) -> Bytes {
-    stored::versioned(MESSAGE_V1, &(group, request)).into()
+    records::encode(&(group, request))
 }
 
-/// Reads a request.
 pub fn decode_request(bytes: &[u8]) -> Result<(GroupId, RaftRequest), RecordError> {
-    stored::decode("raft request", MESSAGE_V1, bytes)
+    records::decode("raft request", bytes)
 }
 
-/// The bytes of an answer.
-pub fn encode_answer(answer: &RaftAnswer) -> Bytes {
-    stored::versioned(MESSAGE_V1, answer).into()
-}
-
-/// Reads an answer.
 pub fn decode_answer(bytes: &[u8]) -> Result<RaftAnswer, RecordError> {
-    stored::decode("raft answer", MESSAGE_V1, bytes)
+    records::decode("raft answer", bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const ID: LogId = LogId { term: 4, index: 5 };
+
+    #[test]
+    fn the_bytes_of_messages_are_frozen() {
+        let (sent, commit) = (Duration::new(1, 2), LogId { term: 2, index: 3 });
+        let ask = |election| Body::AskVote {
+            election,
+            last: ID,
+            commit,
+        };
+        let entries = vec![Bytes::from_static(&[2, 4, 0])];
+        for (body, bytes) in [
+            (
+                Body::Append {
+                    previous: ID,
+                    commit: 3,
+                    entries,
+                },
+                &[0, 4, 5, 3, 1, 3, 2, 4, 0][..],
+            ),
+            (Body::Appended { index: 6 }, &[1, 6]),
+            (Body::Rejected { index: 6, hint: ID }, &[2, 6, 4, 5]),
+            (Body::Committed(ID), &[3, 4, 5]),
+            (Body::Heartbeat { sent, commit }, &[4, 1, 2, 2, 3]),
+            (Body::Confirmed { sent }, &[5, 1, 2]),
+            (ask(Election::PreVote), &[6, 0, 4, 5, 2, 3]),
+            (ask(Election::Timeout), &[6, 1, 4, 5, 2, 3]),
+            (ask(Election::Transfer), &[6, 2, 4, 5, 2, 3]),
+            (
+                Body::Voted {
+                    is_pre_vote: true,
+                    is_granted: false,
+                    commit,
+                },
+                &[7, 1, 0, 2, 3],
+            ),
+            (Body::TakeOver, &[8]),
+        ] {
+            let envelope = vec![Message {
+                group: GroupId(9),
+                term: 7,
+                body,
+            }];
+            let bytes = [&[2, 1, 9, 7], bytes].concat();
+            assert_eq!(records::encode(&envelope), bytes);
+            assert_eq!(decode_envelope(&bytes), Ok(envelope));
+        }
+    }
+
+    #[test]
+    fn the_bytes_of_requests_and_answers_are_frozen() {
+        for (request, bytes) in [
+            (RaftRequest::Chunk(Bytes::from_static(&[8])), &[2, 9, 0, 1, 8][..]),
+            (RaftRequest::Install { term: 7, last: ID }, &[2, 9, 1, 7, 4, 5]),
+            (RaftRequest::ConfirmRemoval, &[2, 9, 2]),
+        ] {
+            assert_eq!(encode_request(GroupId(9), &request), bytes);
+            assert_eq!(decode_request(bytes), Ok((GroupId(9), request)));
+        }
+        for (answer, bytes) in [
+            (RaftAnswer::Failed("x".into()), &[2, 0, 1, b'x'][..]),
+            (RaftAnswer::Stored, &[2, 1]),
+            (RaftAnswer::Installing(6), &[2, 2, 6]),
+            (RaftAnswer::Installed, &[2, 3]),
+            (RaftAnswer::RemovalConfirmed(true), &[2, 4, 1]),
+        ] {
+            assert_eq!(records::encode(&answer), bytes);
+            assert_eq!(decode_answer(bytes), Ok(answer));
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_are_refused_or_read_exactly(rest in prop::collection::vec(0_u8..9, 0..10)) {
+            let bytes = [&[2, 1], rest.as_slice()].concat();
+            if let Ok(envelope) = decode_envelope(&bytes) {
+                prop_assert_eq!(records::encode(&envelope), bytes);
+            }
+        }
+    }
 }

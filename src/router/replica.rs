@@ -103,24 +103,26 @@ impl Replicas {
                 Ok(GroupReply::Batch(results))
             }
             GroupCall::Read(id) => self.read(id).await.map(boxed),
-            GroupCall::ReadStale(id) => self.read_stale(id).map(boxed),
+            GroupCall::ReadStale(id) => self.read_stale(id).await.map(boxed),
             GroupCall::Fires { id, before, limit } => {
                 let group = self.led(self.0.groups.group_of(id.key()))?;
                 self.barrier(&group).await?;
                 read_fires(&group, id, *before, *limit).map(GroupReply::Fires)
             }
             GroupCall::Page(group, from) => self.page(*group, from).await.map(GroupReply::Page),
-            GroupCall::PageStale(group, from) => Rows::read(&self.held(*group)?, from).map(GroupReply::Page),
-            GroupCall::Find(group, facet, from) => Rows::find(&self.held(*group)?, *facet, from).map(GroupReply::Page),
+            GroupCall::PageStale(group, from) => Rows::read(&self.held(*group).await?, from).map(GroupReply::Page),
+            GroupCall::Find(group, facet, from) => {
+                Rows::find(&self.held(*group).await?, *facet, from).map(GroupReply::Page)
+            }
             GroupCall::FindIds(group, start, from) => {
-                Rows::with_ids(&self.held(*group)?, start, from).map(GroupReply::Page)
+                Rows::with_ids(&self.held(*group).await?, start, from).map(GroupReply::Page)
             }
             GroupCall::Failures {
                 group,
                 from,
                 before_ms,
                 limit,
-            } => Dues::of_failures(self.held(*group)?.store(), *from, *before_ms, *limit).map(GroupReply::Dues),
+            } => Dues::of_failures(self.held(*group).await?.store(), *from, *before_ms, *limit).map(GroupReply::Dues),
             GroupCall::Edit(edit) => {
                 let group = self.led(GroupId::DIRECTORY)?;
                 match self.propose(&group, &Op::Edit(edit.clone())).await? {
@@ -128,10 +130,10 @@ impl Replicas {
                     _ => Err(Refusal::Rejected(Rejection::Taken)),
                 }
             }
-            GroupCall::ReadDirectory => self.directory().map(GroupReply::Directory),
+            GroupCall::ReadDirectory => self.directory().await.map(GroupReply::Directory),
             GroupCall::ReadNewestDirectory => {
                 self.barrier(&self.led(GroupId::DIRECTORY)?).await?;
-                self.directory().map(GroupReply::Directory)
+                self.directory().await.map(GroupReply::Directory)
             }
             GroupCall::Usage(names) => Ok(GroupReply::Usage(self.quotas().own(names))),
             GroupCall::Begin(flow, asked) => {
@@ -146,13 +148,13 @@ impl Replicas {
                 from,
                 before_ms,
                 limit,
-            } => Dues::read(self.held(*group)?.store(), *from, *before_ms, *limit).map(GroupReply::Dues),
+            } => Dues::read(self.held(*group).await?.store(), *from, *before_ms, *limit).map(GroupReply::Dues),
             GroupCall::Forecast { group, from_ms } => {
                 let group = self.led(*group)?;
                 forecast::count(group.store(), *from_ms).await.map(GroupReply::Forecast)
             }
             GroupCall::Tasks(group, keys) => {
-                let (tasks, read) = read_tasks(&self.held(*group)?, keys)?;
+                let (tasks, read) = read_tasks(&self.held(*group).await?, keys)?;
                 Ok(GroupReply::Tasks { tasks, read })
             }
         }
@@ -267,7 +269,7 @@ impl Replicas {
             let what = format!("the task has {} bytes, more than a log entry can hold", ops.bytes());
             return Err(Refusal::Failed(what));
         }
-        let proposed = while_leading(group, group.proposer().propose_all(ops));
+        let proposed = while_leading(group, group.propose_all(ops));
         match tokio::time::timeout(self.0.deadline, proposed).await {
             Ok(Some(Ok(replies))) => Ok(replies),
             Ok(Some(Err(ProposeError::NotLeader))) => Err(Refusal::NotLeader(group.leader())),
@@ -300,14 +302,14 @@ impl Replicas {
     }
 
     /// The directory from this node's replica.
-    fn directory(&self) -> Result<Directory, Refusal> {
-        Ok(self.held(GroupId::DIRECTORY)?.store().directory()?)
+    async fn directory(&self) -> Result<Directory, Refusal> {
+        Ok(self.held(GroupId::DIRECTORY).await?.store().directory()?)
     }
 
     /// This node's replica of the group, if it can be read.
-    fn held(&self, group: GroupId) -> Result<Group, Refusal> {
+    async fn held(&self, group: GroupId) -> Result<Group, Refusal> {
         let group = self.0.groups.get(group).ok_or(Refusal::NotLeader(None))?;
-        if group.is_readable()? {
+        if group.is_readable().await {
             Ok(group)
         } else {
             Err(Refusal::NotLeader(None))
@@ -315,8 +317,8 @@ impl Replicas {
     }
 
     /// Reads a task from this node's replica, which may be behind.
-    fn read_stale(&self, id: &TaskId) -> Result<Option<TaskView>, Refusal> {
-        look_up(&self.held(self.0.groups.group_of(id.key()))?, id)
+    async fn read_stale(&self, id: &TaskId) -> Result<Option<TaskView>, Refusal> {
+        look_up(&self.held(self.0.groups.group_of(id.key())).await?, id)
     }
 }
 

@@ -51,6 +51,10 @@ impl LeaderHints for Arc<Hints> {
 struct Both(Groups, Replicas);
 
 impl Handle for Both {
+    fn hear(&self, from: NodeId, notice: &[u8]) {
+        self.0.hear(from, notice);
+    }
+
     fn handle(&self, from: NodeId, service: Service, request: Bytes) -> futures_util::future::BoxFuture<'_, Bytes> {
         Box::pin(async move {
             match service {
@@ -130,7 +134,7 @@ async fn a_stale_read_needs_a_replica_and_no_leader() {
     let (without, _) = router(&cluster, 4);
     assert!(create(&cluster.copy(1), "t").await);
     eventually("every replica has it", || {
-        let has = |node| cluster.copy(node).is_readable().is_ok_and(|is| is) && has(&cluster.copy(node), "t");
+        let has = |node| has(&cluster.copy(node), "t");
         (has(2) && has(3)).then_some(())
     })
     .await;
@@ -274,7 +278,7 @@ async fn a_replacement_begins_after_the_last_fired_due() {
         at_ms: due_ms,
         expire_ms: 0,
     };
-    let done = group.proposer().propose(&Op::Settle(settle)).await;
+    let done = group.propose(&Op::Settle(settle)).await;
     assert_eq!(done, Ok(Reply::Done));
     assert_eq!(write(&router, 2, hourly("http://z/")).await, Ok(3));
     assert_eq!(next_due().await, due_ms + 3_600_000);
@@ -334,7 +338,7 @@ async fn tasks_are_found_by_label_target_and_failed_fires() {
         at_ms: 7,
         expire_ms: 1 << 42,
     };
-    assert_eq!(group.proposer().propose(&Op::Settle(settle)).await, Ok(Reply::Done));
+    assert_eq!(group.propose(&Op::Settle(settle)).await, Ok(Reply::Done));
     assert_eq!(find(Facet::Failed).await, ["t"]);
 }
 

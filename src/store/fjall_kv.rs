@@ -11,7 +11,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode, Readable};
+use fjall::compaction::Leveled;
+use fjall::config::FilterPolicy;
+use fjall::{Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode, Readable};
 
 use crate::blocking::on_runtime;
 use crate::store::creation::Creation;
@@ -23,6 +25,9 @@ use crate::store::kv::{Kv, KvError, ReadKv, Row, Write};
 const JOURNAL_BYTES_MAX: u64 = 96 << 20;
 /// When a table has this many bytes in memory, they are written to disk.
 const MEMTABLE_BYTES_MAX: u64 = 16 << 20;
+
+/// New files of a table are merged when there are this many. Keys are hashes, so each merge rewrites the whole next level.
+const MERGED_AT_ONCE: u8 = 8;
 
 /// Threads that write and merge fjall's files. With more than one, the first does not merge: it spins as long as another one does and
 /// more merges wait (a quarter of the store's CPU time while many tasks are created, doc/testing.md).
@@ -110,8 +115,7 @@ impl FjallKv {
                 table: other.to_string(),
             });
         }
-        let options = || KeyspaceCreateOptions::default().max_memtable_size(MEMTABLE_BYTES_MAX);
-        let open = |table: Table| database.keyspace(table.name(), options).map_err(fail);
+        let open = |table: Table| database.keyspace(table.name(), || options(table)).map_err(fail);
         let tables = [
             open(Table::Task)?,
             open(Table::State)?,
@@ -135,13 +139,27 @@ impl FjallKv {
     }
 }
 
+/// The settings of a new table.
+fn options(table: Table) -> KeyspaceCreateOptions {
+    let options = KeyspaceCreateOptions::default()
+        .max_memtable_size(MEMTABLE_BYTES_MAX)
+        .compaction_strategy(Arc::new(Leveled::default().with_l0_threshold(MERGED_AT_ONCE)));
+    match table {
+        // It is only scanned, and a scan uses no filter.
+        Table::Due => options.filter_policy(FilterPolicy::disabled()),
+        // Only the definitions of tasks with a state are read.
+        Table::Task => options.expect_point_read_hits(true),
+        Table::State | Table::History | Table::Facet => options,
+    }
+}
+
 impl ReadKv for FjallKv {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KvError> {
         let value = self
             .table(table)
             .get(key)
             .map_err(|error| translate(&self.path, &error))?;
-        Ok(value.map(Into::into))
+        Ok(value.map(Bytes::from_owner))
     }
 
     fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, KvError> {
@@ -151,7 +169,8 @@ impl ReadKv for FjallKv {
 
 impl Kv for FjallKv {
     fn commit(&self, writes: Vec<Write>) -> Result<(), KvError> {
-        let mut batch = self.database.batch();
+        let batch = OwnedWriteBatch::with_capacity(self.database.clone(), writes.len());
+        let mut batch = batch.durability(Some(PersistMode::Buffer));
         let removed = writes.iter().filter(|write| write.value.is_none()).count();
         self.removed.fetch_add(removed as u64, Ordering::Relaxed);
         for Write { table, key, value } in writes {
@@ -224,7 +243,9 @@ struct FjallView {
 impl ReadKv for FjallView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KvError> {
         let value = self.snapshot.get(&self.tables[table as usize], key);
-        Ok(value.map_err(|error| translate(&self.path, &error))?.map(Into::into))
+        Ok(value
+            .map_err(|error| translate(&self.path, &error))?
+            .map(Bytes::from_owner))
     }
 
     fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, KvError> {
@@ -243,7 +264,7 @@ fn bounds<'a>(from: &'a [u8], to: &'a [u8]) -> (Bound<&'a [u8]>, Bound<&'a [u8]>
 fn collect(path: &Path, rows: fjall::Iter, limit: usize) -> Result<Vec<Row>, KvError> {
     let row = |guard: fjall::Guard| {
         let (key, value) = guard.into_inner().map_err(|error| translate(path, &error))?;
-        Ok((key.into(), value.into()))
+        Ok((Bytes::from_owner(key), Bytes::from_owner(value)))
     };
     rows.take(limit).map(row).collect()
 }

@@ -60,6 +60,8 @@ struct State {
     failure: Option<WalError>,
     /// Every handle was dropped.
     closed: bool,
+    /// More jobs are about to be submitted.
+    is_batching: bool,
 }
 
 impl Shared {
@@ -70,6 +72,7 @@ impl Shared {
             ticket: 0,
             failure: None,
             closed: false,
+            is_batching: false,
         };
         Self {
             state: Mutex::new(state),
@@ -106,7 +109,7 @@ impl Shared {
                     ticket,
                     done,
                 });
-                let first = state.queue.len() == 1;
+                let first = state.queue.len() == 1 && !state.is_batching;
                 drop(state);
                 if first {
                     self.wake_writer();
@@ -118,6 +121,15 @@ impl Shared {
                     done(Err(error));
                 }
             }
+        }
+    }
+
+    pub(super) fn set_batching(&self, is_batching: bool) {
+        let mut state = self.state.lock();
+        state.is_batching = is_batching;
+        if !is_batching && !state.queue.is_empty() {
+            drop(state);
+            self.wake_writer();
         }
     }
 

@@ -140,12 +140,12 @@ pub const ONLY: &[Only] = &[
         within: &["src/membership/"],
     },
     Only {
-        path: "openraft",
-        within: &["src/raft/"],
+        path: "raft_rs",
+        within: &["src/raft/library.rs", "src/raft/log.rs", "src/raft/replica"],
     },
     Only {
-        path: "openraft_multi",
-        within: &["src/raft/"],
+        path: "slog",
+        within: &["src/raft/library.rs"],
     },
     Only {
         path: "axum",

@@ -44,6 +44,11 @@ impl DiskTime {
         self.blocked_us.swap(0, Ordering::SeqCst)
     }
 
+    /// `true` with this probability, in thousandths.
+    pub fn chance(&self, permille: u64) -> bool {
+        self.dice.lock().chance(permille)
+    }
+
     fn takes(&self, us: u64, off_cpu_us_max: u64) {
         if strands::is_job() {
             return strands::pause(us + self.off_the_cpu_us(off_cpu_us_max));

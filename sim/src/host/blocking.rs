@@ -15,6 +15,24 @@ impl Blocking for Jobs {
     }
 }
 
+/// How many rounds of the applier get a thread, in thousandths. The others are tasks of the runtime, which is far faster.
+const APPLIED_APART_PERMILLE: u64 = 30;
+
+/// The thread that applies log entries.
+#[derive(Debug)]
+pub(super) struct Applying(pub Mount);
+
+impl Blocking for Applying {
+    fn offload(&self, job: Job) {
+        let work = self.0.disk_time();
+        if work.chance(APPLIED_APART_PERMILLE) {
+            work.strands.begin(job);
+        } else {
+            tokio::spawn(async { job() });
+        }
+    }
+}
+
 /// Always reports free space. A full disk shows in failed writes, like a disk that fills up between two checks.
 #[derive(Debug)]
 pub(super) struct Roomy;

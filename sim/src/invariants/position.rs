@@ -1,8 +1,7 @@
 //! Reads the log position of a group from the bytes that the product stores.
 //!
-//! The layout is stored data of the product (`raft/machine.rs`), so it does not change: a version, a flag for the position,
-//! then term, node and index as varints. The membership follows: a flag, its position, and the sets of voters. There are two
-//! sets during a joint consensus.
+//! The layout is stored data of the product (`raft/records.rs`), so it does not change: a version, then term and index as varints.
+//! The membership follows: its index, the voters, and during a joint consensus the voters before it.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +12,6 @@ pub struct Position {
     pub index: u64,
     /// Term of the entry.
     pub term: u64,
-    /// Leader of that term.
-    pub node: u64,
 }
 
 impl Position {
@@ -22,12 +19,12 @@ impl Position {
     pub fn decode(applied: &[u8]) -> Result<Option<Self>, String> {
         let bad = || format!("the stored position {applied:?} is of another layout");
         match applied {
-            [] | [1, 0, ..] => Ok(None),
-            [1, 1, rest @ ..] => {
+            [] => Ok(None),
+            [2, rest @ ..] => {
                 let mut rest = rest;
                 let mut number = || varint(&mut rest).ok_or_else(bad);
-                let (term, node, index) = (number()?, number()?, number()?);
-                Ok(Some(Self { index, term, node }))
+                let (term, index) = (number()?, number()?);
+                Ok(Some(Self { index, term }))
             }
             _ => Err(bad()),
         }
@@ -46,16 +43,13 @@ pub struct Voters {
 impl Voters {
     /// Reads the voters. `None` before the first membership.
     pub fn decode(applied: &[u8]) -> Option<Self> {
-        let [1, 1, rest @ ..] = applied else { return None };
+        let [2, rest @ ..] = applied else { return None };
         let mut rest = rest;
         let mut number = || varint(&mut rest);
-        let (_term, _node, _index) = (number()?, number()?, number()?);
-        if number()? == 0 {
-            return None;
-        }
-        let (_term, _node, index) = (number()?, number()?, number()?);
-        let sets = (0..number()?).map(|_| (0..number()?).map(|_| number()).collect::<Option<BTreeSet<u64>>>());
-        let sets = sets.collect::<Option<Vec<_>>>()?;
+        let (_term, _applied, index) = (number()?, number()?, number()?);
+        let mut set = || (0..number()?).map(|_| number()).collect::<Option<BTreeSet<u64>>>();
+        let (voters, outgoing) = (set()?, set()?);
+        let sets = [outgoing, voters].into_iter().filter(|set| !set.is_empty()).collect();
         Some(Self { index, sets })
     }
 }

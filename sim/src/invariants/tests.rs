@@ -211,7 +211,7 @@ fn view() -> GroupView {
     let delivered = |due_ms, attempts| over(Life::Finished, outcome(due_ms, attempts, Verdict::Delivered));
     let deleted = over(Life::Deleted, outcome(30_000, 0, Verdict::Cancelled));
     let mut view = GroupView {
-        applied: vec![1, 1, 1, 9, 30],
+        applied: vec![2, 1, 30],
         generation: 1,
         leader: Some(9),
         tasks: BTreeMap::from([

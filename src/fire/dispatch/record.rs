@@ -231,7 +231,7 @@ impl Dispatcher {
     /// nothing. `None` if the operation may not be in the log.
     async fn record(&self, group: &Group, fire: Queued, op: &Op<'_>) -> Option<Reply> {
         loop {
-            match group.proposer().propose_waiting(op).await {
+            match group.propose_waiting(op).await {
                 Ok(reply) => return Some(reply),
                 Err(error @ (ProposeError::NotLeader | ProposeError::Unknown | ProposeError::Overloaded)) => {
                     tracing::debug!(task = ?fire.key, %error, "a claim or an outcome was not recorded");

@@ -20,9 +20,7 @@ async fn recovers(voters: NodeId, survivor: NodeId) {
         cluster.groups[&node].shutdown().await;
     }
     let disk = &cluster.disks[&survivor];
-    let found = held(&disk.wal, &disk.kv, GroupCount::new(1).expect("a divisor"))
-        .await
-        .expect("undamaged");
+    let found = held(&disk.wal, &disk.kv, GroupCount::new(1).expect("a divisor")).expect("undamaged");
     assert_eq!(found.len(), 1);
     assert_eq!(found[0].voters, (1..=voters).collect(), "as it knew them");
     make_sole_voter(&disk.wal, &found, survivor).await.expect("written");

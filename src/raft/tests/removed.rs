@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use super::super::records::{self, LogId, Vote};
 use super::super::testing::{Cluster, GROUP, any_change, create, eventually, has};
-use super::super::wire::{RaftAnswer, RaftRequest};
+use super::super::wire::{Body, Election};
 use super::super::{LogSteps, TransferMode};
-use super::{SHORT, ask, vote};
+use super::{SHORT, ask_vote, has_voted};
 use crate::store::key::{Fact, Table, fact};
 use crate::store::{Kv, departure};
 
@@ -24,7 +25,7 @@ async fn a_replica_is_removed_when_it_is_no_member_and_can_be_added_again() {
     // A change that is not committed does not count.
     cluster
         .net
-        .only(|from, _, request| from != 1 || !matches!(request, Some(RaftRequest::Append(_))));
+        .only(|from, _, request| from != 1 || !matches!(request, Some(Body::Append { .. })));
     let changing = tokio::spawn({
         let leader = leader.clone();
         async move { leader.set_voters([1].into(), &any_change()).await }
@@ -56,12 +57,9 @@ async fn a_replica_is_removed_when_it_is_no_member_and_can_be_added_again() {
     let disk = &cluster.disks[&3];
     assert_eq!((rows(disk.kv.as_ref()), disk.wal.groups()), (0, vec![]));
     assert_eq!(disk.failure.get(), None, "a removal is not a fault");
-    let answer = ask(third, 2, &RaftRequest::Vote(vote(1_000, 2, false))).await;
-    assert!(
-        matches!(answer, RaftAnswer::Failed(_)),
-        "a node without a replica does not vote: {answer:?}"
-    );
-    assert!(third.get(GROUP).is_none());
+    ask_vote(third, Election::Timeout, LogId::default());
+    tokio::time::sleep(SHORT).await;
+    assert!(third.get(GROUP).is_none(), "a node without a replica does not vote");
     cluster.join(now, 3).await;
     leader
         .set_voters([now, another, 3].into(), &any_change())
@@ -69,7 +67,6 @@ async fn a_replica_is_removed_when_it_is_no_member_and_can_be_added_again() {
         .expect("all are there");
     assert!(create(&leader, "after").await);
     eventually("the replica has both tasks", || {
-        cluster.copy(3).machine().flush().expect("the disk works");
         (has(&cluster.copy(3), "before") && has(&cluster.copy(3), "after")).then_some(())
     })
     .await;
@@ -94,12 +91,12 @@ async fn a_new_replica_keeps_the_promises_of_the_removed_one() {
     // No log entries arrive, so the new replica is empty.
     cluster.groups[&2].host(GROUP).await.expect("an empty copy");
     tokio::time::sleep(Duration::from_millis(700)).await;
-    for transfer in [false, true] {
-        let answer = ask(&cluster.groups[&2], 9, &RaftRequest::Vote(vote(1_000, 9, transfer))).await;
-        assert!(matches!(answer, RaftAnswer::Failed(_)), "{answer:?}");
+    for election in [Election::Timeout, Election::Transfer] {
+        ask_vote(&cluster.groups[&2], election, LogId::default());
     }
+    assert!(!has_voted(&cluster, 2).await);
     assert!(
-        cluster.disks[&2].wal.group(0).vote.is_some(),
+        Some(cluster.copy(2).with(|replica| replica.log().vote.term)) == leader.led_term(),
         "it also keeps the vote, so it cannot vote in an earlier term"
     );
 }
@@ -109,7 +106,6 @@ async fn an_interrupted_removal_is_finished_at_the_next_start() {
     let mut cluster = Cluster::start(2, 2).await;
     assert!(create(&cluster.copy(1), "before").await);
     eventually("the replica has the task", || {
-        cluster.copy(2).machine().flush().expect("the disk works");
         has(&cluster.copy(2), "before").then_some(())
     })
     .await;
@@ -117,7 +113,7 @@ async fn an_interrupted_removal_is_finished_at_the_next_start() {
     let disk = &cluster.disks[&2];
     let begun = departure::Departure {
         is_done: false,
-        promised: crate::core::stored::versioned(1, &(None::<()>, None::<()>)),
+        promised: records::encode(&(Vote::default(), LogId::default())).into(),
     };
     cluster.groups[&2].shutdown().await;
     departure::keep(disk.kv.as_ref(), GROUP, &begun)
@@ -169,25 +165,22 @@ async fn a_replica_that_returns_to_the_founder_does_not_elect_itself_with_its_fi
     let removed = cluster.groups[&1].remove_replica(GROUP, 2).await;
     assert!(removed.expect("the disk works"));
     cluster.net.only(move |_, to, request| match request {
-        Some(RaftRequest::Append(request)) if to == 1 => {
-            let last = request.entries.last().map(|entry| entry.log_id.index);
-            last.is_none_or(|last| last < first_message)
-        }
+        Some(Body::Append { previous, entries, .. }) if to == 1 => entries.len() <= 1 || previous.index < first_message,
         _ => true,
     });
     leader.add_learner(1).await.expect("it leads");
+    let is_only_voter = |group: &super::super::Group| group.members().voters() == [1].into();
     let returned = eventually("the first entries have arrived", || {
-        cluster.groups[&1].get(GROUP).filter(super::super::Group::is_only_voter)
+        cluster.groups[&1].get(GROUP).filter(is_only_voter)
     })
     .await;
     // Three election timeouts.
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert!(returned.is_only_voter(), "the rest of the log does not arrive");
+    assert!(is_only_voter(&returned), "the rest of the log does not arrive");
     assert_eq!(returned.led_term(), None, "another node leads the group");
     cluster.net.heal();
     assert!(create(&leader, "late").await);
     eventually("the replica has every task", || {
-        returned.machine().flush().expect("the disk works");
         (has(&returned, "early-0") && has(&returned, "late")).then_some(())
     })
     .await;

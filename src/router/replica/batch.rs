@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 
-use crate::core::intent::{Decision, Request, Undecided, Written, decide};
+use crate::core::intent::{Decision, Request, Undecided, Written, decide, decide_unread};
 use crate::core::op::{EncodedOps, Op, Reply};
 use crate::id::{GroupId, TaskKey};
 use crate::raft::Group;
@@ -109,7 +109,9 @@ impl GroupBatch<'_> {
                 *result = Some(Err(refusal.clone()));
                 continue;
             }
-            *result = match decide(request, group.store().as_ref(), moment) {
+            let is_new = !self.is_settled && limits.takes_more && !replicas.quotas().has(request.id.namespace());
+            let unread = is_new.then(|| decide_unread(request, moment)).flatten();
+            *result = match unread.map_or_else(|| decide(request, group.store().as_ref(), moment), Ok) {
                 Ok(Decision::Propose(op, written)) => match replicas.check(limits, group, &op, written, request) {
                     Ok(()) => {
                         add(&mut entries, &op, (place, written));

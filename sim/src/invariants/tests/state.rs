@@ -41,7 +41,7 @@ fn a_lost_task_is_found() {
 fn the_most_advanced_replica_counts() {
     Sample::accepts("a replica that lags", |run| {
         let lagging = &mut run.nodes[0].groups[0];
-        lagging.applied = vec![1, 1, 1, 9, 29];
+        lagging.applied = vec![2, 1, 29];
         lagging.tasks.remove(&key("flaky"));
         super::reindex(lagging);
     });

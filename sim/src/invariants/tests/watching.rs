@@ -18,19 +18,18 @@ use crate::invariants::{ALL, Commits, Position, low_water, read, story};
 
 /// A stored position: term, node and index as varints, and a membership.
 fn at(term: u8, index: u8) -> Vec<u8> {
-    vec![1, 1, term, 9, index, 0, 0, 7]
+    vec![2, term, index, 1, 1, 9, 0, 0]
 }
 
 #[test]
 fn positions_are_read() {
-    let long = [&[1, 1, 2, 0xac, 0x02][..], &[0xff; 9], &[1, 0]].concat();
-    let position = |index, term, node| Ok(Some(Position { index, term, node }));
-    assert_eq!(Position::decode(&long), position(u64::MAX, 2, 300));
-    assert_eq!(Position::decode(&at(3, 5)), position(5, 3, 9));
+    let long = [&[2, 0xac, 0x02][..], &[0xff; 9], &[1, 0]].concat();
+    let position = |index, term| Ok(Some(Position { index, term }));
+    assert_eq!(Position::decode(&long), position(u64::MAX, 300));
+    assert_eq!(Position::decode(&at(3, 5)), position(5, 3));
     assert_eq!(Position::decode(&[]), Ok(None));
-    assert_eq!(Position::decode(&[1, 0, 5]), Ok(None));
-    assert!(Position::decode(&[2, 1, 1, 1, 1]).is_err(), "another version");
-    assert!(Position::decode(&[1, 1, 1, 0x80]).is_err(), "cut");
+    assert!(Position::decode(&[1, 1, 1, 1, 1]).is_err(), "another version");
+    assert!(Position::decode(&[2, 1, 0x80]).is_err(), "cut");
 }
 
 #[test]
