@@ -5,7 +5,9 @@
 
 mod answer;
 mod args;
+mod beside;
 mod client;
+mod compare;
 mod creates;
 mod figures;
 mod interrupt;
@@ -51,11 +53,20 @@ const EXIT_INTERRUPTED: u8 = 130;
 /// missing or early, or if no task was created.
 pub fn run(args: BenchArgs, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode> {
     let json = args.json;
+    let earlier = args.compare.as_deref().map(compare::read).transpose();
+    let earlier = earlier.map_err(|error| usage(format!("{error:#}")))?;
     let settings = Settings::try_from(args).map_err(|error| usage(format!("{error:#}")))?;
+    super::process::reserve_open_files();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let figures = LocalSet::new().block_on(&runtime, async {
         measure(&settings, clock, Interrupt::on_ctrl_c()).await
     })?;
+    if let Some(earlier) = earlier {
+        print(&format!(
+            "{}\n",
+            compare::table(&earlier, &serde_json::to_value(&figures)?)
+        ))?;
+    }
     if json {
         print(&format!("{}\n", report::json(&figures)?))?;
     } else {
@@ -74,7 +85,8 @@ async fn measure(settings: &Settings, clock: Arc<dyn Clock>, interrupt: Interrup
     let sink = Sink::start(settings.sink, Arc::clone(&ledger))?;
     reach_all(settings).await?;
     let before = probe(settings, &sink, &clock, &interrupt).await?;
-    let mut tally = load::run(settings, sink.callback_base(), &ledger, &clock, &interrupt).await;
+    let load = load::run(settings, sink.callback_base(), &ledger, &clock, &interrupt);
+    let (mut tally, beside) = beside::run(settings, clock.as_ref(), &interrupt, load).await;
     let (ids, last_due_s, acked) = (std::mem::take(&mut tally.ids), tally.last_due_s, tally.acked);
     let queries = match settings.queries {
         0 => None,
@@ -88,7 +100,8 @@ async fn measure(settings: &Settings, clock: Arc<dyn Clock>, interrupt: Interrup
     let callbacks = settings.wait.map(|_| Callbacks::of(&ledger));
     let interrupted = interrupt.happened();
     let creates = Creates::of(tally, settings.tasks);
-    let figures = Figures::new(settings, creates, queries.map(Into::into), callbacks, interrupted);
+    let mut figures = Figures::new(settings, creates, queries.map(Into::into), callbacks, interrupted);
+    figures.beside = beside.into_iter().map(|calls| (calls.name, calls.into())).collect();
     let after = probe(settings, &sink, &clock, &interrupt).await?;
     Ok(match before {
         Some(before) => figures.with_probes(before, after),

@@ -8,6 +8,9 @@ use tracing::warn;
 use crate::config::Config;
 use crate::open_files::{self, TooFew, Wanted};
 
+/// More than the default settings need. Each takes eight bytes.
+const FILES_RESERVED: u64 = 16_384;
+
 /// Raises the soft limit of open files to the hard limit, and returns it.
 pub(super) fn raise_open_files() -> u64 {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
@@ -23,6 +26,17 @@ pub(super) fn raise_open_files() -> u64 {
         // An unlimited number is divided too.
         Err(_) => current.unwrap_or(u64::MAX),
     }
+}
+
+/// Makes the kernel's table of open files large enough for the usual load. Must be called before any thread starts: with threads, Linux
+/// stops the process for tens of milliseconds whenever the table doubles, which is in the middle of the first bursts.
+pub(super) fn reserve_open_files() {
+    let highest = raise_open_files().min(FILES_RESERVED).saturating_sub(1);
+    // The table never shrinks. If this fails, it grows later.
+    drop(rustix::io::fcntl_dupfd_cloexec(
+        std::io::stderr(),
+        i32::try_from(highest).unwrap_or(0),
+    ));
 }
 
 /// Sets the umask, so that only the user of the process can read new files: tasks contain data of clients.

@@ -36,9 +36,11 @@ Examples:
   xcron bench -n 1000000 --pending --batch 1000  the same with a thousand tasks in each request
   xcron bench --api http://10.0.0.1:8000,http://10.0.0.2:8000 --sink 10.0.0.9:0
   xcron bench --json > run.json                  for a script; the exit code says whether it passed
+  xcron bench --compare run.json                 this run beside that one
+  xcron bench --rate 500 --exact --beside 2      due times to the millisecond, with updates, lists and deletes
 
 How to read it:
-  A one-shot's due is a whole second on this API, so steady load of R/s falls due as R tasks once a second:
+  Without --exact a due is a whole second, so steady load of R/s falls due as R tasks once a second:
   its lateness is that of a small burst.
   With --rate a create's latency counts from the moment it was planned for, so a stalled server cannot hide.
   Lateness and 'early' compare this machine's clock with the due: run it on the node's machine, or trust NTP.
@@ -49,6 +51,7 @@ How to read it:
 /// Measure nodes from outside: create tasks, wait for their callbacks, report rates and lateness.
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = EXAMPLES)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub struct BenchArgs {
     /// Base URL of a node; repeat it or separate with commas to spread the load over several.
     #[arg(
@@ -80,6 +83,15 @@ pub struct BenchArgs {
     /// Over how many seconds the dues are spread evenly; 0: all in one second [default: 0, or see --rate].
     #[arg(long, value_name = "SECONDS")]
     spread: Option<u64>,
+    /// Due times are spread to the millisecond, over /v1/tasks; otherwise they are whole seconds.
+    #[arg(long)]
+    exact: bool,
+    /// How many further connections put, update, list and delete tasks while the creates run.
+    #[arg(long, value_name = "C", default_value_t = 0, value_parser = clap::value_parser!(u16).range(..=1_024))]
+    beside: u16,
+    /// Show the figures beside those of an earlier run, which --json has printed into this file.
+    #[arg(long, value_name = "FILE", conflicts_with = "json")]
+    pub(super) compare: Option<PathBuf>,
     /// Size of the callback's JSON body, in bytes; fewer than 10 give `{}`.
     #[arg(long, value_name = "BYTES", default_value_t = 64)]
     body_bytes: usize,
@@ -129,13 +141,14 @@ pub enum Dues {
 }
 
 impl Dues {
-    /// Due time of task `index` of `tasks`, in Unix seconds. At least the delay ahead.
-    pub fn due_s(self, start_us: u64, now_us: u64, index: u32, tasks: u32) -> u64 {
+    /// Due time of task `index` of `tasks`, in Unix milliseconds: a multiple of `step_ms`, and at least the delay ahead.
+    pub fn due_ms(self, step_ms: u64, start_us: u64, now_us: u64, index: u32, tasks: u32) -> u64 {
         match self {
             Self::Fixed { delay_s, spread_s } => {
-                start_us.div_ceil(1_000_000) + delay_s + u64::from(index) * spread_s / u64::from(tasks.max(1))
+                let spread_ms = u64::from(index) * spread_s * 1_000 / u64::from(tasks.max(1));
+                (start_us.div_ceil(1_000_000) + delay_s) * 1_000 + spread_ms / step_ms * step_ms
             }
-            Self::Rolling { delay_s } => now_us.div_ceil(1_000_000) + delay_s,
+            Self::Rolling { delay_s } => now_us.div_ceil(1_000).next_multiple_of(step_ms) + delay_s * 1_000,
         }
     }
 }
@@ -151,6 +164,10 @@ pub struct Settings {
     /// Creates per second, above zero. `None` for as many as the nodes accept.
     pub rate: Option<f64>,
     pub dues: Dues,
+    /// Due times are not rounded to seconds.
+    pub is_exact: bool,
+    /// Connections for other calls.
+    pub beside: u16,
     pub body_bytes: usize,
     /// Tasks are delivered at most once.
     pub is_at_most_once: bool,
@@ -213,6 +230,8 @@ impl TryFrom<BenchArgs> for Settings {
                     spread_s: spread.unwrap_or(0),
                 },
             },
+            is_exact: args.exact,
+            beside: args.beside,
             body_bytes: args.body_bytes,
             is_at_most_once: args.delivery == AT_MOST_ONCE,
             wait: (!args.pending).then_some(Duration::from_secs(args.wait)),
@@ -315,14 +334,17 @@ mod tests {
             delay_s: 5,
             spread_s: 0,
         };
-        assert_eq!(burst.due_s(1_000_001, 9_000_000, 3, 4), 7);
-        assert_eq!(burst.due_s(1_000_000, 9_000_000, 0, 4), 6);
+        assert_eq!(burst.due_ms(1_000, 1_000_001, 9_000_000, 3, 4), 7_000);
+        assert_eq!(burst.due_ms(1_000, 1_000_000, 9_000_000, 0, 4), 6_000);
         let spread = Dues::Fixed {
             delay_s: 0,
             spread_s: 2,
         };
-        let dues: Vec<_> = (0..4).map(|index| spread.due_s(1_000_000, 0, index, 4)).collect();
-        assert_eq!(dues, [1, 1, 2, 2]);
-        assert_eq!(Dues::Rolling { delay_s: 2 }.due_s(0, 1_500_000, 3, 4), 4);
+        let dues: Vec<_> = (0..4)
+            .map(|index| spread.due_ms(1_000, 1_000_000, 0, index, 4))
+            .collect();
+        assert_eq!(dues, [1_000, 1_000, 2_000, 2_000]);
+        assert_eq!(spread.due_ms(1, 1_000_000, 0, 1, 3), 1_666);
+        assert_eq!(Dues::Rolling { delay_s: 2 }.due_ms(1_000, 0, 1_500_000, 3, 4), 4_000);
     }
 }

@@ -69,6 +69,12 @@ impl CreateBodies {
         json
     }
 
+    /// The body of a request to `/v1/tasks`. The due time is in Unix milliseconds.
+    pub fn exact(&self, index: u32, due_ms: u64) -> Vec<u8> {
+        let array = self.batch([(index, due_ms)].into_iter());
+        array[1..array.len() - 1].to_vec()
+    }
+
     /// The body of a batch with these tasks.
     pub fn batch(&self, tasks: impl Iterator<Item = (u32, u64)>) -> Vec<u8> {
         let Self {
@@ -79,9 +85,9 @@ impl CreateBodies {
         let mut json = b"[".to_vec();
         // Many tasks are due in the same second.
         let mut at = (0, String::new());
-        for (index, due_s) in tasks {
-            if at.0 != due_s {
-                at = (due_s, rfc3339_ms(due_s * 1_000));
+        for (index, due_ms) in tasks {
+            if at.0 != due_ms {
+                at = (due_ms, rfc3339_ms(due_ms));
             }
             let (comma, at) = (if json.len() > 1 { "," } else { "" }, &at.1);
             write!(
@@ -93,6 +99,27 @@ impl CreateBodies {
         json.push(b']');
         json
     }
+}
+
+/// The answer of `/v1/tasks` as the result of one task.
+pub fn result(answer: &[u8]) -> Result<ItemResult<'_>, String> {
+    #[derive(Deserialize)]
+    struct Task<'a> {
+        #[serde(borrow)]
+        id: Cow<'a, str>,
+    }
+    let read = match serde_json::from_slice(answer) {
+        Ok(problem) => serde_json::from_slice(answer).map(|result| ItemResult {
+            problem: Some(problem),
+            ..result
+        }),
+        Err(_) => serde_json::from_slice(answer).map(|Task { id }| ItemResult {
+            status: 201,
+            id: Some(id),
+            problem: None,
+        }),
+    };
+    read.map_err(|error| format!("the answer is neither a task nor a problem: {error}"))
 }
 
 /// The results of `count` tasks. The error shows the start of the answer.

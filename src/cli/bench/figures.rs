@@ -8,6 +8,7 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 
 use crate::cli::bench::args::Settings;
+use crate::cli::bench::beside::CallTally;
 use crate::cli::bench::ledger::{Arrivals, Burst, CallbackCounts, TaskLedger};
 use crate::cli::bench::load::CreateTally;
 use crate::cli::bench::query::QueryTally;
@@ -103,6 +104,26 @@ pub struct Queries {
     pub latency_ms: Option<Percentiles>,
 }
 
+/// The calls of one kind beside the creates.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct Calls {
+    pub done: u64,
+    /// Refused, or without an answer.
+    pub failed: u64,
+    /// Latency of those that were done.
+    pub latency_ms: Option<Percentiles>,
+}
+
+impl From<CallTally> for Calls {
+    fn from(tally: CallTally) -> Self {
+        Self {
+            done: tally.latency_us.len(),
+            failed: tally.failed,
+            latency_ms: Percentiles::of(&tally.latency_us),
+        }
+    }
+}
+
 /// The callbacks.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Callbacks {
@@ -146,6 +167,8 @@ pub struct Figures {
     /// Requests in flight.
     pub concurrency: u16,
     pub creates: Creates,
+    /// By the name of the call; empty unless they were asked for.
+    pub beside: BTreeMap<&'static str, Calls>,
     /// Present if queries were asked for.
     pub queries: Option<Queries>,
     /// Present if the run waited for callbacks.
@@ -241,6 +264,7 @@ impl Figures {
             queries,
             callbacks,
             probes: None,
+            beside: BTreeMap::new(),
             interrupted,
         }
     }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU16, AtomicU32, Ordering};
 
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
@@ -30,6 +30,8 @@ pub enum CreateAnswer {
 struct Task {
     /// Due time in Unix seconds. 0: never sent.
     due_s: AtomicU32,
+    /// The milliseconds after that second.
+    due_part_ms: AtomicU16,
     /// Hash of the fire id of the first callback.
     fire: AtomicU32,
     answer: AtomicU8,
@@ -112,10 +114,11 @@ impl TaskLedger {
     }
 
     /// Task `index` is about to be sent with this due time.
-    pub fn sent(&self, index: u32, due_s: u64) {
+    pub fn sent(&self, index: u32, due_ms: u64) {
         if let Some(task) = self.task(index) {
+            task.due_part_ms.store((due_ms % 1_000) as u16, Ordering::Relaxed);
             task.due_s
-                .store(u32::try_from(due_s).unwrap_or(u32::MAX), Ordering::Release);
+                .store(u32::try_from(due_ms / 1_000).unwrap_or(u32::MAX), Ordering::Release);
         }
     }
 
@@ -136,14 +139,14 @@ impl TaskLedger {
         task.calls.store(calls.saturating_add(1), Ordering::Relaxed);
         let first = calls == 0;
         let mut arrivals = self.arrivals.lock();
-        let due_us = u64::from(due_s) * 1_000_000;
+        let due_us = u64::from(due_s) * 1_000_000 + u64::from(task.due_part_ms.load(Ordering::Relaxed)) * 1_000;
         if arrival_us < due_us {
             arrivals.early += 1;
             arrivals.earliest_us = arrivals.earliest_us.max(due_us - arrival_us);
         }
         if first {
             task.fire.store(fire, Ordering::Relaxed);
-            arrivals.first_call(due_s, arrival_us, callback);
+            arrivals.first_call(due_s, due_us, arrival_us, callback);
         } else {
             arrivals.repeated += 1;
             arrivals.refired += u64::from(task.fire.load(Ordering::Relaxed) != fire);
@@ -152,7 +155,7 @@ impl TaskLedger {
         if first {
             self.called.fetch_add(1, Ordering::Release);
         }
-        if let Some(why) = contradiction(callback, due_s) {
+        if let Some(why) = contradiction(callback, due_us / 1_000) {
             self.strange(|| format!("task {index}: {why}"));
         }
     }
@@ -199,8 +202,7 @@ impl TaskLedger {
 }
 
 impl Arrivals {
-    fn first_call(&mut self, due_s: u32, arrival_us: u64, callback: &ReceivedCallback<'_>) {
-        let due_us = u64::from(due_s) * 1_000_000;
+    fn first_call(&mut self, due_s: u32, due_us: u64, arrival_us: u64, callback: &ReceivedCallback<'_>) {
         self.lateness_us.saturating_record(arrival_us.saturating_sub(due_us));
         self.retried += u64::from(callback.attempt.is_some_and(|attempt| attempt > 1));
         let burst = self.bursts.entry(due_s).or_insert(Burst {
@@ -215,14 +217,14 @@ impl Arrivals {
 }
 
 /// What is wrong with the headers of a callback, if anything.
-fn contradiction(callback: &ReceivedCallback<'_>, due_s: u32) -> Option<&'static str> {
+fn contradiction(callback: &ReceivedCallback<'_>, due_ms: u64) -> Option<&'static str> {
     if callback.task_id.is_none() {
         Some("no header xcron-task-id")
     } else if callback.fire_id.is_none() {
         Some("no header webhook-id")
     } else if callback.attempt.is_none_or(|attempt| attempt == 0) {
         Some("no number in header xcron-attempt")
-    } else if callback.due_ms != Some(u64::from(due_s) * 1_000) {
+    } else if callback.due_ms != Some(due_ms) {
         Some("header xcron-due is not the due that was asked for")
     } else {
         None
@@ -258,7 +260,7 @@ mod tests {
     fn ledger_of_acked(tasks: u32) -> TaskLedger {
         let ledger = TaskLedger::new(tasks);
         for index in 0..tasks {
-            ledger.sent(index, DUE_S);
+            ledger.sent(index, DUE_S * 1_000);
             ledger.answered(index, CreateAnswer::Acked);
         }
         ledger
@@ -324,7 +326,7 @@ mod tests {
     #[test]
     fn bursts_keep_the_first_and_last_arrival_of_their_second() {
         let ledger = ledger_of_acked(3);
-        ledger.sent(2, DUE_S + 1);
+        ledger.sent(2, (DUE_S + 1) * 1_000);
         for (index, arrival_us) in [(0, DUE_US + 500), (1, DUE_US + 100), (2, DUE_US + 1_000_007)] {
             ledger.called(index, &callback(b"f"), arrival_us);
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hdrhistogram::Histogram;
 use http_body_util::Full;
-use hyper::{Request, Uri, header};
+use hyper::{Method, Request, Uri, header};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -126,21 +126,33 @@ impl Load {
             let answer = slot.call(|node| {
                 let now_us = wall_us();
                 let dues = turns.clone().map(|index| {
-                    let dues = self.settings.dues;
-                    last_due_s = dues.due_s(self.start_us, now_us, index, self.settings.tasks);
-                    self.ledger.sent(index, last_due_s);
-                    (index, last_due_s)
+                    let (dues, step_ms) = (self.settings.dues, if self.settings.is_exact { 1 } else { 1_000 });
+                    let due_ms = dues.due_ms(step_ms, self.start_us, now_us, index, self.settings.tasks);
+                    self.ledger.sent(index, due_ms);
+                    last_due_s = due_ms.div_ceil(1_000);
+                    (index, due_ms)
                 });
-                if self.settings.batch > 1 {
-                    let json = self.creates.batch(dues);
-                    request(node, Uri::from_static("/v1/tasks:batch"), json)
+                let (path, json) = if self.settings.batch > 1 {
+                    ("/v1/tasks:batch", self.creates.batch(dues))
+                } else if self.settings.is_exact {
+                    (
+                        "/v1/tasks",
+                        dues.fold(Vec::new(), |_, (index, due_ms)| self.creates.exact(index, due_ms)),
+                    )
                 } else {
-                    let json = dues.fold(Vec::new(), |_, (index, due_s)| self.creates.single(index, due_s));
-                    request(node, Uri::from_static("/xcron/createTask"), json)
-                }
+                    (
+                        "/xcron/createTask",
+                        dues.fold(Vec::new(), |_, (index, due_ms)| {
+                            self.creates.single(index, due_ms / 1_000)
+                        }),
+                    )
+                };
+                request(node, Method::POST, Uri::from_static(path), json)
             });
             match answer.await {
-                Ok(answer) if self.settings.batch > 1 => self.answered_all(&turns, last_due_s, started, &answer),
+                Ok(answer) if self.settings.batch > 1 || self.settings.is_exact => {
+                    self.answered_all(&turns, last_due_s, started, &answer);
+                }
                 Ok(answer) => self.answered(turns.start, last_due_s, started, &answer),
                 Err(HttpError::Lost(error)) => {
                     let mut tally = self.tally.borrow_mut();
@@ -173,7 +185,11 @@ impl Load {
     fn answered_all(&self, turns: &Range<u32>, last_due_s: u64, started: Duration, answer: &[u8]) {
         let now = self.clock.monotonic();
         let mut tally = self.tally.borrow_mut();
-        let results = match creates::results(answer, turns.len()) {
+        let results = match self.settings.batch {
+            1 => creates::result(answer).map(|result| vec![result]),
+            _ => creates::results(answer, turns.len()),
+        };
+        let results = match results {
             Ok(results) => results,
             Err(error) => return turns.clone().for_each(|_| tally.unknown(|| error.clone())),
         };
@@ -231,9 +247,10 @@ impl Load {
     }
 }
 
-fn request(node: &Node, path: Uri, json: Vec<u8>) -> Request<Full<Bytes>> {
+/// A request with a JSON body.
+pub fn request(node: &Node, method: Method, path: Uri, json: Vec<u8>) -> Request<Full<Bytes>> {
     let mut request = Request::new(Full::new(Bytes::from(json)));
-    *request.method_mut() = hyper::Method::POST;
+    *request.method_mut() = method;
     *request.uri_mut() = path;
     request.headers_mut().insert(header::HOST, node.host.clone());
     let content_type = header::HeaderValue::from_static("application/json");

@@ -32,6 +32,12 @@ pub fn json(figures: &Figures) -> Result<String, serde_json::Error> {
 /// The tables and the verdict.
 pub fn text(figures: &Figures) -> String {
     let mut rows = creates(&figures.creates, figures.tasks);
+    for (name, calls) in &figures.beside {
+        rows.push((
+            name,
+            format!("{} done, {} failed", thousands(calls.done), thousands(calls.failed)),
+        ));
+    }
     rows.extend(figures.queries.iter().flat_map(queries));
     rows.extend(
         figures
@@ -195,7 +201,8 @@ fn times(figures: &Figures) -> Table {
             figures.callbacks.as_ref().and_then(|callbacks| callbacks.lateness_ms),
         ),
     ];
-    for (name, percentiles) in rows {
+    let beside = figures.beside.iter().map(|(name, calls)| (*name, calls.latency_ms));
+    for (name, percentiles) in rows.into_iter().chain(beside) {
         if let Some(Percentiles { p50, p99, p999, max }) = percentiles {
             let times = [p50, p99, p999, max].map(|time| Cell::new(ms(time)).set_alignment(CellAlignment::Right));
             table.add_row([Cell::new(name)].into_iter().chain(times));

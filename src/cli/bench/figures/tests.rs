@@ -33,6 +33,7 @@ pub fn good_run() -> Figures {
             latency_ms: Some(percentiles),
         },
         queries: None,
+        beside: BTreeMap::new(),
         callbacks: Some(Callbacks {
             called: 1_000,
             missing: 0,

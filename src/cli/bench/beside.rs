@@ -1,0 +1,87 @@
+//! Other calls beside the creates: each connection puts a task of its own, updates it, lists tasks, and deletes it, again and again.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use futures_util::future::{join, join_all};
+use hdrhistogram::Histogram;
+use hyper::{Method, Uri};
+use serde_json::Value;
+
+use crate::cli::bench::args::Settings;
+use crate::cli::bench::client::Slot;
+use crate::cli::bench::interrupt::Interrupt;
+use crate::cli::bench::load::request;
+use crate::cli::bench::units::{micros, new_histogram};
+use crate::cli::bench::wall::wall_us;
+use crate::clock::Clock;
+
+/// Name, method and body of each call, and a field of its successful answer.
+const CALLS: [(&str, Method, &str, &str); 4] = [
+    (
+        "put",
+        Method::PUT,
+        r#"{"schedule":{"after":"300d"},"callback":{"url":"http://bench.invalid/"}}"#,
+        "revision",
+    ),
+    ("update", Method::PATCH, r#"{"schedule":{"after":"301d"}}"#, "revision"),
+    ("list", Method::GET, "", "tasks"),
+    ("delete", Method::DELETE, "", "deleted"),
+];
+
+/// Sums over the calls of one kind.
+#[derive(Debug)]
+pub struct CallTally {
+    pub name: &'static str,
+    /// Of the successful ones, in microseconds.
+    pub latency_us: Histogram<u64>,
+    pub failed: u64,
+}
+
+/// Makes the calls on `settings.beside` connections until `creates` has completed. Must run in a `LocalSet`.
+pub async fn run<T>(
+    settings: &Settings,
+    clock: &dyn Clock,
+    interrupt: &Interrupt,
+    creates: impl Future<Output = T>,
+) -> (T, Vec<CallTally>) {
+    let calls = CALLS.iter().filter(|_| settings.beside > 0);
+    let tallies = calls.map(|(name, ..)| CallTally {
+        name,
+        latency_us: new_histogram(),
+        failed: 0,
+    });
+    let (tallies, is_over) = (RefCell::new(tallies.collect::<Vec<_>>()), Cell::new(false));
+    let connection = async |number| {
+        let mut slot = Slot::new(Rc::from(settings.nodes.clone()), number);
+        while !is_over.get() {
+            let task = format!("/v1/tasks/bench-{}-{number}", wall_us());
+            for (at, (_, method, body, field)) in CALLS.into_iter().enumerate() {
+                let path =
+                    Uri::try_from(if method == Method::GET { "/v1/tasks" } else { &task }).expect("a valid path");
+                let started = clock.monotonic();
+                let answer = slot
+                    .call(|node| request(node, method.clone(), path.clone(), body.into()))
+                    .await;
+                let took = clock.monotonic().saturating_sub(started);
+                let answer = answer
+                    .ok()
+                    .and_then(|answer| serde_json::from_slice::<Value>(&answer).ok());
+                let tally = &mut tallies.borrow_mut()[at];
+                if answer.is_some_and(|answer| answer.get(field).is_some()) {
+                    tally.latency_us.saturating_record(micros(took));
+                } else {
+                    tally.failed += 1;
+                }
+            }
+        }
+    };
+    let others = async {
+        tokio::select! {
+            _ = join_all((0..usize::from(settings.beside)).map(&connection)) => {}
+            () = interrupt.wait() => {}
+        }
+    };
+    let (created, ()) = join(async { (creates.await, is_over.set(true)).0 }, others).await;
+    (created, tallies.into_inner())
+}
