@@ -28,6 +28,13 @@ const AGAIN_US_MIN: u64 = 1_000;
 /// After this time without an answer, a node goes on with its own part of the rate, in microseconds. It is longer than an election, and
 /// than the turns that an earlier leader has given.
 const ALONE_US: u64 = 3_000_000;
+/// A question that is open for this long may mean that the ledger's node has died, and its last turns are over. The node then bridges
+/// the election with its own part of the rate, in microseconds.
+const BRIDGE_AFTER_US: u64 = 100_000;
+/// The ledger may only be slow. So a bridge has at most as many turns as the rate gives in the first time, and there is at most one in
+/// the second: 4 %. In microseconds.
+const BRIDGE_US: u64 = 400_000;
+const BRIDGE_EVERY_US: u64 = 10_000_000;
 /// Shortest sleep. Callbacks that may begin in the meantime begin together.
 const SLEEP_MIN: Duration = Duration::from_millis(1);
 
@@ -66,6 +73,11 @@ struct Flow {
     is_asking: bool,
     /// Since when there was no answer.
     silent_since_us: Option<u64>,
+    /// When the oldest question without an answer was asked.
+    open_since_us: Option<u64>,
+    /// Turns that this node takes without the ledger, and when it may do so again.
+    bridge: Turns,
+    bridge_from_us: u64,
     /// The last turn that has come.
     last_us: Option<u64>,
 }
@@ -178,11 +190,16 @@ impl Keeper {
                 flow.last_us = Some(flow.turns.next_us.saturating_sub(flow.turns.interval_us));
                 permits.push((*target, begin));
             }
+            let bridged = flow.bridge(pace, led, now_us);
+            if bridged > 0 && load.wanting > begin as usize {
+                permits.push((*target, bridged));
+            }
             if flow.turns.left > 0 {
                 next_us = next_us.min(flow.turns.next_us);
             }
             if let Some(ask) = flow.ask(load, begin, now_us) {
                 flow.is_asking = true;
+                flow.open_since_us.get_or_insert(now_us);
                 flow.told = load.held + begin as usize;
                 let (target, asked) = (*target, self.parts.ledgers.ask(*target, ask, pace));
                 asking.push(Box::pin(async move { (target, asked.await) }));
@@ -190,6 +207,7 @@ impl Keeper {
                 flow.turns = own_part(pace, led, now_us);
                 next_us = next_us.min(flow.turns.next_us);
             }
+            next_us = next_us.min(flow.bridge_at_us().unwrap_or(u64::MAX));
             if !flow.is_asking && (load.wanting > 0 || load.held > 0 || flow.told > 0) {
                 next_us = next_us.min(flow.ask_at_us);
             }
@@ -211,7 +229,9 @@ impl Keeper {
             flow.silent_since_us.get_or_insert(now_us);
             return;
         };
-        flow.silent_since_us = None;
+        (flow.silent_since_us, flow.open_since_us) = (None, None);
+        // The bridge ends where the ledger's turns begin.
+        flow.bridge.left = { flow.bridge }.take(now_us + grant.after_us);
         // A ledger on this node answers at once: without a pause, this loop would leave no time for anything else.
         flow.ask_at_us = now_us + grant.again_us.max(AGAIN_US_MIN);
         flow.told += grant.count as usize;
@@ -239,6 +259,9 @@ impl Flow {
             told: 0,
             is_asking: false,
             silent_since_us: None,
+            open_since_us: None,
+            bridge: Turns::default(),
+            bridge_from_us: 0,
             last_us: None,
         }
     }
@@ -250,7 +273,7 @@ impl Flow {
         // Turns that were given at another rate do not fit the new one.
         let rate = |pace: Option<Pace>| pace.map(|pace| pace.rate);
         if rate(self.pace) != rate(pace) {
-            self.turns = Turns::default();
+            (self.turns, self.bridge) = Default::default();
         }
         (self.pace, self.ask_at_us) = (pace, 0);
     }
@@ -269,6 +292,34 @@ impl Flow {
             held: u32::try_from(held).unwrap_or(u32::MAX),
             last_ago_us: self.last_us.map(|last_us| now_us.saturating_sub(last_us)),
         })
+    }
+
+    /// When the bridge has its next turn, or begins.
+    fn bridge_at_us(&self) -> Option<u64> {
+        if self.bridge.left > 0 {
+            return Some(self.bridge.next_us);
+        }
+        let begins_us = self.open_since_us.map(|since_us| since_us + BRIDGE_AFTER_US);
+        begins_us.filter(|begins_us| *begins_us >= self.bridge_from_us)
+    }
+
+    /// Takes the turns of the bridge whose time has come. Only the ledger knows how many callbacks are on their way, so a flow with
+    /// a concurrency has none.
+    fn bridge(&mut self, pace: Pace, (led, all): (usize, usize), now_us: u64) -> u32 {
+        if self.bridge_at_us().is_none_or(|at_us| now_us < at_us) {
+            return 0;
+        }
+        let rate = pace.rate.filter(|_| pace.concurrency.is_none() && led > 0);
+        let whole_us = rate.map_or(u64::MAX, Rate::interval_us);
+        if self.bridge.left == 0 {
+            self.bridge.left = u32::try_from(BRIDGE_US / whole_us).unwrap_or(u32::MAX);
+            (self.bridge.next_us, self.bridge_from_us) = (now_us, now_us + BRIDGE_EVERY_US);
+        }
+        if rate.is_none() {
+            self.bridge.left = 0;
+        }
+        self.bridge.interval_us = whole_us.saturating_mul(all as u64) / led.max(1) as u64;
+        self.bridge.take(now_us)
     }
 
     fn is_alone(&self, now_us: u64) -> bool {

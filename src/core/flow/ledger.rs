@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::core::flow::Pace;
 use crate::id::NodeId;
 
-/// Turns begin at most this far ahead, in microseconds.
-const AHEAD_US: u64 = 400_000;
+/// Turns begin at most this far ahead, in microseconds. Those of a node that dies are lost: 2 % of ten seconds.
+const AHEAD_US: u64 = 200_000;
 /// A new leader does not wait longer than this for a turn that the old one may have given, in microseconds. So a flow with a lower rate
 /// may get one callback too early then, if the node that made the last one does not tell of it.
 const FORMER_US: u64 = 10_000_000;
