@@ -76,6 +76,8 @@ settings! {
         zone: String = String::new(), "NAME";
         /// File with the cluster's secret, a key on each line; empty: the file `secret` of the data directory
         secret_file: PathBuf = PathBuf::new(), "FILE";
+        /// File with keys that encrypt the secret headers of tasks on disk, the same on every node; empty: they are not encrypted
+        header_key_file: PathBuf = PathBuf::new(), "FILE";
         /// Copies of every task, where there are so many nodes: 1, 3, 5 or 7
         replicas: u8 = REPLICAS_DEFAULT, "COUNT";
         /// Time a node must be dead before its copies are made elsewhere

@@ -56,7 +56,7 @@ impl TaskId {
     /// Creates a new id (UUIDv7). The caller provides the time and the random bytes.
     pub fn generate(wall_ms: u64, random: [u8; 10]) -> Self {
         let id = uuid::Builder::from_unix_timestamp_millis(wall_ms, &random).into_uuid();
-        Self(id.to_string().into())
+        Self((&*id.hyphenated().encode_lower(&mut uuid::Uuid::encode_buffer())).into())
     }
 
     /// The same id in this namespace.

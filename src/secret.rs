@@ -82,40 +82,17 @@ impl ClusterSecret {
     /// Parses the text of a secret file: one key per line. Spaces around a key, empty lines, and lines that begin with
     /// `#` are ignored.
     pub fn parse(text: &str) -> Result<Self, SecretError> {
-        let mut keys: Vec<(usize, &str)> = Vec::new();
-        for (at, line) in text.lines().enumerate() {
-            let (line, key) = (at + 1, line.trim());
-            if key.is_empty() || key.starts_with('#') {
-                continue;
-            }
-            if key.chars().any(char::is_control) {
-                return Err(SecretError::Control { line });
-            }
-            let characters = key.chars().count();
-            if characters < KEY_CHARACTERS_MIN {
-                return Err(SecretError::Short { line, characters });
-            }
-            if let Some(&(first, _)) = keys.iter().find(|(_, known)| *known == key) {
-                return Err(SecretError::Repeated { line, first });
-            }
-            if keys.len() == KEYS_MAX {
-                return Err(SecretError::TooMany);
-            }
-            keys.push((line, key));
-        }
-        if keys.is_empty() {
-            return Err(SecretError::Empty);
-        }
-        let operator = |(_, key): &(usize, &str)| {
+        let keys = key_lines(text)?;
+        let operator = |key: &&str| {
             let token = format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(derive(key, OPERATOR)));
             let digest = TokenDigest::of(&token);
             (token, digest)
         };
         Ok(Self(Arc::new(RwLock::new(Keys {
             operators: keys.iter().map(operator).collect(),
-            peer: keys.iter().map(|(_, key)| derive(key, PEER)).collect(),
-            gossip: keys.iter().map(|(_, key)| derive(key, GOSSIP)).collect(),
-            signing: keys.iter().map(|(_, key)| derive(key, SIGNATURES)).collect(),
+            peer: keys.iter().map(|key| derive(key, PEER)).collect(),
+            gossip: keys.iter().map(|key| derive(key, GOSSIP)).collect(),
+            signing: keys.iter().map(|key| derive(key, SIGNATURES)).collect(),
         }))))
     }
 
@@ -183,8 +160,37 @@ impl fmt::Debug for ClusterSecret {
     }
 }
 
+/// The keys in the text of a file.
+pub(crate) fn key_lines(text: &str) -> Result<Vec<&str>, SecretError> {
+    let mut keys: Vec<(usize, &str)> = Vec::new();
+    for (at, line) in text.lines().enumerate() {
+        let (line, key) = (at + 1, line.trim());
+        if key.is_empty() || key.starts_with('#') {
+            continue;
+        }
+        if key.chars().any(char::is_control) {
+            return Err(SecretError::Control { line });
+        }
+        let characters = key.chars().count();
+        if characters < KEY_CHARACTERS_MIN {
+            return Err(SecretError::Short { line, characters });
+        }
+        if let Some(&(first, _)) = keys.iter().find(|(_, known)| *known == key) {
+            return Err(SecretError::Repeated { line, first });
+        }
+        if keys.len() == KEYS_MAX {
+            return Err(SecretError::TooMany);
+        }
+        keys.push((line, key));
+    }
+    if keys.is_empty() {
+        return Err(SecretError::Empty);
+    }
+    Ok(keys.into_iter().map(|(_, key)| key).collect())
+}
+
 /// Derives a key for one purpose, so that a leaked key of one protocol cannot be used in another.
-fn derive(line: &str, purpose: &[u8]) -> Key {
+pub(crate) fn derive(line: &str, purpose: &[u8]) -> Key {
     let mut key = Key::default();
     let purposes = [purpose];
     Salt::new(HKDF_SHA256, SALT)

@@ -29,6 +29,9 @@ pub(super) struct Args {
     /// Read the data directory of a node that does not run, and not a cluster: the tasks of the groups that it holds
     #[arg(long, value_name = "DIR", conflicts_with_all = ["api", "profile", "curl"])]
     data: Option<PathBuf>,
+    /// The file of keys with which that node has encrypted the headers of tasks
+    #[arg(long, value_name = "FILE", requires = "data")]
+    header_key_file: Option<PathBuf>,
     /// Finished tasks as well, as long as they are kept
     #[arg(long)]
     finished: bool,
@@ -37,7 +40,7 @@ pub(super) struct Args {
 /// Runs the command.
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     match args.data {
-        Some(data) => of_directory(data, args.finished),
+        Some(data) => of_directory(data, args.header_key_file.unwrap_or_default(), args.finished),
         None => of_cluster(&args.online, args.finished),
     }
 }
@@ -60,9 +63,10 @@ fn of_cluster(online: &Online, finished: bool) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn of_directory(data: PathBuf, finished: bool) -> anyhow::Result<ExitCode> {
+fn of_directory(data: PathBuf, header_key_file: PathBuf, finished: bool) -> anyhow::Result<ExitCode> {
     let config = Config {
         data,
+        header_key_file,
         ..Config::default()
     };
     let mut directory = Offline::open(&config)?;
@@ -72,6 +76,11 @@ fn of_directory(data: PathBuf, finished: bool) -> anyhow::Result<ExitCode> {
     let mut out = BufWriter::new(io::stdout().lock());
     let written = directory.each_task(|spec, state| -> anyhow::Result<()> {
         if is_exported(state.life, finished) {
+            anyhow::ensure!(
+                !spec.definition.callback.has_sealed(),
+                "the export is not whole: the headers of task {} are encrypted; name their keys with --header-key-file",
+                spec.id
+            );
             serde_json::to_writer(&mut out, &line(&spec, &state)?)?;
             out.write_all(b"\n")?;
         }

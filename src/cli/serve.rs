@@ -70,6 +70,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     config.chose_groups = chose_groups;
     config.rejoin = args.rejoin;
     process::make_files_private();
+    process::reserve_open_files();
     logging::start(&config.log)?;
     let result = start(config, args.until_stdin_ends);
     logging::flush();

@@ -97,6 +97,8 @@ pub struct Batch<'v, V> {
     /// The directory before and after this batch, if it was read.
     directory: Option<(Directory, Directory)>,
     tally: Tally,
+    /// The log entry whose operations are applied next.
+    pub log_index: u64,
 }
 
 impl<'v, V: View> Batch<'v, V> {
@@ -107,6 +109,7 @@ impl<'v, V: View> Batch<'v, V> {
             touched: BTreeMap::new(),
             directory: None,
             tally: Tally::default(),
+            log_index: 0,
         }
     }
 

@@ -68,13 +68,23 @@ pub enum Op<'a> {
     Amend(Amend<'a>),
 }
 
-impl Op<'_> {
+impl<'a> Op<'a> {
     /// The encoded task that this operation stores.
     pub fn task(&self) -> Option<&[u8]> {
         match self {
             Self::Create(create) | Self::CreateDelayed(create, _) => Some(&create.task),
             Self::Replace(replace) | Self::ReplaceDelayed(replace, _) => Some(&replace.task),
             Self::Amend(amend) => Some(&amend.task),
+            _ => None,
+        }
+    }
+
+    /// The same, to change it.
+    pub fn task_mut(&mut self) -> Option<&mut Cow<'a, [u8]>> {
+        match self {
+            Self::Create(create) | Self::CreateDelayed(create, _) => Some(&mut create.task),
+            Self::Replace(replace) | Self::ReplaceDelayed(replace, _) => Some(&mut replace.task),
+            Self::Amend(amend) => Some(&mut amend.task),
             _ => None,
         }
     }

@@ -13,7 +13,7 @@ mod state;
 #[cfg(test)]
 pub mod testing;
 
-pub use callback::{BodyForm, Callback, HIDDEN, Method, OnResult, Success, is_secret};
+pub use callback::{BodyForm, Callback, HIDDEN, Method, OnResult, SEALED, Success, is_secret};
 pub use definition::{Bounds, Definition, Delivery, Exclusion, Schedule};
 pub use extract::{Extract, ResultCall};
 pub use fire::{FireKey, LiveFire, Origin, Phase, Trigger};

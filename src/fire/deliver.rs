@@ -103,10 +103,12 @@ pub enum LocalLimit {
     Ports,
     /// A route: the machine has no network, or no way to the target.
     Route,
+    /// The key with which the headers of the task are encrypted.
+    HeaderKey,
 }
 
 impl LocalLimit {
-    pub const ALL: [Self; 4] = [Self::Files, Self::Memory, Self::Ports, Self::Route];
+    pub const ALL: [Self; 5] = [Self::Files, Self::Memory, Self::Ports, Self::Route, Self::HeaderKey];
 
     /// The name in logs and metrics.
     pub fn name(self) -> &'static str {
@@ -115,6 +117,7 @@ impl LocalLimit {
             Self::Memory => "memory",
             Self::Ports => "ports",
             Self::Route => "route",
+            Self::HeaderKey => "header_key_file",
         }
     }
 }

@@ -288,6 +288,14 @@ impl Dispatcher {
         }
     }
 
+    /// Only a stop waits for this number, and only for zero.
+    fn count_active(&self, change: isize) {
+        self.0.active.send_if_modified(|active| {
+            *active = active.strict_add_signed(change);
+            *active == 0
+        });
+    }
+
     /// An attempt of this target has ended.
     fn finish(&self, target: Target) {
         let mut queues = self.0.queues.lock();
@@ -313,7 +321,7 @@ impl Dispatcher {
                 window.released(&ticket, Next::Nothing, self.0.parts.trusted_clock.best_ms());
                 continue;
             }
-            self.0.active.send_modify(|active| *active += 1);
+            self.count_active(1);
             tokio::spawn(self.clone().fire(target, fire));
         }
     }
@@ -327,7 +335,7 @@ impl Dispatcher {
             let window = self.0.parts.windows.of(fire.group);
             window.released(&fire.ticket(), Next::Nothing, now_ms);
             self.finish(target);
-            self.0.active.send_modify(|active| *active -= 1);
+            self.count_active(-1);
             return self.start_allowed();
         };
         let _counted = group.begin_fire();
@@ -353,6 +361,6 @@ impl Dispatcher {
         };
         let window = self.0.parts.windows.of(fire.group);
         window.released(&fire.ticket(), next, now_ms);
-        self.0.active.send_modify(|active| *active -= 1);
+        self.count_active(-1);
     }
 }

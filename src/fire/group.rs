@@ -82,7 +82,7 @@ impl GroupFiring {
     /// fault of the store.
     async fn follow(&self) -> StoreError {
         loop {
-            tokio::time::sleep(LOW_WATER_EVERY).await;
+            tokio::time::sleep(self.until_next(LOW_WATER_EVERY)).await;
             if let Err(fault) = self.raise_low_water(self.trusted_clock.best_ms()).await {
                 return fault;
             }
@@ -123,8 +123,15 @@ impl GroupFiring {
             {
                 return fault;
             }
-            tokio::time::sleep(LOW_WATER_EVERY).await;
+            tokio::time::sleep(self.until_next(LOW_WATER_EVERY)).await;
         }
+    }
+
+    /// The time to the next multiple of `interval`. So the loops of all groups wake together, which costs an idle node little more than
+    /// one of them.
+    fn until_next(&self, interval: Duration) -> Duration {
+        let (now, secs) = (self.clock.monotonic(), interval.as_secs());
+        Duration::from_secs((now.as_secs() / secs + 1) * secs).saturating_sub(now)
     }
 
     async fn raise_low_water(&self, to_ms: u64) -> Result<(), StoreError> {
@@ -244,7 +251,7 @@ impl GroupFiring {
             }
             let is_due = shared.with(|window| window.next_due_ms().is_some_and(|due_ms| due_ms <= at_ms));
             if !may_go_on || is_due != Some(false) {
-                tokio::time::sleep(EXPIRE_EVERY).await;
+                tokio::time::sleep(self.until_next(EXPIRE_EVERY)).await;
             }
         }
     }
@@ -257,7 +264,7 @@ impl GroupFiring {
         // If the window ends in the past, it is full of busy tasks. Their release wakes this loop.
         let end_ms = if end_ms > now_ms { end_ms } else { u64::MAX };
         let wake_ms = next_due_ms.unwrap_or(u64::MAX).min(end_ms);
-        let sleep = Duration::from_millis(wake_ms.saturating_sub(now_ms)).min(SLEEP_MAX);
+        let sleep = Duration::from_millis(wake_ms.saturating_sub(now_ms)).min(self.until_next(SLEEP_MAX));
         tokio::select! {
             biased;
             () = shared.woken() => {}

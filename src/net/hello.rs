@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeHex, NodeId, Progress};
 
-/// Lowest protocol version that this build supports.
-pub(super) const VERSION_MIN: u16 = 1;
+/// Lowest protocol version that this build supports. Version 1 was spoken before the first release, by another engine.
+pub(super) const VERSION_MIN: u16 = 2;
 /// Highest protocol version that this build supports.
-pub(super) const VERSION_MAX: u16 = 1;
+pub(super) const VERSION_MAX: u16 = 2;
 /// Timeout of a handshake, from the connection until both nodes have proved who they are.
 pub(super) const HANDSHAKE: Duration = Duration::from_secs(2);
 

@@ -104,6 +104,7 @@ fn raft_parts<P>(
         node: world.identity.node,
         wal: open_log(world, failure)?,
         kv: world.kv.clone(),
+        header_keys: world.header_keys.clone(),
         spools: world.spools.clone(),
         blocking: world.blocking.clone(),
         applying: world.applying.clone(),

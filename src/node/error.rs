@@ -74,6 +74,9 @@ pub enum BootstrapError {
     /// The file contains no valid secret.
     #[error("cluster secret {}: {error}", path.display())]
     Secret { path: PathBuf, error: SecretError },
+    /// The file of `header_key_file` cannot be used.
+    #[error("header_key_file {}: {what}", path.display())]
+    HeaderKeys { path: PathBuf, what: String },
     /// A node needs the cluster's secret to join.
     #[error(
         "to join a cluster this node needs its secret: copy the file {} of the first node's data directory (or the file its \

@@ -60,6 +60,7 @@ impl World<TcpListener> {
             secret: known_secret,
             audit,
         } = basics.clone();
+        let header_keys = secret::header_keys(config)?;
         let data = open_data(config, clock.as_ref())?;
         let (secret_path, secret) = secret::secret(config, &data, entropy.as_ref())?;
         secret::warn_about_readable(config, &secret_path);
@@ -100,7 +101,6 @@ impl World<TcpListener> {
             config.store.cache_bytes,
             config.files.tables,
         )?);
-        let spools = Arc::new(data.open_spools()?);
         let trusted_time = Arc::new(TrustedTimeFile::new(config.data.join(TRUSTED_TIME_FILE)));
         Ok(Self {
             clock,
@@ -110,7 +110,8 @@ impl World<TcpListener> {
             identity,
             log,
             kv,
-            spools,
+            header_keys,
+            spools: Arc::new(data.open_spools()?),
             applying: Arc::new(Threads::named("xcron-apply", 1).map_err(NodeError::Thread)?),
             blocking: Arc::new(Threads::start().map_err(NodeError::Thread)?),
             disk: Arc::new(DiskOf(config.data.clone())),

@@ -13,6 +13,7 @@ use crate::config::Config;
 use crate::core::stored;
 use crate::core::task::{Task, TaskState};
 use crate::entropy::SystemEntropy;
+use crate::header_keys::HeaderKeys;
 use crate::id::{GroupCount, NodeId};
 use crate::identity::{DataDirectory, Identity, IdentityError, IdentityStore, Stage};
 use crate::node::error::NodeError;
@@ -38,6 +39,7 @@ pub struct Offline {
     data: DataDirectory,
     identity: Identity,
     kv: Arc<dyn Kv>,
+    header_keys: HeaderKeys,
     /// Opened at its first use, and only once: its own thread releases its lock some time after the last handle was dropped.
     /// Commands that only read the state do not need it.
     log: OnceCell<Wal>,
@@ -79,6 +81,7 @@ impl Offline {
             data,
             identity,
             kv: Arc::new(kv),
+            header_keys: super::secret::header_keys(config)?,
             log: OnceCell::new(),
         })
     }
@@ -172,6 +175,6 @@ impl Offline {
         };
         let task = stored::decode_task(task).map_err(|error| damaged(error.to_string()))?;
         let state = stored::decode_state(state).map_err(|error| damaged(error.to_string()))?;
-        Ok(Some((task, state)))
+        Ok(Some((self.header_keys.open(task), state)))
     }
 }

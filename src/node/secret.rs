@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::config::Config;
 use crate::entropy::Entropy;
+use crate::header_keys::HeaderKeys;
 use crate::identity::DataDirectory;
 use crate::membership::Membership;
 use crate::node::error::BootstrapError;
@@ -59,9 +60,28 @@ pub(super) fn secret(
     }
 }
 
+/// Reads the keys for the headers of tasks, if a file is named.
+pub(super) fn header_keys(config: &Config) -> Result<HeaderKeys, BootstrapError> {
+    let path = &config.header_key_file;
+    if path == Path::new("") {
+        return Ok(HeaderKeys::default());
+    }
+    let refused = |what: String| BootstrapError::HeaderKeys {
+        path: path.clone(),
+        what,
+    };
+    let text = fs::read_to_string(path).map_err(|error| refused(error.to_string()))?;
+    HeaderKeys::parse(&text).map_err(|error| refused(error.to_string()))
+}
+
 /// Warns about files with secrets that every user of the machine can read.
 pub(super) fn warn_about_readable(config: &Config, secret: &Path) {
-    for path in [secret, &config.tls_key_file, &config.fire.credentials_file] {
+    for path in [
+        secret,
+        &config.header_key_file,
+        &config.tls_key_file,
+        &config.fire.credentials_file,
+    ] {
         let mode = fs::metadata(path).map_or(0, |file| file.permissions().mode());
         if mode & READABLE_BY_ALL != 0 {
             tracing::warn!(path = %path.display(), "every user of this machine can read this file, which has secrets: use chmod 600");

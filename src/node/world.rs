@@ -11,6 +11,7 @@ use crate::blocking::Blocking;
 use crate::clock::{Clock, SystemClock};
 use crate::entropy::{Entropy, SystemEntropy};
 use crate::fire::deliver::Deliver;
+use crate::header_keys::HeaderKeys;
 use crate::identity::{Identity, IdentityStore};
 use crate::membership::{ClusterView, Membership};
 use crate::net::{Dial, Greeter};
@@ -58,6 +59,8 @@ pub struct World<P> {
     pub log: LogWorld,
     /// The store of the groups' state.
     pub kv: Arc<dyn Kv>,
+    /// Encrypt the secret headers of tasks.
+    pub header_keys: HeaderKeys,
     /// Storage for received snapshots.
     pub spools: Arc<dyn Spools>,
     /// Runs work that blocks for long.

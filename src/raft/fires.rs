@@ -25,8 +25,11 @@ pub struct FireGuard(Running, u64);
 
 impl Drop for FireGuard {
     fn drop(&mut self) {
-        self.0.0.send_modify(|numbers| {
+        self.0.0.send_if_modified(|numbers| {
+            // Those who wait are waiting for the oldest one.
+            let is_oldest = numbers.running.first() == Some(&self.1);
             numbers.running.remove(&self.1);
+            is_oldest
         });
     }
 }
@@ -35,12 +38,13 @@ impl Running {
     /// `None` after [`Self::close`].
     pub(super) fn begin(&self) -> Option<FireGuard> {
         let mut begun = None;
-        self.0.send_modify(|numbers| {
+        self.0.send_if_modified(|numbers| {
             if !numbers.is_closed {
                 begun = Some(numbers.next);
                 numbers.running.insert(numbers.next);
                 numbers.next += 1;
             }
+            false
         });
         begun.map(|number| FireGuard(self.clone(), number))
     }

@@ -178,7 +178,8 @@ impl Groups {
     async fn open(&self, id: GroupId, founds_cluster: bool) -> Result<Group, StartError> {
         let (shared, parts) = (&self.0.shared, self.parts());
         install::resume(&parts.kv, parts.count, id, &parts.spools, &parts.blocking).await?;
-        let (store, meta) = GroupStore::open(parts.kv.clone(), parts.count, id)?;
+        let (mut store, meta) = GroupStore::open(parts.kv.clone(), parts.count, id)?;
+        store.header_keys = parts.header_keys.clone();
         let machine = Arc::new(Machine::new(store, &meta, parts.wal.clone(), parts.hook.clone())?);
         let (wal, position) = (parts.wal.clone(), machine.position());
         let (log, position) = parts

@@ -164,6 +164,7 @@ impl Machine {
         for (index, bytes) in (first..).zip(entries.map_err(refused(group))?) {
             let EntryRecord { term, content } = EntryRecord::decode(&bytes).map_err(unreadable)?;
             next.position.applied = LogId { term, index };
+            batch.log_index = index;
             match content {
                 Content::Blank => {}
                 Content::Members(members) => (next.position.members_index, next.position.members) = (index, members),

@@ -6,6 +6,7 @@ use crate::blocking::Blocking;
 use crate::clock::Clock;
 use crate::entropy::Entropy;
 use crate::failure::Failure;
+use crate::header_keys::HeaderKeys;
 use crate::id::{GroupCount, NodeId};
 use crate::peer::Call;
 use crate::raft::machine::AppliedHook;
@@ -21,6 +22,8 @@ pub struct RaftParts {
     pub wal: Wal,
     /// The store of the state.
     pub kv: Arc<dyn Kv>,
+    /// For the secret headers of the tasks in it.
+    pub header_keys: HeaderKeys,
     /// Storage for snapshots that other nodes send.
     pub spools: Arc<dyn Spools>,
     /// Threads for work that blocks.

@@ -215,6 +215,7 @@ impl Disk {
             node,
             wal: self.wal.clone(),
             kv: self.kv.clone(),
+            header_keys: crate::header_keys::HeaderKeys::default(),
             spools: self.spools.clone(),
             blocking: Arc::new(Threads::start().expect("threads")),
             applying: Arc::new(Threads::named("apply", 1).expect("a thread")),

@@ -17,7 +17,16 @@ use crate::router::refusal::Refusal;
 pub struct EndedFire {
     pub outcome: Outcome,
     /// Its newest attempts, oldest first.
+    #[serde(serialize_with = "send_attempts", deserialize_with = "receive_attempts")]
     pub attempts: Vec<AttemptRecord>,
+}
+
+fn send_attempts<S: serde::Serializer>(attempts: &[AttemptRecord], serializer: S) -> Result<S::Ok, S::Error> {
+    (attempts, AttemptRecord::log_indexes(attempts)).serialize(serializer)
+}
+
+fn receive_attempts<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<AttemptRecord>, D::Error> {
+    Deserialize::deserialize(deserializer).map(|(attempts, indexes)| AttemptRecord::with_log_indexes(attempts, indexes))
 }
 
 /// Some fires of a task, newest first.
@@ -118,6 +127,7 @@ mod tests {
             at_ms,
         };
         let attempt = |at_ms| AttemptRecord {
+            log_index: 0,
             fire: FireKey::scheduled(1),
             number: 1,
             at_ms,

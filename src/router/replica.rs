@@ -183,8 +183,9 @@ impl Replicas {
                 None => decide(request, group.store().as_ref(), self.moment()),
             };
             let refused = match decided {
-                Ok(Decision::Propose(op, written)) => {
+                Ok(Decision::Propose(mut op, written)) => {
                     self.take_quota(&group, &op, written, request)?;
+                    group.store().header_keys.seal(&mut op);
                     if self.propose(&group, &op).await? == Reply::Done {
                         return Ok(written);
                     }

@@ -168,7 +168,9 @@ impl ReadKv for FjallKv {
 }
 
 impl Kv for FjallKv {
-    fn commit(&self, writes: Vec<Write>) -> Result<(), KvError> {
+    fn commit(&self, mut writes: Vec<Write>) -> Result<(), KvError> {
+        // Neighbours take the same way through a table's memory, which is then in the processor's cache.
+        writes.sort_by(|one, other| (one.table, &one.key).cmp(&(other.table, &other.key)));
         let batch = OwnedWriteBatch::with_capacity(self.database.clone(), writes.len());
         let mut batch = batch.durability(Some(PersistMode::Buffer));
         let removed = writes.iter().filter(|write| write.value.is_none()).count();

@@ -12,6 +12,7 @@ use crate::core::directory::Directory;
 use crate::core::facet::Facet;
 use crate::core::stored::{self, RecordError};
 use crate::core::task::{HistoryPage, Task, TaskState};
+use crate::header_keys::HeaderKeys;
 use crate::id::{GroupCount, GroupId, TaskKey};
 use crate::store::commits::{Commits, GroupMeta};
 use crate::store::error::StoreError;
@@ -32,6 +33,8 @@ pub struct GroupStore {
     kv: Arc<dyn Kv>,
     groups: GroupCount,
     group: GroupId,
+    /// They open the tasks that are read.
+    pub header_keys: HeaderKeys,
     /// Locked during every commit of rows or of the mark. So a new entry before the mark and a change of the mark
     /// cannot happen at the same time.
     mark: Mutex<Mark>,
@@ -80,6 +83,7 @@ impl GroupStore {
             kv,
             groups,
             group,
+            header_keys: HeaderKeys::default(),
             mark: Mutex::new(Mark {
                 at_ms,
                 rows: Rows::Whole,
@@ -321,7 +325,10 @@ impl View for GroupStore {
 
     fn task(&self, key: TaskKey) -> Result<Option<Task>, StoreError> {
         let bytes = self.kv.get(Table::Task, &key::task(key))?;
-        bytes.map(|bytes| self.decoded(stored::decode_task(&bytes))).transpose()
+        let task = bytes
+            .map(|bytes| self.decoded(stored::decode_task(&bytes)))
+            .transpose()?;
+        Ok(task.map(|task| self.header_keys.open(task)))
     }
 
     fn page(&self, key: TaskKey, number: u32) -> Result<Option<HistoryPage>, StoreError> {

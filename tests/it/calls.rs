@@ -89,6 +89,18 @@ async fn failed_fires(api: &Api, sink: &Sink) {
         ),
         (&json!("redrive"), &json!("http_500"))
     );
+    let [newer, older] = [0, 1].map(|at| {
+        history["fires"][at]["log"][0]["log_index"]
+            .as_u64()
+            .expect("a position")
+    });
+    assert!(0 < older && older < newer, "{history}");
+    let due = history["fires"][1]["due_at"].as_str().expect("an instant");
+    let told = api.get(&format!("/v1/tasks/broken/explain?due={due}")).await;
+    assert!(
+        told["text"].to_string().contains(&format!("at log position {older}.")),
+        "{told}"
+    );
     let told = api.get("/v1/tasks/broken/explain").await;
     assert!(told["text"].to_string().contains("failed at"), "{told}");
 }

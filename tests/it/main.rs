@@ -18,6 +18,7 @@ mod firing;
 mod first_start;
 mod flows;
 mod harness;
+mod header_keys;
 mod kill;
 mod linear;
 mod lists;

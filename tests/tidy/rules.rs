@@ -33,7 +33,8 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("trusted_clock", &[]),
     ("space", &["blocking"]),
     ("identity", &["core", "store", "wal"]),
-    ("store", &["blocking", "core"]),
+    ("store", &["blocking", "core", "header_keys"]),
+    ("header_keys", &["core", "secret"]),
     ("wal", &[]),
     ("signature", &[]),
     ("networks", &[]),
@@ -42,7 +43,19 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("net", &["secret"]),
     ("membership", &[]),
     ("peer", &["net"]),
-    ("raft", &["blocking", "core", "failure", "net", "peer", "store", "wal"]),
+    (
+        "raft",
+        &[
+            "blocking",
+            "core",
+            "failure",
+            "header_keys",
+            "net",
+            "peer",
+            "store",
+            "wal",
+        ],
+    ),
     (
         "fire",
         &[
@@ -90,6 +103,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "core",
             "failure",
             "fire",
+            "header_keys",
             "identity",
             "membership",
             "net",
@@ -171,7 +185,13 @@ pub const ONLY: &[Only] = &[
     Only {
         path: "ring",
         // core/plan has a module with this name.
-        within: &["src/core/plan/", "src/membership/seal", "src/secret", "src/signature"],
+        within: &[
+            "src/core/plan/",
+            "src/header_keys",
+            "src/membership/seal",
+            "src/secret",
+            "src/signature",
+        ],
     },
     Only {
         path: "snow",

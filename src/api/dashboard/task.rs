@@ -48,6 +48,7 @@ struct Attempt {
     sent: bool,
     node: String,
     generation: u64,
+    log_index: u64,
 }
 
 impl Fire {

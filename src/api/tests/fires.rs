@@ -27,6 +27,7 @@ pub(super) fn fires(before: u64, limit: usize) -> Fires {
             took_ms: 20,
             node: 10,
             generation: 3,
+            log_index: 12,
             reason: outcome.reason,
             is_sent: true,
         };
@@ -58,7 +59,7 @@ async fn a_fire_is_shown_with_its_attempts() {
         "verdict": "failed", "reason": "http_500", "attempts": 1, "http_status": 500, "sent": true,
         "at": "1970-01-01T00:04:00.030Z", "revision": 1,
         "log": [{"attempt": 1, "started_at": "1970-01-01T00:04:00.010Z", "took_ms": 20, "reason": "http_500",
-            "sent": true, "node": "000000000000000a", "generation": 3}]
+            "sent": true, "node": "000000000000000a", "generation": 3, "log_index": 12}]
     });
     assert_eq!(answer.json()["fires"], json!([expected]));
 }

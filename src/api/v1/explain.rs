@@ -27,10 +27,10 @@ use crate::core::form::task::{ID, SCHEDULE};
 use crate::core::instant::{duration, rfc3339_ms};
 use crate::core::language::Language;
 use crate::core::schedule::{Cron, CronError, Seed, Timetable};
-use crate::core::task::{Outcome, Schedule, TaskView};
-use crate::id::Namespace;
+use crate::core::task::{AttemptRecord, Outcome, Schedule, TaskView};
+use crate::id::{Namespace, NodeHex};
 use crate::limits::LIST_TASKS_MAX;
-use crate::router::Consistency;
+use crate::router::{Consistency, EndedFire};
 
 /// Due times that are shown of a task, and of a schedule if the request does not say more.
 const DUES_SHOWN: usize = 5;
@@ -135,23 +135,39 @@ pub(super) async fn task(State(api): Shared, id: TaskInPath, request: Request) -
             let due_ms = instant(name, due)?;
             let history = within(limit, history(&api, &view)).await;
             let history = history.ok_or_else(|| timed_out(limit, "the history was not read", "try again"))??;
-            first = explain_due(&view, &history, due_ms, language);
+            let outcomes: Vec<Outcome> = history.iter().map(|fire| fire.outcome).collect();
+            first = explain_due(&view, &outcomes, due_ms, language);
+            let fires = history.iter().filter(|fire| fire.outcome.fire.due_ms == due_ms);
+            first.extend(
+                fires
+                    .flat_map(|fire| &fire.attempts)
+                    .map(|attempt| who_made(attempt, language)),
+            );
         }
         explained(&api, &view, Some(view.task.id.id()), first, language).await
     })
     .await
 }
 
-/// All outcomes that the task keeps, the newest first.
-async fn history(api: &ApiState, view: &TaskView) -> Result<Vec<Outcome>, ApiError> {
-    let (mut outcomes, mut next) = (Vec::new(), Some(u64::MAX));
+fn who_made(attempt: &AttemptRecord, language: Language) -> String {
+    let told = language.t("Node {} made attempt {} in generation {}; the result ({}) is at log position {}.");
+    let told = told
+        .with(NodeHex(attempt.node))
+        .with(attempt.number)
+        .with(attempt.generation);
+    told.with(attempt.reason.name()).with(attempt.log_index).into()
+}
+
+/// All fires that the task keeps, the newest first.
+async fn history(api: &ApiState, view: &TaskView) -> Result<Vec<EndedFire>, ApiError> {
+    let (mut fires, mut next) = (Vec::new(), Some(u64::MAX));
     while let Some(before) = next {
         let found = api.tasks.fires(view.task.id.clone(), before, LIST_TASKS_MAX).await;
         let found = found.map_err(|failed| read_error(failed, "id"))?;
-        outcomes.extend(found.fires.iter().map(|fire| fire.outcome));
+        fires.extend(found.fires);
         next = found.next.filter(|next| *next < before);
     }
-    Ok(outcomes)
+    Ok(fires)
 }
 
 /// The task in words, after the sentences in `text`, and its next due times.

@@ -63,6 +63,8 @@ struct AttemptFields {
     node: String,
     /// The `xcron-generation` that it sent.
     generation: u64,
+    /// The position in the log of the task's group at which its result was decided.
+    log_index: u64,
 }
 
 /// `GET /v1/tasks/{id}/fires`.
@@ -128,5 +130,6 @@ fn attempt(attempt: &AttemptRecord) -> AttemptFields {
         is_sent: attempt.is_sent,
         node: NodeHex(attempt.node).to_string(),
         generation: attempt.generation,
+        log_index: attempt.log_index,
     }
 }

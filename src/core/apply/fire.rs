@@ -13,11 +13,11 @@ impl<V: View> Batch<'_, V> {
         if of.generation != self.group.generation {
             return Ok(Reply::Stale);
         }
-        let node = self.group.leader.unwrap_or_default();
+        let (node, log_index) = (self.group.leader.unwrap_or_default(), self.log_index);
         let (touched, tally) = self.touch(of.key)?;
         let Some(state) = touched.firing(of.revision) else {
             if let Some(state) = &mut touched.after {
-                complete_cancelled(state, settle, node);
+                complete_cancelled(state, settle, node, log_index);
             }
             return Ok(Reply::Repeat);
         };
@@ -25,7 +25,7 @@ impl<V: View> Batch<'_, V> {
             state.repeated += 1;
             return Ok(Reply::Repeat);
         };
-        record_attempt(state, settle, node);
+        record_attempt(state, settle, node, log_index);
         // A leader does not start such a fire. The bound must hold even if one does.
         let is_full = state.waiting() >= LIVE_FIRES_MAX && !taken.fire.trigger.is_aside();
         match verdict(settle, taken.is_claimed(), is_full) {
@@ -104,7 +104,7 @@ impl<V: View> Batch<'_, V> {
 }
 
 /// Adds the attempt to the history, if one was made.
-fn record_attempt(state: &mut TaskState, settle: &Settle, node: NodeId) {
+fn record_attempt(state: &mut TaskState, settle: &Settle, node: NodeId, log_index: u64) {
     let Some(took_ms) = settle.took_ms else { return };
     state.attempts.push(AttemptRecord {
         fire: settle.of.fire,
@@ -112,6 +112,7 @@ fn record_attempt(state: &mut TaskState, settle: &Settle, node: NodeId) {
         at_ms: settle.at_ms,
         took_ms,
         node,
+        log_index,
         generation: settle.of.generation,
         reason: settle.reason,
         is_sent: settle.is_sent,
@@ -123,7 +124,7 @@ fn record_attempt(state: &mut TaskState, settle: &Settle, node: NodeId) {
 
 /// Adds the attempt to a fire that was cancelled while the attempt was being made. Its outcome stays "cancelled", but it must not say
 /// that no request was sent.
-fn complete_cancelled(state: &mut TaskState, settle: &Settle, node: NodeId) {
+fn complete_cancelled(state: &mut TaskState, settle: &Settle, node: NodeId, log_index: u64) {
     let is_of = |outcome: &&mut Outcome| {
         outcome.fire == settle.of.fire
             && outcome.revision == settle.of.revision
@@ -136,7 +137,7 @@ fn complete_cancelled(state: &mut TaskState, settle: &Settle, node: NodeId) {
     outcome.attempts = outcome.attempts.max(settle.attempt);
     outcome.is_sent |= settle.is_sent;
     if !state.attempts.iter().any(is_known) {
-        record_attempt(state, settle, node);
+        record_attempt(state, settle, node, log_index);
     }
 }
 

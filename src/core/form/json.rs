@@ -125,6 +125,15 @@ pub fn wrong_kind(field: &str, wanted: &str, raw: &RawValue) -> Invalid {
 
 /// Where the nesting passes the limit. Text that is not JSON may be misread here, but the parser refuses it afterwards.
 fn too_deep(text: &[u8]) -> Option<usize> {
+    // Counting is much faster than following the strings, and nearly every request has fewer brackets than that.
+    if text
+        .iter()
+        .map(|byte| usize::from(matches!(byte, b'{' | b'[')))
+        .sum::<usize>()
+        <= DEPTH_MAX
+    {
+        return None;
+    }
     let mut depth = 0_usize;
     let mut in_string = false;
     let mut escaped = false;

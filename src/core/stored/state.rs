@@ -13,6 +13,8 @@ use crate::core::task::{
 const STATE_V1: u8 = 1;
 const WHAT: &str = "task state";
 const PAGE_V1: u8 = 1;
+/// Like version 1, followed by the log indexes of the attempts.
+const PAGE_V2: u8 = 2;
 
 /// The sections of a state. Append-only.
 const REPEATED: u8 = 1;
@@ -33,7 +35,8 @@ const QUEUED: u8 = 15;
 const ID: u8 = 16;
 const CARRIED: u8 = 17;
 const MOVED_FROM: u8 = 18;
-const SECTIONS: [u8; 18] = [
+const LOG_INDEXES: u8 = 19;
+const SECTIONS: [u8; 19] = [
     REPEATED,
     MANUAL_FIRES,
     TOUCHED,
@@ -52,6 +55,7 @@ const SECTIONS: [u8; 18] = [
     ID,
     CARRIED,
     MOVED_FROM,
+    LOG_INDEXES,
 ];
 
 #[derive(Serialize, Deserialize)]
@@ -94,6 +98,7 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(ID, extract.id.as_ref());
     sections.put(CARRIED, (state.carried != 0).then_some(state.carried));
     sections.put(MOVED_FROM, (state.moved_from_ms != 0).then_some(state.moved_from_ms));
+    sections.put(LOG_INDEXES, AttemptRecord::log_indexes(&state.attempts));
     let record = StateV1 {
         target: state.target,
         revision: state.revision,
@@ -140,7 +145,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
         failed: sections.get(WHAT, FAILED)?.unwrap_or_default(),
         live: record.live,
         outcomes: record.outcomes,
-        attempts: record.attempts,
+        attempts: AttemptRecord::with_log_indexes(record.attempts, sections.get(WHAT, LOG_INDEXES)?),
         begun: sections.get(WHAT, BEGUN)?.unwrap_or(0),
         delay_ms: sections.get(WHAT, DELAY)?.unwrap_or(0),
         pages: sections.get(WHAT, PAGES)?.unwrap_or_default(),
@@ -149,9 +154,20 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
 }
 
 pub fn encode_page(page: &HistoryPage) -> Vec<u8> {
-    versioned(PAGE_V1, page)
+    match AttemptRecord::log_indexes(&page.attempts) {
+        Some(indexes) => versioned(PAGE_V2, &(page, indexes)),
+        None => versioned(PAGE_V1, page),
+    }
 }
 
 pub fn decode_page(bytes: &[u8]) -> Result<HistoryPage, RecordError> {
-    decode("page of the history", PAGE_V1, bytes)
+    let what = "page of the history";
+    if bytes.first() == Some(&PAGE_V1) {
+        return decode(what, PAGE_V1, bytes);
+    }
+    let (HistoryPage { outcomes, attempts }, indexes) = decode(what, PAGE_V2, bytes)?;
+    Ok(HistoryPage {
+        outcomes,
+        attempts: AttemptRecord::with_log_indexes(attempts, Some(indexes)),
+    })
 }

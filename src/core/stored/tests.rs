@@ -99,6 +99,7 @@ fn state_with_every_field() -> TaskState {
             took_ms: 2,
             node: 3,
             generation: 4,
+            log_index: 0,
             reason: Reason::None(NoAnswer::Dns),
             is_sent: false,
         }],

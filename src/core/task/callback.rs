@@ -58,6 +58,11 @@ impl Callback {
         self.headers.iter().any(|(_, value)| value == HIDDEN)
     }
 
+    /// Whether a header value is encrypted with a key that this node does not have.
+    pub fn has_sealed(&self) -> bool {
+        self.headers.iter().any(|(_, value)| value.starts_with(SEALED))
+    }
+
     /// Replaces each header value that stands for a hidden one by the value that `old` has. The error is the name of a header
     /// without an old value.
     pub fn restore_secrets(&mut self, old: Option<&Self>) -> Result<(), String> {
@@ -69,6 +74,9 @@ impl Callback {
         Ok(())
     }
 }
+
+/// Begins a stored header value that is encrypted. No value of a client has this character.
+pub const SEALED: char = '\u{1}';
 
 /// Whether the value of this header is not shown.
 pub fn is_secret(header: &str) -> bool {

@@ -28,6 +28,25 @@ pub struct AttemptRecord {
     pub reason: Reason,
     /// Whether a byte of the request may have been sent.
     pub is_sent: bool,
+    /// The entry of the group's log that has recorded it; 0 if that is unknown. It is stored apart from the other fields.
+    #[serde(skip)]
+    pub log_index: u64,
+}
+
+impl AttemptRecord {
+    /// The log indexes of attempts; `None` if none is known.
+    pub fn log_indexes(attempts: &[Self]) -> Option<Vec<u64>> {
+        let indexes = attempts.iter().map(|attempt| attempt.log_index);
+        indexes.clone().any(|index| index != 0).then(|| indexes.collect())
+    }
+
+    /// The reverse of [`Self::log_indexes`].
+    pub fn with_log_indexes(mut attempts: Vec<Self>, indexes: Option<Vec<u64>>) -> Vec<Self> {
+        for (attempt, index) in attempts.iter_mut().zip(indexes.into_iter().flatten()) {
+            attempt.log_index = index;
+        }
+        attempts
+    }
 }
 
 /// A stored part of the history. Both lists begin with the oldest.

@@ -288,6 +288,10 @@ impl Dispatcher {
             // The task was updated between the two reads.
             return Err(Requeue);
         }
+        if stored.definition.callback.has_sealed() {
+            self.log_not_tried(LocalLimit::HeaderKey);
+            return Err(Requeue);
+        }
         let rules = match Rules::of(&stored) {
             Ok(rules) => rules,
             Err(error) => {

@@ -112,8 +112,9 @@ impl GroupBatch<'_> {
             let is_new = !self.is_settled && limits.takes_more && !replicas.quotas().has(request.id.namespace());
             let unread = is_new.then(|| decide_unread(request, moment)).flatten();
             *result = match unread.map_or_else(|| decide(request, group.store().as_ref(), moment), Ok) {
-                Ok(Decision::Propose(op, written)) => match replicas.check(limits, group, &op, written, request) {
+                Ok(Decision::Propose(mut op, written)) => match replicas.check(limits, group, &op, written, request) {
                     Ok(()) => {
+                        group.store().header_keys.seal(&mut op);
                         add(&mut entries, &op, (place, written));
                         None
                     }
