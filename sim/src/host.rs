@@ -383,6 +383,7 @@ async fn life(parts: Parts, is_ready: Arc<AtomicBool>, stopped: oneshot::Receive
                 runner: Arc::new(Turns(mount.clone())),
             },
             kv: Arc::new(kv),
+            header_keys: xcron::header_keys::HeaderKeys::default(),
             spools: Arc::new(mount.clone()),
             blocking: Arc::new(Jobs(mount.clone())),
             applying: Arc::new(Applying(mount.clone())),

@@ -1,5 +1,5 @@
-//! An operator who changes the directory during the faults of the swarm: limits of flows, quotas of namespaces, and tokens. None of
-//! them concerns a task of the load. Afterwards every node must know the last change that was acknowledged.
+//! An operator who changes the directory during the faults of the swarm: limits of flows, quotas of namespaces, and tokens. A rate
+//! and a quota hold for the tasks of the load. Afterwards every node must know the last change that was acknowledged.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,13 @@ const NUMBER: usize = 70;
 /// The time in which every node learns of a change.
 const KNOWN_MS: u64 = 5_000;
 /// What is changed, and where an answer has the number that was set.
-const LIMITS: [(&str, &str, &str); 3] = [
+const LIMITS: [(&str, &str, &str); 5] = [
+    ("/v1/flows/http%3A%2F%2Fok.test", "rate", "/rate"),
+    (
+        "/v1/namespaces/default",
+        "creates_per_second",
+        "/quota/creates_per_second",
+    ),
     ("/v1/flows/spare", "concurrency", "/concurrency"),
     ("/v1/namespaces/spare", "pending", "/quota/pending"),
     (
@@ -31,9 +37,9 @@ pub struct Operator {
     dice: Dice,
     changes: u64,
     /// For each of [`LIMITS`]: the last number that was acknowledged.
-    set: BTreeMap<usize, u64>,
+    set: BTreeMap<usize, Value>,
     /// For each of [`LIMITS`]: numbers of unknown outcome. Their requests may still be on the way when a later one is answered.
-    unknown: BTreeMap<usize, Vec<u64>>,
+    unknown: BTreeMap<usize, Vec<Value>>,
     /// Tokens, and whether each was revoked. `None`: unknown.
     tokens: Vec<(String, Option<bool>)>,
 }
@@ -69,6 +75,12 @@ impl Operator {
     async fn set_limit(&mut self, number: u64) {
         let which = self.dice.index(LIMITS.len());
         let (path, field, shown_at) = LIMITS[which];
+        // The rate makes fires wait for their turns, but not for so long that they count as lost.
+        let number = if field == "rate" {
+            json!(format!("{}/s", 100 + number))
+        } else {
+            json!(number)
+        };
         let answer = self
             .client
             .ask_for(Method::PUT, path, json!({ field: number }).to_string())
@@ -115,10 +127,10 @@ impl Operator {
                     .ask_for(Method::GET, path, String::new())
                     .await
                     .unwrap_or_default();
-                let number = shown.pointer(shown_at).and_then(Value::as_u64);
-                let (set, unknown) = (self.set.get(&which).copied(), self.unknown.get(&which));
+                let number = shown.pointer(shown_at).filter(|number| !number.is_null());
+                let (set, unknown) = (self.set.get(&which), self.unknown.get(&which));
                 let may_be =
-                    number == set || number.is_some_and(|number| unknown.is_some_and(|all| all.contains(&number)));
+                    number == set || number.is_some_and(|number| unknown.is_some_and(|all| all.contains(number)));
                 let what = format!("node {node} shows {path} as it was set: {shown}, not {set:?} or {unknown:?}");
                 self.stage.demand(may_be, &what);
             }

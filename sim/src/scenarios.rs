@@ -86,6 +86,9 @@ scenarios! {
     repeated_write_after_a_lost_answer(three): "a write that is sent again does not undo the one after it";
     unknown_write_is_not_contradicted(three): "a create of unknown outcome that takes effect is not refused";
     flow_limits_through_crashes(three): "a rate and a number of callbacks at a time are kept while every node crashes once";
+    rate_through_a_failover(rate_through_a_failover::options): "a rate is neither exceeded nor missed while every node is killed once";
+    leader_with_a_hung_disk(one_group): "a leader whose disk hangs lets another node lead";
+    power_cuts_during_changes_of_members(five): "nodes lose their power just after a change of members was committed";
     tokens_on_a_node_that_is_cut_off(three): "a node that is cut off does not accept a revoked token for ever";
     creates_during_a_one_way_partition(three): "a leader that receives nothing takes creates, and the next leader commits them";
 }

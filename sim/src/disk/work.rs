@@ -4,6 +4,7 @@
 //! its time is added up, and the process is paused for it afterwards (`host.rs`), like a process with a blocked runtime.
 //! Called by the parts of the disk before they take their locks.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -17,8 +18,15 @@ use crate::strands::{self, Strands};
 const MEETS_PERMILLE: u64 = 300;
 /// Probability that a write waits for the disk, in thousandths.
 const WAITS_PERMILLE: u64 = 20;
+/// Longest wait of the applier for the processor, in microseconds.
+const APPLIER_WAITS_US_MAX: u64 = 60_000;
 /// Bytes written per microsecond.
 const BYTES_PER_US: u64 = 300;
+
+thread_local! {
+    /// This thread applies log entries.
+    static IS_APPLIER: Cell<bool> = const { Cell::new(false) };
+}
 
 /// One run of a process, as its disk sees it.
 #[derive(Debug)]
@@ -44,12 +52,25 @@ impl DiskTime {
         self.blocked_us.swap(0, Ordering::SeqCst)
     }
 
+    /// Starts a round of the applier as a job. It waits for the processor once, and not at each of its thousands of reads.
+    pub fn begin_applying(&self, job: strands::Job) {
+        let waits_us = self.off_the_cpu_us(APPLIER_WAITS_US_MAX);
+        self.strands.begin(Box::new(move || {
+            IS_APPLIER.set(true);
+            strands::pause(waits_us);
+            job();
+        }));
+    }
+
     /// `true` with this probability, in thousandths.
     pub fn chance(&self, permille: u64) -> bool {
         self.dice.lock().chance(permille)
     }
 
     fn takes(&self, us: u64, off_cpu_us_max: u64) {
+        if strands::is_job() && IS_APPLIER.get() {
+            return strands::pause(us);
+        }
         if strands::is_job() {
             return strands::pause(us + self.off_the_cpu_us(off_cpu_us_max));
         }

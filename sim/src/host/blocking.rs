@@ -26,7 +26,7 @@ impl Blocking for Applying {
     fn offload(&self, job: Job) {
         let work = self.0.disk_time();
         if work.chance(APPLIED_APART_PERMILLE) {
-            work.strands.begin(job);
+            work.begin_applying(job);
         } else {
             tokio::spawn(async { job() });
         }
