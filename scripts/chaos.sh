@@ -371,9 +371,9 @@ grow() {
         for ((number = step - 1; number <= step; number++)); do start_node "$number"; done
         await_rest "$step"
         copies=$(counted xcron_snapshots_sent_total) bytes=$(counted xcron_snapshot_sent_bytes_total)
-        # 32 groups with three replicas: up to three nodes, each new node gets all groups. A later one gets its share of all
+        # 64 groups with three replicas: up to three nodes, each new node gets all groups. A later one gets its share of all
         # replicas.
-        ideal=$((before < 3 ? 32 * (step - before) : 32 * 3 * (step - before) / step))
+        ideal=$((before < 3 ? 64 * (step - before) : 64 * 3 * (step - before) / step))
         note "$step nodes even after $((SECONDS - began)) s, $(shares "$step"), so far $copies copies and $((bytes >> 20)) MiB sent (this step: $ideal are ideal)"
         before=$step
     done

@@ -48,8 +48,8 @@ const REPORT_DEADLINE: Duration = Duration::from_secs(1);
 const LAST_OUTCOMES: Duration = Duration::from_secs(1);
 /// How long a stopping node waits for these answers. A dead node gives none.
 const ANNOUNCE_DEADLINE: Duration = Duration::from_millis(1_500);
-/// How often this node checks which groups it leads.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Shortest time between two announcements of the groups that this node leads.
+const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
 /// How often a draining node checks whether it may stop.
 const DRAINED_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -262,7 +262,8 @@ impl Cluster {
                 told.clone_from(&led);
                 self.tell(|facts| facts.led = led);
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(PUBLISH_PAUSE).await;
+            self.0.groups.led_changed().await;
         }
     }
 

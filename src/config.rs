@@ -90,8 +90,6 @@ settings! {
         #[arg(action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
         #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         audit_writes: bool = false, "BOOL";
-        /// Threads for requests, peers and callbacks; 0: half of the cores, as the log and the store have threads of their own
-        threads: u32 = 0, "COUNT", in 0..=1_024;
         /// Connections to the API at the same time; for one more the longest idle one is closed
         connections_max: u32 = 10_000, "COUNT", in 1..=1_000_000;
         /// Time one API request may take, from its first byte to its answer

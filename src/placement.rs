@@ -39,10 +39,10 @@ pub use plans::{current_plan, wanted_replicas};
 const PASS: Duration = Duration::from_millis(500);
 /// How long a node moves nothing after its start, in milliseconds: it does not know all nodes yet.
 const STARTUP_GRACE_MS: u64 = 2 * SETTLED_MS;
-/// Groups to which this node adds a learner at the same time: each of them may need a snapshot.
-const FILLING_MAX: usize = 4;
-/// Leaderships that this node may transfer at the same time: each transfer interrupts its group for a moment.
-const HAND_OVERS_MAX: usize = 4;
+/// This node adds learners to one of this many groups at the same time, because each may need a snapshot. It transfers as many
+/// leaderships, because each transfer interrupts its group for a moment. But at least to the second number.
+const MOVING_PART: u16 = 8;
+const MOVING_MIN: usize = 4;
 /// Passes that a group must be led before its leadership may move again. This prevents transfers back and forth between nodes
 /// with different views.
 const PASSES_LED_MIN: u32 = 4;
@@ -148,6 +148,7 @@ impl Placement {
         let plan = self
             .plans
             .current(&view, &directory, &parts.groups, now_ms, parts.replace_after_ms);
+        let at_once = usize::from(parts.groups.count().get() / MOVING_PART).max(MOVING_MIN);
         let led = self.led_groups();
         let mut filling = led.iter().filter(|(_, members, _)| is_filling(members, &view)).count();
         let begun = self.stepping.values();
@@ -173,8 +174,8 @@ impl Placement {
                 planned_voters: plan.voters(group.id()),
                 replicas: standing.replicas,
                 is_joint: members.changing_to.is_some(),
-                may_transfer_snapshot: filling < FILLING_MAX,
-                may_move_leadership: hand_overs < HAND_OVERS_MAX
+                may_transfer_snapshot: filling < at_once,
+                may_move_leadership: hand_overs < at_once
                     && (mode != TransferMode::Opportunistic
                         || state.passes >= PASSES_LED_MIN && state.transfer_backoff.0 == 0),
             };

@@ -18,6 +18,8 @@ use crate::config::{Config, Flags, Source};
 use crate::id::NodeHex;
 use crate::node::{self, Basics, World};
 
+/// A read of the store may wait for the disk. Heartbeats and fires need a free thread then.
+const WORKER_THREADS_MIN: usize = 2;
 /// Time for blocking threads to end after the node has stopped. Less than [`signals::END_GRACE`], which is added to the
 /// setting `stop_timeout_ms`.
 const BLOCKING_END_TIMEOUT: Duration = Duration::from_secs(1);
@@ -91,10 +93,8 @@ fn start(mut config: Config, until_stdin_ends: bool) -> anyhow::Result<()> {
         warn!(variable, "no setting has this variable: it is ignored");
     }
     let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
-    // Threads that compete for a core spend their time waking each other (doc/decisions/034-engine.md).
-    let threads = NonZero::new(config.threads as usize).map_or(cores.div_ceil(2), NonZero::get);
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(threads)
+        .worker_threads(cores.max(WORKER_THREADS_MIN))
         .enable_all()
         .build()
         .context("cannot start threads")?;

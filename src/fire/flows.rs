@@ -32,7 +32,7 @@ const ALONE_US: u64 = 3_000_000;
 /// the election with its own part of the rate, in microseconds.
 const BRIDGE_AFTER_US: u64 = 100_000;
 /// The ledger may only be slow. So a bridge has at most as many turns as the rate gives in the first time, and there is at most one in
-/// the second: 4 %. In microseconds.
+/// the second: 4 % for each node that gets no answer. In microseconds.
 const BRIDGE_US: u64 = 400_000;
 const BRIDGE_EVERY_US: u64 = 10_000_000;
 /// Shortest sleep. Callbacks that may begin in the meantime begin together.
@@ -204,6 +204,7 @@ impl Keeper {
                 let (target, asked) = (*target, self.parts.ledgers.ask(*target, ask, pace));
                 asking.push(Box::pin(async move { (target, asked.await) }));
             } else if flow.is_alone(now_us) && load.wanting > 0 && flow.turns.left == 0 {
+                flow.bridge.left = 0;
                 flow.turns = own_part(pace, led, now_us);
                 next_us = next_us.min(flow.turns.next_us);
             }
@@ -311,14 +312,15 @@ impl Flow {
         }
         let rate = pace.rate.filter(|_| pace.concurrency.is_none() && led > 0);
         let whole_us = rate.map_or(u64::MAX, Rate::interval_us);
+        self.bridge.interval_us = whole_us.saturating_mul(all as u64) / led.max(1) as u64;
         if self.bridge.left == 0 {
             self.bridge.left = u32::try_from(BRIDGE_US / whole_us).unwrap_or(u32::MAX);
-            (self.bridge.next_us, self.bridge_from_us) = (now_us, now_us + BRIDGE_EVERY_US);
+            self.bridge.next_us = now_us.saturating_add(self.bridge.interval_us);
+            self.bridge_from_us = now_us + BRIDGE_EVERY_US;
         }
         if rate.is_none() {
             self.bridge.left = 0;
         }
-        self.bridge.interval_us = whole_us.saturating_mul(all as u64) / led.max(1) as u64;
         self.bridge.take(now_us)
     }
 

@@ -242,12 +242,13 @@ mod tests {
             Kind::Failed,
             Kind::Ping,
             Kind::Pong,
+            Kind::Notice,
         ];
         for (number, kind) in (1u8..).zip(kinds) {
             assert_eq!(Kind::from_byte(number), Some(kind));
         }
         assert_eq!(Kind::from_byte(0), None);
-        assert_eq!(Kind::from_byte(8), None);
+        assert_eq!(Kind::from_byte(9), None);
     }
 
     #[test]

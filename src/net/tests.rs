@@ -222,8 +222,8 @@ fn credentials(node: NodeId, secret: &ClusterSecret) -> Credentials {
 
 fn hello(from: NodeId, to: NodeId) -> Hello {
     Hello {
-        version_min: 1,
-        version_max: 1,
+        version_min: super::hello::VERSION_MIN,
+        version_max: super::hello::VERSION_MAX,
         cluster: CLUSTER,
         node: from,
         to,

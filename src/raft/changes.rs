@@ -7,12 +7,12 @@ use crate::id::{NodeId, nodes_text};
 use crate::raft::error::ChangeError;
 use crate::raft::group::Group;
 use crate::raft::members::Standing;
-use crate::raft::records::Membership;
+use crate::raft::records::Configuration;
 
 impl Group {
     /// Adds a node as a learner: it gets a replica and does not vote.
     pub async fn add_learner(&self, node: NodeId) -> Result<(), ChangeError> {
-        let add = |members: &mut Membership| {
+        let add = |members: &mut Configuration| {
             members
                 .learners
                 .extend(Some(node).filter(|node| !members.voters.contains(node)));
@@ -23,7 +23,7 @@ impl Group {
 
     /// Removes learners from the group.
     pub async fn remove_learners(&self, nodes: BTreeSet<NodeId>) -> Result<(), ChangeError> {
-        let remove = |members: &mut Membership| {
+        let remove = |members: &mut Configuration| {
             if !members.voters.is_disjoint(&nodes) {
                 return Err(ChangeError(format!("there is a voter among {}", nodes_text(&nodes))));
             }
@@ -37,7 +37,7 @@ impl Group {
     /// change that would lower safety is refused. A correct placement with current information never asks for one.
     pub async fn set_voters(&self, voters: BTreeSet<NodeId>, standing: &Standing) -> Result<(), ChangeError> {
         let ready = self.members().ready(&standing.alive, self.parts().node);
-        let enter_joint = |members: &mut Membership| {
+        let enter_joint = |members: &mut Configuration| {
             let change = Change {
                 before: &members.voters,
                 after: &voters,
@@ -60,7 +60,7 @@ impl Group {
 
     /// Ends a joint consensus, also one that another leader has begun. Its safety is not checked again.
     pub async fn finish_change(&self) -> Result<(), ChangeError> {
-        let leave_joint = |members: &mut Membership| {
+        let leave_joint = |members: &mut Configuration| {
             members.outgoing.clear();
             Ok(())
         };
@@ -70,7 +70,7 @@ impl Group {
     /// Makes a change that cannot be part of a joint consensus.
     async fn begin_change(
         &self,
-        change: impl FnOnce(&mut Membership) -> Result<(), ChangeError>,
+        change: impl FnOnce(&mut Configuration) -> Result<(), ChangeError>,
     ) -> Result<(), ChangeError> {
         self.change(|members| {
             if members.is_joint() {
@@ -82,7 +82,10 @@ impl Group {
         .await
     }
 
-    async fn change(&self, change: impl FnOnce(&mut Membership) -> Result<(), ChangeError>) -> Result<(), ChangeError> {
+    async fn change(
+        &self,
+        change: impl FnOnce(&mut Configuration) -> Result<(), ChangeError>,
+    ) -> Result<(), ChangeError> {
         let committed = self.with(|replica| replica.change_members(change))?.await;
         committed.map_err(|_| {
             ChangeError("it is unknown whether the change was made: this node has lost the leadership".into())

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::id::{GroupId, NodeId};
 use crate::limits::PROPOSALS_PER_GROUP_MAX;
@@ -43,6 +43,8 @@ pub(super) struct Shared {
     pub parts: Arc<RaftParts>,
     pub wake: Arc<Wake>,
     pub applier: Arc<Applier>,
+    /// Notified when a leadership of this node has begun or ended.
+    pub led_changed: Arc<Notify>,
     /// The nodes that will stop soon.
     pub departing: Departing,
 }

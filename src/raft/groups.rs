@@ -67,6 +67,7 @@ impl Groups {
             applier: Arc::new(Applier::new(parts.applying.clone(), parts.failure.clone())),
             parts: Arc::new(parts),
             wake: Arc::default(),
+            led_changed: Arc::default(),
             departing: Departing::default(),
         });
         let groups = Self(Arc::new(Inner {
@@ -129,6 +130,11 @@ impl Groups {
     /// Every group that this node hosts, in order of number. The directory group comes last.
     pub fn iter(&self) -> impl Iterator<Item = Group> + '_ {
         self.0.slots.iter()
+    }
+
+    /// Completes when a leadership of this node has begun or ended since the last call. Only one task may wait here.
+    pub async fn led_changed(&self) {
+        self.0.shared.led_changed.notified().await;
     }
 
     /// Every hosted group that has tasks.
@@ -213,7 +219,12 @@ impl Groups {
             term,
         );
         let group = Group::new(shared.clone(), replica, machine, leadership);
-        tokio::spawn(follow_leadership(Arc::downgrade(&group.0), led_term, claims));
+        tokio::spawn(follow_leadership(
+            Arc::downgrade(&group.0),
+            led_term,
+            claims,
+            shared.led_changed.clone(),
+        ));
         Ok(group)
     }
 }

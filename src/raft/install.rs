@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use crate::raft::group::Group;
 use crate::raft::groups::Groups;
 use crate::raft::installs::{Result, Wanted};
-use crate::raft::records::Position;
+use crate::raft::records::AppliedPosition;
 use crate::raft::replica::Replica;
 use crate::raft::wire::RaftAnswer;
 use crate::store::Inbox;
@@ -56,7 +56,7 @@ async fn install(group: Group, inbox: Arc<Inbox>, Wanted { from, term, last }: W
         Err(error) => return Err(error.to_string()),
     };
     // The sender may have started a newer snapshot, whose install request has not arrived yet.
-    let position = Position::decode(&snapshot.meta.applied).map_err(|error| error.to_string())?;
+    let position = AppliedPosition::decode(&snapshot.meta.applied).map_err(|error| error.to_string())?;
     if position.applied != last {
         return Err("the request does not match the snapshot that was received: send the snapshot again".into());
     }

@@ -1,8 +1,8 @@
 //! Claims every term in which this node leads a group, before anything is done under it. Started by `groups.rs`.
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::core::op::{Op, Reply};
 use crate::raft::group::{Group, Inner, Leadership};
@@ -12,6 +12,7 @@ pub(super) async fn follow_leadership(
     group: Weak<Inner>,
     mut led_term: watch::Receiver<Option<u64>>,
     claims: watch::Sender<Option<Leadership>>,
+    changed: Arc<Notify>,
 ) {
     let mut is_running = true;
     while is_running {
@@ -27,14 +28,16 @@ pub(super) async fn follow_leadership(
             {
                 claims.send_replace(Some(Leadership { generation, term }));
                 group.parts().metrics.leaderships.inc();
+                changed.notify_one();
             }
             std::future::pending().await
         };
         is_running = tokio::select! {
             biased;
-            changed = led_term.changed() => changed.is_ok(),
+            next = led_term.changed() => next.is_ok(),
             never = claim => never,
         };
         claims.send_if_modified(|claim| claim.take().is_some());
+        changed.notify_one();
     }
 }

@@ -11,7 +11,7 @@ use raft_rs::{CAMPAIGN_TRANSFER, Config, Raft, Storage};
 use crate::core::stored::RecordError;
 use crate::id::NodeId;
 use crate::limits::APPEND_BYTES_MAX;
-use crate::raft::records::{self, Content, EntryRecord, LogId, Membership};
+use crate::raft::records::{self, Configuration, Content, EntryRecord, LogId};
 use crate::raft::wire::{Body, Election};
 
 /// Most messages with entries that one follower has not answered yet.
@@ -164,7 +164,7 @@ pub(super) fn outgoing(message: &RaftMessage) -> Option<Body> {
     })
 }
 
-pub(super) fn conf_state(members: &Membership) -> ConfState {
+pub(super) fn conf_state(members: &Configuration) -> ConfState {
     let (learners_next, learners) = members
         .learners
         .iter()
@@ -179,7 +179,7 @@ pub(super) fn conf_state(members: &Membership) -> ConfState {
 }
 
 /// The changes that take the library from one membership to the next. An entry has all members, the library wants differences.
-pub(super) fn conf_changes(before: &Membership, after: &Membership) -> Vec<ConfChangeV2> {
+pub(super) fn conf_changes(before: &Configuration, after: &Configuration) -> Vec<ConfChangeV2> {
     let single = |change_type| {
         move |node_id| ConfChangeSingle {
             change_type,
@@ -236,10 +236,10 @@ mod tests {
             (prop::collection::btree_set(1_u64..7, 1..5), prop::collection::btree_set(1_u64..7, 0..3), any::<bool>()), 0..8,
         )) {
             let mut raft = start(1, MemStorage::new());
-            let mut before = Membership::default();
+            let mut before = Configuration::default();
             for (voters, learners, is_joint) in [([2].into(), [].into(), false)].into_iter().chain(steps) {
                 let outgoing = if is_joint { before.voters.clone() } else { [].into() };
-                let after = Membership { learners: &(&learners | &outgoing) - &voters, voters, outgoing };
+                let after = Configuration { learners: &(&learners | &outgoing) - &voters, voters, outgoing };
                 for change in conf_changes(&before, &after) {
                     raft.apply_conf_change(&change).expect("a valid change");
                 }

@@ -14,7 +14,7 @@ use crate::id::{GroupId, NodeId};
 use crate::limits::APPEND_BYTES_MAX;
 use crate::raft::error::{StartError, refused};
 use crate::raft::library;
-use crate::raft::records::{self, Content, EntryRecord, LogId, Membership, Position, Vote};
+use crate::raft::records::{self, AppliedPosition, Configuration, Content, EntryRecord, LogId, Vote};
 use crate::store::StoreError;
 use crate::wal::{Done, Wal, WalError};
 
@@ -31,8 +31,8 @@ pub(super) struct Log {
     /// The terms from `purged` on, by the index of their first entry.
     terms: BTreeMap<u64, u64>,
     /// The committed members, and the later changes with their indexes.
-    pub members: Membership,
-    changes: VecDeque<(u64, Membership)>,
+    pub members: Configuration,
+    changes: VecDeque<(u64, Configuration)>,
     /// Bytes that were appended since the last purge.
     pub grown_bytes: usize,
     /// The library gets no entries before this index, except for `fetched`. So `sending.rs` sets the pace of a catch-up.
@@ -49,7 +49,7 @@ fn unwatched() -> Done {
 
 impl Log {
     /// Reads the log of a group whose store is at `position`. Changes nothing. Blocks.
-    pub fn open(wal: &Wal, group: GroupId, position: &Position) -> Result<Self, StartError> {
+    pub fn open(wal: &Wal, group: GroupId, position: &AppliedPosition) -> Result<Self, StartError> {
         let stored = wal.group(group.0);
         let purged: LogId = read_or_default(group, "purge mark", stored.purged.map(|(_, mark)| mark))?;
         let applied = position.applied.index;
@@ -118,7 +118,7 @@ impl Log {
     }
 
     /// The members after the last change, which may not be committed yet.
-    pub fn newest_members(&self) -> &Membership {
+    pub fn newest_members(&self) -> &Configuration {
         self.changes.back().map_or(&self.members, |(_, members)| members)
     }
 
@@ -127,7 +127,7 @@ impl Log {
     }
 
     /// Makes the next change up to the index `commit` the current members. Returns the members before it.
-    pub fn commit_change(&mut self, commit: u64) -> Option<Membership> {
+    pub fn commit_change(&mut self, commit: u64) -> Option<Configuration> {
         let (_, members) = self.changes.pop_front_if(|(index, _)| *index <= commit)?;
         Some(std::mem::replace(&mut self.members, members))
     }
@@ -181,7 +181,7 @@ impl Log {
     }
 
     /// Deletes all entries, and goes on after a snapshot that the store has on its disk.
-    pub fn reset(&mut self, position: &Position) {
+    pub fn reset(&mut self, position: &AppliedPosition) {
         let id = position.applied;
         self.wal.truncate(self.group.0, id.index, unwatched());
         (self.last, self.commit, self.terms) = (id, id.index, [(id.index, id.term)].into());
@@ -195,9 +195,9 @@ impl Log {
         let term = self.vote.term.max(self.last.term) + 1;
         let vote = Vote { term, candidate: node };
         self.save_vote(vote, unwatched());
-        let content = Content::Members(Membership {
+        let content = Content::Members(Configuration {
             voters: [node].into(),
-            ..Membership::default()
+            ..Configuration::default()
         });
         let entry = records::encode(&EntryRecord { term, content });
         self.append(self.last.index + 1, vec![entry], unwatched());

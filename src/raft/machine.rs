@@ -17,7 +17,7 @@ use crate::core::op::{self, Reply};
 use crate::id::GroupId;
 use crate::raft::error::{StartError, refused};
 use crate::raft::proposal::Proposal;
-use crate::raft::records::{self, Content, EntryRecord, LogId, Position};
+use crate::raft::records::{self, AppliedPosition, Content, EntryRecord, LogId};
 use crate::store::{GroupMeta, GroupStore, Snapshot, StoreError};
 use crate::wal::Wal;
 
@@ -36,7 +36,7 @@ pub(super) type Answers = Vec<(Proposal, Vec<Reply>)>;
 /// What the store holds.
 #[derive(Clone, Debug)]
 struct Current {
-    position: Position,
+    position: AppliedPosition,
     state: GroupState,
     /// `false` while the data is replaced or removed, and after a fault.
     is_open: bool,
@@ -44,7 +44,7 @@ struct Current {
 
 impl Current {
     fn of(group: GroupId, meta: &GroupMeta) -> Result<Self, StoreError> {
-        let position = Position::decode(&meta.applied).map_err(|error| StoreError::Record { group, error })?;
+        let position = AppliedPosition::decode(&meta.applied).map_err(|error| StoreError::Record { group, error })?;
         Ok(Self {
             position,
             state: meta.state,
@@ -88,7 +88,7 @@ impl Machine {
         })
     }
 
-    pub fn position(&self) -> Position {
+    pub fn position(&self) -> AppliedPosition {
         self.current.borrow().position.clone()
     }
 

@@ -9,7 +9,7 @@ use crate::limits::APPEND_BYTES_MAX;
 use crate::net::Lane;
 use crate::peer::Call;
 use crate::raft::records;
-use crate::raft::wire::{Body, Envelope, Message};
+use crate::raft::wire::{Body, Bundle, Message};
 
 /// News of commits travel with other messages. They get frames of their own at most this often.
 const COMMITS_EVERY: Duration = Duration::from_millis(5);
@@ -19,7 +19,7 @@ const MESSAGE_BYTES: usize = 64;
 pub(super) struct Outbox {
     call: Arc<dyn Call>,
     /// The messages for each peer and lane, and their bytes.
-    open: BTreeMap<(NodeId, Lane), (Envelope, usize)>,
+    open: BTreeMap<(NodeId, Lane), (Bundle, usize)>,
     /// When news of commits may be sent alone again.
     commits_at: Duration,
 }
@@ -49,26 +49,23 @@ impl Outbox {
             } else {
                 Lane::Bulk
             };
-            let (envelope, bytes) = self.open.entry((to, lane)).or_default();
+            let (bundle, bytes) = self.open.entry((to, lane)).or_default();
             *bytes += MESSAGE_BYTES + message.body.entry_bytes();
-            envelope.push(message);
+            bundle.push(message);
             if *bytes >= APPEND_BYTES_MAX {
-                self.call.tell(to, lane, records::encode(envelope));
+                self.call.tell(to, lane, records::encode(bundle));
                 self.open.remove(&(to, lane));
             }
         }
         let is_early = now < self.commits_at;
-        self.open.retain(|(to, lane), (envelope, _)| {
-            if envelope
-                .iter()
-                .all(|message| matches!(message.body, Body::Committed(_)))
-            {
+        self.open.retain(|(to, lane), (bundle, _)| {
+            if bundle.iter().all(|message| matches!(message.body, Body::Committed(_))) {
                 if is_early {
                     return true;
                 }
                 self.commits_at = now + COMMITS_EVERY;
             }
-            self.call.tell(*to, *lane, records::encode(envelope));
+            self.call.tell(*to, *lane, records::encode(bundle));
             false
         });
     }

@@ -34,7 +34,7 @@ pub struct Vote {
 
 /// The members of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Membership {
+pub struct Configuration {
     pub voters: BTreeSet<NodeId>,
     /// During a joint consensus the voters before it, otherwise empty. A decision needs a majority of each set.
     pub outgoing: BTreeSet<NodeId>,
@@ -42,7 +42,7 @@ pub struct Membership {
     pub learners: BTreeSet<NodeId>,
 }
 
-impl Membership {
+impl Configuration {
     /// Every voter and learner.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.voters.union(&self.learners).copied()
@@ -69,14 +69,14 @@ impl Membership {
 
 /// How far the store has applied the log of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position {
+pub struct AppliedPosition {
     pub applied: LogId,
     /// Index of the entry that has set the members.
     pub members_index: u64,
-    pub members: Membership,
+    pub members: Configuration,
 }
 
-impl Position {
+impl AppliedPosition {
     /// Reads a stored position, which is empty before the first entry.
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         if bytes.is_empty() {
@@ -102,7 +102,7 @@ pub enum Content<'a> {
     /// Changes tasks (`core/op.rs`).
     Operations(#[serde(serialize_with = "stored::raw_bytes")] &'a [u8]),
     /// Sets the members of the group, from the moment at which a replica knows that it is committed.
-    Members(Membership),
+    Members(Configuration),
 }
 
 impl<'a> EntryRecord<'a> {
@@ -124,8 +124,8 @@ pub fn decode<'a, T: Deserialize<'a>>(what: &'static str, bytes: &'a [u8]) -> Re
 mod tests {
     use super::*;
 
-    fn joint() -> Membership {
-        Membership {
+    fn joint() -> Configuration {
+        Configuration {
             voters: [1, 2, 4].into(),
             outgoing: [1, 2, 3].into(),
             learners: [3].into(),
@@ -149,7 +149,7 @@ mod tests {
             &entry(Content::Members(joint())),
             &[2, 7, 2, 3, 1, 2, 4, 3, 1, 2, 3, 1, 3],
         );
-        let position = Position {
+        let position = AppliedPosition {
             applied,
             members_index: 5,
             members: joint(),
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_position_of_the_former_engine_is_refused() {
-        let refused = Position::decode(&[1, 0, 0, 0, 0]);
+        let refused = AppliedPosition::decode(&[1, 0, 0, 0, 0]);
         assert!(
             matches!(refused, Err(RecordError::Version { version: 1, .. })),
             "{refused:?}"
@@ -176,6 +176,6 @@ mod tests {
         ] {
             assert_eq!(joint().is_quorum(|node| nodes.contains(&node)), decide, "{nodes:?}");
         }
-        assert!(!Membership::default().is_quorum(|_| true));
+        assert!(!Configuration::default().is_quorum(|_| true));
     }
 }

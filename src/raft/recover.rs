@@ -13,7 +13,7 @@ use crate::id::{GroupCount, GroupId, NodeId};
 use crate::raft::error::StartError;
 use crate::raft::log::Log;
 use crate::raft::machine::{AppliedHook, Machine};
-use crate::raft::records::Position;
+use crate::raft::records::AppliedPosition;
 use crate::store::{GroupStore, Kv};
 use crate::wal::Wal;
 
@@ -25,7 +25,7 @@ pub struct FoundGroup {
     pub voters: BTreeSet<NodeId>,
     /// Last entry of its log here.
     pub last: u64,
-    position: Position,
+    position: AppliedPosition,
 }
 
 /// A hook that does nothing: no tasks are fired offline.

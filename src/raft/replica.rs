@@ -32,7 +32,7 @@ mod membership;
 mod receive;
 mod turn;
 
-pub(super) use turn::{Job, JobKind, Turn};
+pub(super) use turn::{CatchUp, CatchUpKind, Turn};
 
 /// Time between two heartbeats.
 pub(super) const HEARTBEAT: Duration = Duration::from_millis(200);

@@ -19,7 +19,7 @@ use crate::raft::error::{StartError, refused};
 use crate::raft::group::Group;
 use crate::raft::library;
 use crate::raft::records::LogId;
-use crate::raft::replica::{Job, JobKind};
+use crate::raft::replica::{CatchUp, CatchUpKind};
 use crate::raft::wire::{self, RaftAnswer, RaftRequest};
 
 /// Jobs of one kind that run for one peer at a time.
@@ -39,16 +39,16 @@ const REPORTS_WITHOUT_PROGRESS_MAX: u32 = 120;
 #[derive(Default)]
 pub(super) struct Jobs {
     running: JoinSet<()>,
-    places: BTreeMap<(NodeId, JobKind), Arc<Semaphore>>,
+    places: BTreeMap<(NodeId, CatchUpKind), Arc<Semaphore>>,
 }
 
 impl Jobs {
     pub fn start(
         &mut self,
         group: Group,
-        Job {
+        CatchUp {
             term, to, kind, ended, ..
-        }: Job,
+        }: CatchUp,
     ) {
         while self.running.try_join_next().is_some() {}
         self.places.retain(|_, places| Arc::strong_count(places) > 1);
@@ -58,8 +58,8 @@ impl Jobs {
         let work = async move {
             let _place = places.acquire().await;
             match kind {
-                JobKind::Entries => sender.entries().await,
-                JobKind::Snapshot => sender.snapshot().await,
+                CatchUpKind::Entries => sender.entries().await,
+                CatchUpKind::Snapshot => sender.snapshot().await,
             }
         };
         self.running.spawn(async move {

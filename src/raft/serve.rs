@@ -17,19 +17,19 @@ use crate::raft::records;
 use crate::raft::wire::{self, RaftAnswer, RaftRequest};
 
 impl Groups {
-    /// Takes an envelope of messages from another node.
-    pub fn hear(&self, from: NodeId, envelope: &[u8]) {
-        if let Err(error) = self.receive(from, envelope)
+    /// Takes a bundle of messages from another node.
+    pub fn hear(&self, from: NodeId, bundle: &[u8]) {
+        if let Err(error) = self.receive(from, bundle)
             && let Some(unlogged) = self.0.log_limit.line("unreadable", self.parts().clock.monotonic())
         {
             tracing::warn!(node = %NodeHex(from), %error, unlogged, "the messages of a peer cannot be read");
         }
     }
 
-    fn receive(&self, from: NodeId, envelope: &[u8]) -> Result<(), RecordError> {
+    fn receive(&self, from: NodeId, bundle: &[u8]) -> Result<(), RecordError> {
         let now = self.parts().clock.monotonic();
         let (mut confirmations, mut missing) = (Vec::new(), BTreeSet::new());
-        for message in wire::decode_envelope(envelope)? {
+        for message in wire::decode_bundle(bundle)? {
             if let Some(group) = self.get(message.group) {
                 confirmations.extend(group.with(|replica| replica.receive(from, message, now))?);
             } else if message.body.is_from_leader() && self.count().position(message.group).is_some() {

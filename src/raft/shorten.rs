@@ -16,7 +16,8 @@ const SHORT_POLLS: u32 = 5;
 const LOGS_BYTES: usize = 256 << 20;
 /// Number of entries that are kept for replicas that are slightly behind.
 const ENTRIES_KEPT: u64 = 200;
-/// A log may become this many times as long as usual for a follower that is catching up.
+/// A log may become this many times as long as usual for a follower that is catching up. Without the entries after its snapshot it would
+/// need another one, so this also holds while space is low.
 const CATCH_UP_FACTOR: u64 = 16;
 
 /// Shortens the logs of all groups of this node. Runs until the future is dropped, or the store fails.
@@ -53,11 +54,14 @@ impl Group {
         self.with(|replica| {
             let log = replica.log();
             let entries = applied.saturating_sub(log.purged.index);
-            let end = applied - ENTRIES_KEPT.min(entries / 4);
+            let end = if empties {
+                applied
+            } else {
+                applied - ENTRIES_KEPT.min(entries / 4)
+            };
             let end = match (entries / usual).max((log.grown_bytes / usual_bytes) as u64) {
-                _ if empties => applied,
-                0 => return None,
-                1..CATCH_UP_FACTOR => end.min(replica.unneeded()),
+                0 if !empties => return None,
+                0..CATCH_UP_FACTOR => end.min(replica.unneeded()),
                 _ => end,
             };
             (end > log.purged.index).then_some(end)

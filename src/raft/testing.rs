@@ -87,10 +87,10 @@ impl std::fmt::Debug for Endpoint {
 impl Call for Endpoint {
     fn tell(&self, to: NodeId, _: Lane, notice: Bytes) {
         let (handler, rule) = (self.0.handlers.lock().get(&to).cloned(), self.0.rule.lock().clone());
-        let mut envelope = wire::decode_envelope(&notice).expect("own bytes");
-        envelope.retain(|message| rule.as_ref().is_none_or(|rule| rule(self.1, to, Some(&message.body))));
+        let mut bundle = wire::decode_bundle(&notice).expect("own bytes");
+        bundle.retain(|message| rule.as_ref().is_none_or(|rule| rule(self.1, to, Some(&message.body))));
         if let Some(handler) = handler.filter(|_| *self.0.receives_nothing.lock() != Some(to)) {
-            handler.hear(self.1, &records::encode(&envelope));
+            handler.hear(self.1, &records::encode(&bundle));
         }
     }
 

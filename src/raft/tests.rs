@@ -259,7 +259,7 @@ async fn a_restarted_replica_is_at_most_one_change_of_members_behind_its_log() {
     // A power cut has taken the state and the commit index, which are not synced with the entries.
     let wal = &cluster.disks[&1].wal;
     wal.save_committed(GROUP.0, records::encode(&0_u64));
-    let log = super::log::Log::open(wal, GROUP, &records::Position::default()).expect("undamaged");
+    let log = super::log::Log::open(wal, GROUP, &records::AppliedPosition::default()).expect("undamaged");
     assert_eq!(
         (&log.members.outgoing, &log.members.voters),
         (&[1].into(), &[1, 2, 3].into())

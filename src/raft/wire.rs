@@ -1,6 +1,6 @@
 //! The messages between the replicas of groups, and their bytes.
 //!
-//! An [`Envelope`] has messages of many groups for one node, and is not answered. A [`RaftRequest`] is answered. Only defines the
+//! A [`Bundle`] has messages of many groups for one node, and is not answered. A [`RaftRequest`] is answered. Only defines the
 //! encoding. Variants may only be appended, because the other node may run another release.
 
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::id::GroupId;
 use crate::raft::records::{self, LogId};
 
 /// Messages from one node to another. They may be lost.
-pub type Envelope = Vec<Message>;
+pub type Bundle = Vec<Message>;
 
 /// A message from one replica of a group to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,7 +114,7 @@ pub enum RaftAnswer {
     RemovalConfirmed(bool),
 }
 
-pub fn decode_envelope(bytes: &[u8]) -> Result<Envelope, RecordError> {
+pub fn decode_bundle(bytes: &[u8]) -> Result<Bundle, RecordError> {
     records::decode("raft messages", bytes)
 }
 
@@ -175,14 +175,14 @@ mod tests {
             ),
             (Body::TakeOver, &[8]),
         ] {
-            let envelope = vec![Message {
+            let bundle = vec![Message {
                 group: GroupId(9),
                 term: 7,
                 body,
             }];
             let bytes = [&[2, 1, 9, 7], bytes].concat();
-            assert_eq!(records::encode(&envelope), bytes);
-            assert_eq!(decode_envelope(&bytes), Ok(envelope));
+            assert_eq!(records::encode(&bundle), bytes);
+            assert_eq!(decode_bundle(&bytes), Ok(bundle));
         }
     }
 
@@ -212,8 +212,8 @@ mod tests {
         #[test]
         fn any_bytes_are_refused_or_read_exactly(rest in prop::collection::vec(0_u8..9, 0..10)) {
             let bytes = [&[2, 1], rest.as_slice()].concat();
-            if let Ok(envelope) = decode_envelope(&bytes) {
-                prop_assert_eq!(records::encode(&envelope), bytes);
+            if let Ok(bundle) = decode_bundle(&bytes) {
+                prop_assert_eq!(records::encode(&bundle), bytes);
             }
         }
     }

@@ -19,7 +19,9 @@ pub struct Receiving {
     next: u32,
     /// Checksum of the last received chunk.
     last: Option<u32>,
-    complete: Option<GroupMeta>,
+    /// The position in the first chunk. A late one of an earlier try may have begun this transfer.
+    meta: Option<GroupMeta>,
+    is_complete: bool,
 }
 
 impl Receiving {
@@ -32,7 +34,8 @@ impl Receiving {
             group,
             next: 0,
             last: None,
-            complete: None,
+            meta: None,
+            is_complete: false,
         })
     }
 
@@ -52,13 +55,13 @@ impl Receiving {
         self.spools.add(self.group, bytes)?;
         self.last = Some(checksum);
         self.next += 1;
-        self.complete = chunk.is_last.then_some(chunk.meta);
+        (self.meta, self.is_complete) = (Some(chunk.meta), chunk.is_last);
         Ok(())
     }
 
     /// Ends the transfer. The snapshot is complete and on disk, and can be installed.
     pub(super) fn finish(self, installing: Installing) -> Result<Snapshot, ChunkError> {
-        let meta = self.complete.ok_or(ChunkError::Incomplete)?;
+        let meta = self.meta.filter(|_| self.is_complete).ok_or(ChunkError::Incomplete)?;
         self.spools.sync(self.group)?;
         let of = (self.groups, self.group);
         Ok(Snapshot::spooled(self.spools, Some(Arc::new(installing)), of, meta))
@@ -68,7 +71,10 @@ impl Receiving {
         if chunk.group != self.group || chunk.groups != self.groups {
             return Err(ChunkError::Group(chunk.group));
         }
-        if chunk.number != self.next || self.complete.is_some() {
+        if self.meta.as_ref().is_some_and(|meta| *meta != chunk.meta) {
+            return Err(ChunkError::Incomplete);
+        }
+        if chunk.number != self.next || self.is_complete {
             return Err(ChunkError::Order {
                 expected: self.next,
                 found: chunk.number,

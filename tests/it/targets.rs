@@ -49,6 +49,7 @@ async fn a_large_backlog_of_one_target_delays_no_other() {
     // Each of the 32 groups holds 64 entries in memory. The hung target has twice as many in each.
     let node = place
         .node()
+        .set("groups", 32)
         .set("fire.window_tasks_max", 2_048)
         .set("fire.timeout_ms", FOR_EVER_MS);
     let node = node.start().await;

@@ -204,3 +204,15 @@ async fn a_batch_is_bounded_and_the_rest_stays() {
     assert!((&mut waiting).now_or_never().is_none());
     assert_eq!([take(&calls).len(), take(&calls).len(), take(&calls).len()], [2, 2, 1]);
 }
+
+#[test]
+fn an_urgent_notice_overtakes_a_full_lane_which_stays_in_order() {
+    let calls = Calls::default();
+    for number in 0..40 {
+        calls.tell(Lane::Bulk, vec![number; 1 << 20].into());
+    }
+    calls.tell(Lane::Urgent, vec![99].into());
+    let batches = std::iter::repeat_with(|| take(&calls)).take_while(|frames| !frames.is_empty());
+    let sent: Vec<u8> = batches.flatten().map(|frame| frame.body[0]).collect();
+    assert_eq!(sent, [99].into_iter().chain(0..31).collect::<Vec<u8>>());
+}

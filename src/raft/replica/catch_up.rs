@@ -10,16 +10,16 @@ use tokio::sync::oneshot;
 use crate::id::NodeId;
 use crate::raft::library;
 use crate::raft::records::LogId;
-use crate::raft::replica::{Job, JobKind, LEASE, Replica, Turn};
+use crate::raft::replica::{CatchUp, CatchUpKind, LEASE, Replica, Turn};
 use crate::raft::wire::Body;
 
 /// A message that searches for the end of a follower's log carries at most this many bytes of entries. It is often refused, and
 /// is repeated with every heartbeat.
 const PROBE_BYTES_MAX: usize = 4 << 10;
 
-/// A [`Job`] that was handed out. It ends when this value is dropped.
+/// A [`CatchUp`] that was handed out. It ends when this value is dropped.
 pub(super) struct Running {
-    kind: JobKind,
+    kind: CatchUpKind,
     /// The job is done when the follower has the entry with this index.
     until: u64,
     alive: oneshot::Sender<()>,
@@ -45,8 +45,12 @@ impl Replica {
             return;
         };
         match *answer {
-            // A probe without entries has found the end of the log.
-            Body::Appended { index } if progress.state == ProgressState::Probe && index == progress.matched => {
+            // A probe without entries has found the end of the log. The index 0 also answers a message of an earlier term.
+            Body::Appended { index }
+                if progress.state == ProgressState::Probe
+                    && index <= progress.matched
+                    && (index > 0 || progress.next_idx == 1) =>
+            {
                 progress.become_replicate();
                 self.raft.send_append(from);
             }
@@ -72,15 +76,15 @@ impl Replica {
             };
             let kind = match progress.state {
                 ProgressState::Probe => None,
-                ProgressState::Replicate => Some(JobKind::Entries),
-                ProgressState::Snapshot => Some(JobKind::Snapshot),
+                ProgressState::Replicate => Some(CatchUpKind::Entries),
+                ProgressState::Snapshot => Some(CatchUpKind::Snapshot),
             };
             follower
                 .job
                 .take_if(|job| Some(job.kind) != kind || progress.matched >= job.until || job.alive.is_closed());
             let lacks_entries = !progress.is_paused() && progress.next_idx <= self.raft.store().last.index;
             let is_there = follower.confirmed.is_some_and(|sent| turn.now < sent + 4 * LEASE);
-            let needed = kind.filter(|kind| is_there && (lacks_entries || *kind == JobKind::Snapshot));
+            let needed = kind.filter(|kind| is_there && (lacks_entries || *kind == CatchUpKind::Snapshot));
             if let Some(kind) = needed.filter(|_| follower.job.is_none()) {
                 let (alive, ended) = oneshot::channel();
                 follower.job = Some(Running {
@@ -88,7 +92,7 @@ impl Replica {
                     until: u64::MAX,
                     alive,
                 });
-                turn.jobs.push(Job {
+                turn.jobs.push(CatchUp {
                     group: self.id,
                     term: self.raft.term,
                     to: *node,
@@ -100,7 +104,7 @@ impl Replica {
     }
 
     /// The running job for this follower, if this replica still leads in `term`.
-    fn job(&mut self, to: NodeId, term: u64, kind: JobKind) -> Option<&mut Running> {
+    fn job(&mut self, to: NodeId, term: u64, kind: CatchUpKind) -> Option<&mut Running> {
         let leader = self.leader.as_mut().filter(|_| self.raft.term == term)?;
         leader
             .followers
@@ -118,13 +122,17 @@ impl Replica {
 
     /// Sends entries that were read for a follower. The library ignores them if it needs others by now.
     pub fn send_fetched(&mut self, to: NodeId, term: u64, entries: Vec<Entry>) {
-        if self.job(to, term, JobKind::Entries).is_none() {
+        if self.job(to, term, CatchUpKind::Entries).is_none() {
             return;
         }
-        self.raft.mut_store().fetched = entries;
+        // If the log was purged during the read, they are not those that were asked for.
+        let is_valid = entries
+            .first()
+            .is_some_and(|first| first.index > self.log().purged.index);
+        self.raft.mut_store().fetched = if is_valid { entries } else { Vec::new() };
         self.raft.send_append(to);
         self.raft.mut_store().fetched = Vec::new();
-        if let Some((rest, job)) = self.lacking(to).zip(self.job(to, term, JobKind::Entries)) {
+        if let Some((rest, job)) = self.lacking(to).zip(self.job(to, term, CatchUpKind::Entries)) {
             job.until = rest.start - 1;
         }
         self.changed();
@@ -132,7 +140,7 @@ impl Replica {
 
     /// The follower has installed a snapshot up to `last`, or the try has failed. Its answer to the next probe is what counts.
     pub fn snapshot_sent(&mut self, to: NodeId, term: u64, last: Option<LogId>) {
-        if self.job(to, term, JobKind::Snapshot).is_some()
+        if self.job(to, term, CatchUpKind::Snapshot).is_some()
             && let Some(progress) = self.raft.mut_prs().get_mut(to)
         {
             // After a failure too: the follower may have installed it all the same.

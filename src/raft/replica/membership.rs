@@ -10,14 +10,14 @@ use crate::id::NodeId;
 use crate::raft::error::ChangeError;
 use crate::raft::library;
 use crate::raft::members::{MemberState, Members};
-use crate::raft::records::{Content, Membership};
+use crate::raft::records::{Configuration, Content};
 use crate::raft::replica::Replica;
 
 impl Replica {
     /// Proposes the members that `change` makes of the present ones. The receiver gets a value when they are committed.
     pub fn change_members(
         &mut self,
-        change: impl FnOnce(&mut Membership) -> Result<(), ChangeError>,
+        change: impl FnOnce(&mut Configuration) -> Result<(), ChangeError>,
     ) -> Result<oneshot::Receiver<()>, ChangeError> {
         let is_open = self.log().has_open_change() || !self.raft.commit_to_current_term();
         let mut members = self.log().members.clone();

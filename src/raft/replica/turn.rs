@@ -41,23 +41,23 @@ pub struct Turn {
     pub now: Duration,
     pub messages: Vec<(NodeId, Message)>,
     pub to_apply: Vec<(Arc<Machine>, Priority)>,
-    pub jobs: Vec<Job>,
+    pub jobs: Vec<CatchUp>,
     /// The groups whose leadership was given up, by the reason.
     pub stepped_down: BTreeMap<&'static str, Vec<u16>>,
 }
 
 /// Work of a leader for one follower that waits for the disk or the network (`sending.rs`).
-pub struct Job {
+pub struct CatchUp {
     pub group: GroupId,
     pub term: u64,
     pub to: NodeId,
-    pub kind: JobKind,
+    pub kind: CatchUpKind,
     /// Completes when the replica does not need the job any more.
     pub ended: oneshot::Receiver<()>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum JobKind {
+pub enum CatchUpKind {
     Entries,
     Snapshot,
 }

@@ -99,6 +99,8 @@ impl GroupBatch<'_> {
         let (mut entries, mut needs_barrier) = (vec![EntryPart::default()], false);
         // The tasks with a write that has no result in this round. Their later writes wait for the next one.
         let mut changing = BTreeSet::new();
+        // A batch is mostly new or repeated as a whole. So after the first new task, further creates are proposed without a read.
+        let mut has_new_task = false;
         let open = self.results.iter_mut().zip(&self.requests).enumerate();
         for (place, (result, request)) in open.filter(|(_, (result, _))| result.is_none()) {
             let key = request.id.key();
@@ -109,12 +111,14 @@ impl GroupBatch<'_> {
                 *result = Some(Err(refusal.clone()));
                 continue;
             }
-            let is_new = !self.is_settled && limits.takes_more && !replicas.quotas().has(request.id.namespace());
+            let is_new =
+                has_new_task && !self.is_settled && limits.takes_more && !replicas.quotas().has(request.id.namespace());
             let unread = is_new.then(|| decide_unread(request, moment)).flatten();
             *result = match unread.map_or_else(|| decide(request, group.store().as_ref(), moment), Ok) {
                 Ok(Decision::Propose(mut op, written)) => match replicas.check(limits, group, &op, written, request) {
                     Ok(()) => {
                         group.store().header_keys.seal(&mut op);
+                        has_new_task |= written.is_new;
                         add(&mut entries, &op, (place, written));
                         None
                     }

@@ -162,6 +162,14 @@ fn an_incomplete_snapshot_is_refused() {
 }
 
 #[test]
+fn the_chunks_of_two_snapshots_are_not_mixed() {
+    let from = source();
+    let (older, mut newer) = (chunks_of(&from, 7), chunks_of(&from, 8));
+    newer.insert(1, older[0].clone());
+    assert!(matches!(send(&newer, &Node::new()), Err(ChunkError::Incomplete)));
+}
+
+#[test]
 fn a_repeated_chunk_is_stored_once() {
     let (from, to) = (source(), Node::new());
     let twice: Vec<_> = chunks_of(&from, 9)
