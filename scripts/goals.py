@@ -11,6 +11,7 @@ Usage: scripts/goals.py CASE...
   million    a million of them
   slow       creates with a sync that takes 4 ms
   kill       one of three nodes is killed under load; five times
+  rate       a flow of 100 callbacks a second on three nodes, each of which is killed once
   join       a fourth node joins a cluster with a million tasks, under load
   idle       CPU of three idle nodes
   nine       creates and fires on nine nodes
@@ -21,6 +22,8 @@ The peers need etcd, h2load, redis-server and redis-benchmark (Debian: etcd-serv
 Prints figures and no verdict. CPU is that of the servers.
 """
 
+import bisect
+import http.server
 import json
 import os
 import shutil
@@ -28,6 +31,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
@@ -268,6 +272,40 @@ def kill():
             cluster.settle()
 
 
+def rate():
+    arrived = []
+
+    class Target(http.server.BaseHTTPRequestHandler):
+        def do_POST(self):
+            arrived.append(time.time())
+            self.rfile.read(int(self.headers.get("content-length", 0)))
+            self.wfile.write(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
+
+    with Cluster() as cluster, http.server.ThreadingHTTPServer(("127.0.0.1", 0), Target) as target:
+        threading.Thread(target=target.serve_forever, daemon=True).start()
+        cluster.found(3)
+        run(XCRON, "flow", "set", "paced", "--rate", "100/s", "--api", f"http://{cluster.apis[0]}")
+        task = {"schedule": {"after": "3s"}, "flow": "paced", "callback": {"url": f"http://127.0.0.1:{target.server_port}/"}}
+        for _ in range(20):
+            get(cluster.apis[0], "/v1/tasks:batch", json.dumps([task] * 1_000).encode())
+        until("callbacks arrive", lambda: arrived, 30)
+        time.sleep(10)
+
+        def show(what, since):
+            time.sleep(12)
+            ends = (since + tenth / 10 for tenth in range(int((time.time() - since) * 10)))
+            counts = [bisect.bisect(arrived, end) - bisect.bisect(arrived, end - 10) for end in ends]
+            print(f"{what}: {min(counts)} to {max(counts)} callbacks in any ten seconds")
+
+        for node in range(3):
+            cluster.kill(node)
+            show(f"node {node} killed", time.time())
+            since = time.time()
+            cluster.start(node)
+            cluster.settle()
+            show(f"node {node} back", since)
+
+
 def join():
     with Cluster() as cluster, ThreadPoolExecutor() as pool:
         cluster.found(3)
@@ -310,7 +348,7 @@ def pending():
         cluster.probes()
 
 
-CASES = {case.__name__: case for case in (one, three, batch, steady, burst, million, slow, kill, join, idle, nine, pending)}
+CASES = {case.__name__: case for case in (one, three, batch, steady, burst, million, slow, kill, rate, join, idle, nine, pending)}
 
 if __name__ == "__main__":
     if not sys.argv[1:] or any(case not in CASES for case in sys.argv[1:]):

@@ -171,18 +171,18 @@ async def hostile_tasks(ports):
 
 
 async def hostile():
-    # Each is due at a whole second: 2,000 together.
-    healthy = ("-n", HEALTHY_FIRES, "--delay", 12, "--spread", HEALTHY_SECONDS, "--wait", 30)
-    with Node():
-        print("hostile: alone      ", await bench(*healthy), flush=True)
+    together = ("-n", HEALTHY_FIRES, "--batch", 500, "-c", 2, "--delay", 6, "--spread", HEALTHY_SECONDS, "--wait", 30)
     loop = asyncio.get_running_loop()
     await loop.create_datagram_endpoint(Names, local_addr=("127.0.0.1", 53))
     servers = [await serve(behaviour) for behaviour in (hang, slow, fail, reset, redirect, endless)]
-    with Node():
-        load = asyncio.create_task(hostile_tasks([port for _, port in servers]))
-        print("hostile: beside them", await bench(*healthy), flush=True)
-        assert not load.done(), load.exception()
-        load.cancel()
+    for name, healthy in (("evenly", (*together, "--exact")), ("at whole seconds", together)):
+        with Node():
+            print(f"hostile: {name}, alone      ", await bench(*healthy), flush=True)
+        with Node():
+            load = asyncio.create_task(hostile_tasks([port for _, port in servers]))
+            print(f"hostile: {name}, beside them", await bench(*healthy), flush=True)
+            assert not load.done(), load.exception()
+            load.cancel()
 
 
 async def tenants():

@@ -3,7 +3,7 @@
 //! `core/flow/ledger.rs` has the rules. The queues hold back the fires of a limited flow until this loop gives them permits. Started by
 //! `node/assemble.rs`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,8 +64,8 @@ struct Flow {
     in_flight: Gauge,
     /// `None`: it is paused.
     pace: Option<Pace>,
-    /// Callbacks that may begin, one after the other.
-    turns: Turns,
+    /// The turns of each answer, oldest first. Other nodes have those in between.
+    turns: VecDeque<Turns>,
     /// When to ask for more.
     ask_at_us: u64,
     /// What it had when it asked last. If it has less now, others can have that.
@@ -185,17 +185,13 @@ impl Keeper {
             flow.waiting.set(load.wanting);
             flow.in_flight.set(load.held);
             let Some(pace) = flow.pace else { continue };
-            let begin = flow.turns.take(now_us);
+            let begin = flow.take_turns(now_us);
             if begin > 0 {
-                flow.last_us = Some(flow.turns.next_us.saturating_sub(flow.turns.interval_us));
                 permits.push((*target, begin));
             }
             let bridged = flow.bridge(pace, led, now_us);
             if bridged > 0 && load.wanting > begin as usize {
                 permits.push((*target, bridged));
-            }
-            if flow.turns.left > 0 {
-                next_us = next_us.min(flow.turns.next_us);
             }
             if let Some(ask) = flow.ask(load, begin, now_us) {
                 flow.is_asking = true;
@@ -203,11 +199,11 @@ impl Keeper {
                 flow.told = load.held + begin as usize;
                 let (target, asked) = (*target, self.parts.ledgers.ask(*target, ask, pace));
                 asking.push(Box::pin(async move { (target, asked.await) }));
-            } else if flow.is_alone(now_us) && load.wanting > 0 && flow.turns.left == 0 {
+            } else if flow.is_alone(now_us) && load.wanting > 0 && flow.turns.is_empty() {
                 flow.bridge.left = 0;
-                flow.turns = own_part(pace, led, now_us);
-                next_us = next_us.min(flow.turns.next_us);
+                flow.turns.extend(own_part(pace, led, now_us));
             }
+            next_us = next_us.min(flow.turns.front().map_or(u64::MAX, |turns| turns.next_us));
             next_us = next_us.min(flow.bridge_at_us().unwrap_or(u64::MAX));
             if !flow.is_asking && (load.wanting > 0 || load.held > 0 || flow.told > 0) {
                 next_us = next_us.min(flow.ask_at_us);
@@ -237,13 +233,11 @@ impl Keeper {
         flow.ask_at_us = now_us + grant.again_us.max(AGAIN_US_MIN);
         flow.told += grant.count as usize;
         if grant.count > 0 {
-            // Earlier turns that are still left are before these.
-            let begin = flow.turns.take(u64::MAX);
-            flow.turns = Turns {
-                left: begin + grant.count,
-                next_us: now_us + grant.after_us.saturating_sub(u64::from(begin) * grant.interval_us),
+            flow.turns.push_back(Turns {
+                left: grant.count,
+                next_us: now_us + grant.after_us,
                 interval_us: grant.interval_us,
-            };
+            });
         }
     }
 }
@@ -255,7 +249,7 @@ impl Flow {
             waiting: metrics.flow_waiting.of(name),
             in_flight: metrics.flow_in_flight.of(name),
             pace,
-            turns: Turns::default(),
+            turns: VecDeque::new(),
             ask_at_us: 0,
             told: 0,
             is_asking: false,
@@ -279,11 +273,22 @@ impl Flow {
         (self.pace, self.ask_at_us) = (pace, 0);
     }
 
+    /// Takes the turns whose time has come.
+    fn take_turns(&mut self, now_us: u64) -> u32 {
+        let mut come = 0;
+        for turns in self.turns.iter_mut().filter(|turns| turns.next_us <= now_us) {
+            come += turns.take(now_us);
+            self.last_us = Some(turns.next_us - turns.interval_us);
+        }
+        self.turns.retain(|turns| turns.left > 0);
+        come
+    }
+
     /// What to ask for now, if anything. `begin` callbacks begin at this moment.
     fn ask(&self, load: TargetLoad, begin: u32, now_us: u64) -> Option<Ask> {
-        let begin = begin as usize;
-        let wanted = load.wanting.saturating_sub(begin + self.turns.left as usize);
-        let held = load.held + begin + self.turns.left as usize;
+        let given = begin as usize + self.turns.iter().map(|turns| turns.left as usize).sum::<usize>();
+        let wanted = load.wanting.saturating_sub(given);
+        let held = load.held + given;
         // With fewer on the way, there is room for more at once.
         let is_counted = self.pace.is_some_and(|pace| pace.concurrency.is_some());
         let has_ended = is_counted && held < self.told && wanted > 0;
@@ -315,7 +320,7 @@ impl Flow {
         self.bridge.interval_us = whole_us.saturating_mul(all as u64) / led.max(1) as u64;
         if self.bridge.left == 0 {
             self.bridge.left = u32::try_from(BRIDGE_US / whole_us).unwrap_or(u32::MAX);
-            self.bridge.next_us = now_us.saturating_add(self.bridge.interval_us);
+            self.bridge.next_us = (now_us - BRIDGE_AFTER_US).saturating_add(self.bridge.interval_us);
             self.bridge_from_us = now_us + BRIDGE_EVERY_US;
         }
         if rate.is_none() {
@@ -332,12 +337,12 @@ impl Flow {
 
 /// One callback at this node's part of the rate, for a time without the ledger. All nodes together stay below the whole. A flow without
 /// a rate goes on slowly.
-fn own_part(pace: Pace, (led, all): (usize, usize), now_us: u64) -> Turns {
+fn own_part(pace: Pace, (led, all): (usize, usize), now_us: u64) -> Option<Turns> {
     let interval_us = pace.rate.map_or(TELL_US, Rate::interval_us);
-    let times = (all as u64).checked_div(led as u64);
-    Turns {
-        left: u32::from(times.is_some()),
-        next_us: now_us + interval_us.saturating_mul(times.unwrap_or(1)),
+    let times = (all as u64).checked_div(led as u64)?;
+    Some(Turns {
+        left: 1,
+        next_us: now_us + interval_us.saturating_mul(times),
         interval_us,
-    }
+    })
 }

@@ -24,6 +24,8 @@ use crate::trusted_clock::TrustedClock;
 
 /// Delay between two batches of tasks.
 const BATCH_DELAY: Duration = Duration::from_millis(200);
+/// Further delay when all groups are checked.
+const IDLE_DELAY: Duration = Duration::from_millis(800);
 /// Tasks in a batch; this makes 500 a second.
 const BATCH_TASKS: usize = 100;
 /// Time after which a group is checked again.
@@ -59,6 +61,7 @@ impl Scrub {
             };
             let epoch = *corrections.borrow();
             let Some((group, round)) = self.next(&mut rounds, epoch) else {
+                tokio::time::sleep(IDLE_DELAY).await;
                 continue;
             };
             match self.look(&group, round, now_ms).await {

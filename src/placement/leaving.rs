@@ -36,8 +36,8 @@ pub async fn remove_lost_replicas(groups: Groups, view: watch::Receiver<Arc<Clus
             // A leader calls all its members several times a second.
             *looks = if group.leader().is_some() { 0 } else { *looks + 1 };
             let id = group.id();
-            let leader = leader(&now, id).filter(|leader| *leader != now.me);
-            let Some(leader) = leader.filter(|_| *looks >= LOOKS_MIN) else {
+            let leader = (*looks >= LOOKS_MIN).then(|| leader(&now, id)).flatten();
+            let Some(leader) = leader.filter(|leader| *leader != now.me) else {
                 continue;
             };
             drop(group);

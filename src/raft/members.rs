@@ -13,7 +13,7 @@ const CAUGHT_UP_ENTRIES: u64 = 64;
 pub struct MemberState {
     /// Whether the member votes. A learner only holds a replica.
     pub is_voter: bool,
-    /// The number of entries it lacks. `None` until the leader has received an answer from it.
+    /// The number of entries it lacks or has yet to apply. `None` until the leader has received an answer from it.
     pub lag: Option<u64>,
 }
 

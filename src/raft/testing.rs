@@ -179,6 +179,7 @@ pub struct Disk {
     pub failure: Failure,
     /// A clock that includes the time during which the machine was suspended.
     pub clock: Arc<SuspendableClock>,
+    pub applying: Arc<dyn crate::blocking::Blocking>,
     _directory: tempfile::TempDir,
 }
 
@@ -203,6 +204,7 @@ impl Default for Disk {
             spools: Arc::new(DirSpools::open(&path("incoming")).expect("a fresh directory")),
             failure: Failure::default(),
             clock: Arc::default(),
+            applying: Arc::new(Threads::named("apply", 1).expect("a thread")),
             _directory: directory,
         }
     }
@@ -218,7 +220,7 @@ impl Disk {
             header_keys: crate::header_keys::HeaderKeys::default(),
             spools: self.spools.clone(),
             blocking: Arc::new(Threads::start().expect("threads")),
-            applying: Arc::new(Threads::named("apply", 1).expect("a thread")),
+            applying: self.applying.clone(),
             entropy: Arc::new(SystemEntropy::default()),
             count: GroupCount::new(1).expect("a divisor"),
             log_steps: LogSteps::default(),

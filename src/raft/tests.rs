@@ -327,3 +327,20 @@ async fn a_change_of_voters_that_lowers_safety_is_refused_and_counted() {
     let drained = leader.set_voters([1].into(), &standing(&[], &[4], 3)).await;
     assert_eq!(drained, Ok(()));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_has_the_log_is_not_caught_up_before_it_has_applied_it() {
+    let cluster = Cluster::start(2, 2).await;
+    let (stall, stalled) = std::sync::mpsc::channel::<()>();
+    cluster.disks[&2]
+        .applying
+        .offload(Box::new(move || while stalled.recv().is_ok() {}));
+    // With two voters, each of these is in both logs.
+    for number in 0..120 {
+        assert!(create(&cluster.copy(1), &format!("task-{number}")).await);
+    }
+    let is_caught_up = || cluster.copy(1).members().members[&2].is_caught_up();
+    eventually("it lags", || (!is_caught_up()).then_some(())).await;
+    drop(stall);
+    eventually("it has caught up", || is_caught_up().then_some(())).await;
+}

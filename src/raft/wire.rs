@@ -41,7 +41,8 @@ pub enum Body {
     /// The sender leads. `sent` is a reading of its monotonic clock.
     Heartbeat { sent: Duration, commit: LogId },
     /// The sender has received that heartbeat, and helps to elect no other leader for one lease.
-    Confirmed { sent: Duration },
+    /// `backlog` is the number of committed entries that it is late to apply.
+    Confirmed { sent: Duration, backlog: u64 },
     AskVote {
         election: Election,
         last: LogId,
@@ -161,7 +162,7 @@ mod tests {
             (Body::Rejected { index: 6, hint: ID }, &[2, 6, 4, 5]),
             (Body::Committed(ID), &[3, 4, 5]),
             (Body::Heartbeat { sent, commit }, &[4, 1, 2, 2, 3]),
-            (Body::Confirmed { sent }, &[5, 1, 2]),
+            (Body::Confirmed { sent, backlog: 7 }, &[5, 1, 2, 7]),
             (ask(Election::PreVote), &[6, 0, 4, 5, 2, 3]),
             (ask(Election::Timeout), &[6, 1, 4, 5, 2, 3]),
             (ask(Election::Transfer), &[6, 2, 4, 5, 2, 3]),

@@ -139,8 +139,11 @@ fn numbers(task: &Task, spec: Option<&StoredTask>, state: &TaskState) -> Option<
             .iter()
             .map(|live| live.fire)
             .chain(state.outcomes.iter().map(|outcome| outcome.fire));
-        // A manual fire has the instant of its request. I30 counts those.
-        let fires = fires.filter(|fire| fire.trigger != Trigger::Manual);
+        // A manual fire has the instant of its request, also when it is sent again. I30 counts those.
+        let fires = fires.filter(|fire| match fire.trigger {
+            Trigger::Redrive(origin) => origin.beside.is_none(),
+            trigger => trigger != Trigger::Manual,
+        });
         let mut dues = fires.map(|fire| fire.due_ms).chain(state.next_due_ms);
         let is_right = known == 1 && dues.all(is_its);
         return (!is_right).then(|| format!("a one-shot of {second} s has {known} dues"));

@@ -108,7 +108,10 @@ impl Dispatcher {
     pub(super) fn released(&self, fire: Queued, task: &Fired, attempt: DueAttempt) -> Settle {
         let at_ms = self.0.parts.trusted_clock.best_ms();
         Settle {
-            result: AttemptResult::Retry { at_ms },
+            // The clock may have been set back since the claim.
+            result: AttemptResult::Retry {
+                at_ms: at_ms.max(attempt.not_before_ms),
+            },
             ..report_of(fire, task, attempt, Reason::Paused, at_ms)
         }
     }

@@ -43,6 +43,8 @@ pub(super) struct Follower {
     pub confirmed: Option<Duration>,
     /// The end of its log at that time.
     matched: u64,
+    /// How many committed entries it had yet to apply. A new leader can do nothing before it has applied them.
+    pub backlog: u64,
     pub job: Option<Running>,
 }
 
@@ -124,13 +126,14 @@ impl Replica {
     }
 
     /// A follower has confirmed the heartbeat of the time `sent`.
-    pub(super) fn confirmed(&mut self, from: NodeId, term: u64, sent: Duration) {
+    pub(super) fn confirmed(&mut self, from: NodeId, term: u64, sent: Duration, backlog: u64) {
         let leader = self.leader.as_mut().filter(|leader| leader.term == term);
         let Some((leader, progress)) = leader.zip(self.raft.prs().get(from)) else {
             return;
         };
         let follower = leader.followers.entry(from).or_default();
         follower.confirmed = follower.confirmed.max(Some(sent));
+        follower.backlog = backlog;
         let is_unchanged = std::mem::replace(&mut follower.matched, progress.matched) == progress.matched;
         let is_stuck = is_unchanged && progress.matched < self.raft.raft_log.last_index();
         if leader.confirmed < Some(sent) {

@@ -72,8 +72,10 @@ impl Replica {
             if node == self.raft.id {
                 return Some(0);
             }
-            let progress = self.leader.as_ref().and(self.raft.prs().get(node))?;
-            (progress.matched > 0).then(|| self.raft.raft_log.last_index().saturating_sub(progress.matched))
+            let progress = self.raft.prs().get(node)?;
+            let follower = self.leader.as_ref()?.followers.get(&node);
+            let missing = self.raft.raft_log.last_index().saturating_sub(progress.matched);
+            (progress.matched > 0).then(|| missing.max(follower.map_or(0, |follower| follower.backlog)))
         };
         let state = |node| MemberState {
             is_voter: newest.is_voter(node) || committed.is_voter(node),

@@ -10,6 +10,7 @@ use crate::id::NodeId;
 use crate::raft::library;
 use crate::raft::records::LogId;
 use crate::raft::replica::Replica;
+use crate::raft::replica::turn::COLLECTED_ENTRIES;
 use crate::raft::wire::{Body, Message};
 
 impl Replica {
@@ -25,14 +26,17 @@ impl Replica {
             Body::Heartbeat { sent, commit } => {
                 if self.follow(from, term, now) {
                     self.learn_commit(commit);
+                    let backlog = commit
+                        .index
+                        .saturating_sub(self.machine.applied_index() + COLLECTED_ENTRIES);
                     return Ok(Some(Message {
                         group,
                         term,
-                        body: Body::Confirmed { sent },
+                        body: Body::Confirmed { sent, backlog },
                     }));
                 }
             }
-            Body::Confirmed { sent } => self.confirmed(from, term, sent),
+            Body::Confirmed { sent, backlog } => self.confirmed(from, term, sent, backlog),
             Body::Committed(commit) => self.learn_commit(commit),
             body => {
                 if self.admit(from, term, &body, now)

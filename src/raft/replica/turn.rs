@@ -30,7 +30,7 @@ const ENTRIES_IN_FLIGHT_MAX: u64 = 4;
 const HELD_MAX: usize = 4 * APPENDS_IN_FLIGHT_MAX;
 /// A follower applies its entries when it has this many, or this many bytes, and else after this many heartbeats. One write for
 /// many entries costs half as much as one for each.
-const COLLECTED_ENTRIES: u64 = 32;
+pub(super) const COLLECTED_ENTRIES: u64 = 32;
 const COLLECTED_BYTES: usize = 64 << 10;
 const COLLECTED_BEATS: u32 = 3;
 
@@ -153,6 +153,11 @@ impl Replica {
         let (target, writes) = (self.machine.target(), &mut self.writes);
         if target > writes.scheduled {
             (writes.scheduled, writes.collected_bytes, writes.collected_beats) = (target, 0, 0);
+            let priority = if self.raft.promotable() {
+                priority
+            } else {
+                Priority::Learner
+            };
             turn.to_apply.push((self.machine.clone(), priority));
         }
     }
