@@ -36,10 +36,8 @@ const SPOOL_DIRECTORY: &str = "incoming";
 const PEERS_FILE: &str = "peers";
 /// File with the damage that a failed start has found.
 const DAMAGE_FILE: &str = "damage";
-/// The current version of the file. Version 1 had no count of starts, and is refused.
-const IDENTITY_V3: u8 = 3;
-/// Like version 3, without the key.
-const IDENTITY_V2: u8 = 2;
+/// The version of the file, which is read before anything else. Beside earlier ones lies a log of the former consensus engine.
+const IDENTITY_V4: u8 = 4;
 
 /// Why the data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -71,6 +69,12 @@ pub enum IdentityError {
          To remove a healthy node, use xcron cluster drain", .0.display()
     )]
     Healthy(PathBuf),
+    /// A file has a correct checksum and an unknown version.
+    #[error(
+        "data directory {} was written by another release, in a format that this one does not read. Nothing was changed: start \
+         that release again, or run its `xcron export --data` and give the output to `xcron import`", .0.display()
+    )]
+    OtherRelease(PathBuf),
     /// The identity is damaged, or missing although there is data.
     #[error(
         "data directory {}: {what}. The node does not know its identity and must not vote: start with --rejoin to set the \
@@ -237,13 +241,14 @@ impl DataDirectory {
 
     /// The stored identity, without any check of the other data.
     pub fn stored(&self) -> Result<Option<Identity>, IdentityError> {
-        self.read(IDENTITY_FILE, decode_identity)
+        self.read(IDENTITY_FILE, |name, body| stored::decode(name, IDENTITY_V4, body))
     }
 
     /// Whether `--rejoin` may set the content aside. This is allowed if a start has found it damaged or superseded, if
     /// the identity cannot be read, or if the directory is empty.
     pub fn may_be_set_aside(&self) -> bool {
-        self.path.join(DAMAGE_FILE).exists() || !matches!(self.identity(), Ok(Some(_)))
+        self.path.join(DAMAGE_FILE).exists()
+            || !matches!(self.identity(), Ok(Some(_)) | Err(IdentityError::OtherRelease(_)))
     }
 
     /// Records why a start has failed, so that `--rejoin` is allowed.
@@ -317,9 +322,10 @@ impl DataDirectory {
         if crc32fast::hash(body) != u32::from_be_bytes(*crc) {
             return Err(self.damaged(format!("the checksum of file {name} is wrong")));
         }
-        decode(name, body)
-            .map(Some)
-            .map_err(|error| self.damaged(error.to_string()))
+        decode(name, body).map(Some).map_err(|error| match error {
+            RecordError::Version { version: 1.., .. } => IdentityError::OtherRelease(self.path.clone()),
+            _ => self.damaged(error.to_string()),
+        })
     }
 
     fn damaged(&self, what: String) -> IdentityError {
@@ -343,7 +349,7 @@ impl IdentityStore for DataDirectory {
 
     fn save(&self, identity: &Identity) -> Result<(), IdentityError> {
         let path = self.path.join(IDENTITY_FILE);
-        let written = write_whole(&path, &with_checksum(IDENTITY_V3, identity));
+        let written = write_whole(&path, &with_checksum(IDENTITY_V4, identity));
         written.map_err(|error| io_error(&path, "cannot be written", error))
     }
 
@@ -372,17 +378,6 @@ impl IdentityStore for DataDirectory {
 
     fn superseded(&self) -> IdentityError {
         IdentityError::Superseded(self.path.clone())
-    }
-}
-
-/// Reads the current version and the one before.
-fn decode_identity(name: &'static str, body: &[u8]) -> Result<Identity, RecordError> {
-    match body.split_first() {
-        Some((&IDENTITY_V2, rest)) => {
-            let no_key = NodeKey::default().0;
-            stored::decode(name, IDENTITY_V3, &[&[IDENTITY_V3], rest, &no_key].concat())
-        }
-        _ => stored::decode(name, IDENTITY_V3, body),
     }
 }
 
@@ -461,21 +456,28 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_are_frozen_and_a_node_of_the_version_before_gets_a_key() {
+    fn the_bytes_are_frozen_and_the_first_start_makes_the_key() {
         let old = Identity {
             stage: Stage::Settled,
             start: Start { counter: 3, nonce: 9 },
             ..Identity::joining(7, 5, groups())
         };
         let body = [7, 5, 32, 2, 3, 9];
-        let no_key = [&[IDENTITY_V3], &body[..], &[0; 32]].concat();
-        assert_eq!(stored::versioned(IDENTITY_V3, &old), no_key);
-        let before = [&[IDENTITY_V2], &body[..]].concat();
-        assert_eq!(decode_identity(IDENTITY_FILE, &before), Ok(old.clone()));
+        let no_key = [&[IDENTITY_V4], &body[..], &[0; 32]].concat();
+        assert_eq!(stored::versioned(IDENTITY_V4, &old), no_key);
         let started = old.started(&SystemEntropy::default());
         assert_ne!(started.key, NodeKey::default());
         let again = started.clone().started(&SystemEntropy::default());
         assert_eq!(again.key, started.key, "it never changes");
+    }
+
+    #[test]
+    fn a_directory_of_another_release_is_not_taken_for_damaged() {
+        let temporary = tempfile::tempdir().expect("a temporary directory");
+        let directory = DataDirectory::open(temporary.path()).expect("free");
+        let bytes = with_checksum(3, &founded(&directory));
+        fs::write(temporary.path().join(IDENTITY_FILE), bytes).expect("writable");
+        assert!(refusal(&directory).contains("another release") && !directory.may_be_set_aside());
     }
 
     #[test]

@@ -115,6 +115,12 @@ async fn lines(api: &ApiState, parameters: Parameters) -> Result<(Vec<u8>, Optio
             .iter()
             .filter(|task| is_exported(task.state.life, parameters.finished))
         {
+            if task.task.definition.callback.has_sealed() {
+                let id = task.task.id.as_str();
+                let detail =
+                    format!("the headers of task {id} are encrypted; add their key to header_key_file on every node");
+                return Err(ApiError::new(Kind::Unavailable, detail));
+            }
             let written = line(&task.task, &task.state).and_then(|line| serde_json::to_writer(&mut lines, &line));
             written.map_err(|error| {
                 let id = task.task.id.as_str();

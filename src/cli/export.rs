@@ -78,7 +78,7 @@ fn of_directory(data: PathBuf, header_key_file: PathBuf, finished: bool) -> anyh
         if is_exported(state.life, finished) {
             anyhow::ensure!(
                 !spec.definition.callback.has_sealed(),
-                "the export is not whole: the headers of task {} are encrypted; name their keys with --header-key-file",
+                "the export is not whole: the headers of task {} are encrypted with a key that --header-key-file must have",
                 spec.id
             );
             serde_json::to_writer(&mut out, &line(&spec, &state)?)?;

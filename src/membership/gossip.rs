@@ -22,7 +22,8 @@ use crate::membership::view::{ClusterView, ViewBuilder};
 use crate::membership::{DEAD_GRACE, HEARTBEAT_IGNORED, HEARTBEAT_PRIOR, PHI, SAMPLES};
 
 /// The cluster name for chitchat. It is the same for all clusters, because the seal separates them.
-const CHITCHAT_CLUSTER: &str = "xcron";
+/// The number keeps out nodes of the former consensus engine: they would become members that no replica can talk to.
+const CHITCHAT_CLUSTER: &str = "xcron2";
 /// How often to read chitchat's whole state. It does not announce every change, for example when it forgets a dead node.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause before chitchat is restarted after a failure. Doubled after each failed restart.

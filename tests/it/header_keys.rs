@@ -57,6 +57,12 @@ async fn secret_headers_are_encrypted_on_disk_and_fires_wait_for_their_key() {
         node.stderr().contains("header_key_file").then_some(())
     })
     .await;
+    let mut export = Command::new(env!("CARGO_BIN_EXE_xcron"));
+    let refused = export
+        .args(["export", "--api", &format!("http://{}", node.address())])
+        .output()
+        .expect("it runs");
+    assert!(!refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("header_key_file"));
     node.kill();
     assert_eq!(sink.count(), 0);
 

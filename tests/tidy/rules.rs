@@ -157,6 +157,11 @@ pub const ONLY: &[Only] = &[
         path: "raft_rs",
         within: &["src/raft/library.rs", "src/raft/log.rs", "src/raft/replica"],
     },
+    // Its parser has an advisory; see doc/decisions/034-engine.md.
+    Only {
+        path: "protobuf",
+        within: &[],
+    },
     Only {
         path: "slog",
         within: &["src/raft/library.rs"],

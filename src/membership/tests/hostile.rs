@@ -168,7 +168,7 @@ async fn unreadable_facts_are_counted_and_left_out() {
     };
     let config = ChitchatConfig {
         chitchat_id: ChitchatId::new("0000000000000003", 1, address(3)),
-        cluster_id: "xcron".into(),
+        cluster_id: "xcron2".into(),
         gossip_interval: GOSSIP_INTERVAL,
         listen_addr: address(3),
         seed_nodes: vec![address(1).to_string()],
