@@ -374,7 +374,7 @@ grow() {
         # 64 groups with three replicas: up to three nodes, each new node gets all groups. A later one gets its share of all
         # replicas.
         ideal=$((before < 3 ? 64 * (step - before) : 64 * 3 * (step - before) / step))
-        note "$step nodes even after $((SECONDS - began)) s, $(shares "$step"), so far $copies copies and $((bytes >> 20)) MiB sent (this step: $ideal are ideal)"
+        note "$step nodes even after $((SECONDS - began)) s, $(shares "$step"), so far $copies snapshots with $((bytes >> 20)) MiB (this step needs $ideal new replicas; a short log is sent as it is)"
         before=$step
     done
     judge 0

@@ -358,7 +358,8 @@ fn each_limited_crate_is_found_outside_its_place() {
             passes(identity_store, &sample);
         }
     }
-    assert_eq!(rules::ONLY.len(), 25, "each row has its sample above");
+    breaks("src/raft/library.rs", "use protobuf::Message;", "protobuf may be named");
+    assert_eq!(rules::ONLY.len(), 26, "each row has its sample above");
     breaks(
         "src/api/a.rs",
         "use std::{collections::BTreeMap, fs::File};",
