@@ -11,6 +11,8 @@ use crate::options::Options;
 
 /// Duration of a partition in milliseconds. The majority must serve in its second half.
 const LASTS_MS: u64 = 16_000;
+/// The round in which the leader loses one follower only.
+const BRIDGED: usize = 3;
 
 /// Three or five nodes, by the seed.
 pub(super) fn options(seed: u64) -> Options {
@@ -38,6 +40,10 @@ pub(super) async fn play(stage: Stage) {
             stage.breaks(None, "Asymmetric");
             let served_by = partition(&stage, round, leader);
             stage.sleep_ms(LASTS_MS / 2).await;
+            if round == BRIDGED {
+                // A vote of the node between them would break the lease that it has just confirmed.
+                stage.demand(stage.leader_of(&id).await == leader, "a leader that has its majority stays");
+            }
             client.turn_to(served_by);
             let result = client.create(once(&*id, stage.now_secs() + 2, "http://ok.test/")).await;
             let what = format!("node {served_by} serves in partition {round} of leader {leader}: {result:?}");
@@ -68,7 +74,7 @@ fn partition(stage: &Stage, round: usize, leader: usize) -> usize {
             stage.cut(&[leader], &others[1..2]);
         }
         // Two nodes that do not reach each other, with a third between them.
-        3 => {
+        BRIDGED => {
             stage.cut(&[leader], &others[..1]);
             stage.cut(&others[..1], &[leader]);
         }
