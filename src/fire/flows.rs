@@ -29,7 +29,7 @@ const AGAIN_US_MIN: u64 = 1_000;
 /// than the turns that an earlier leader has given.
 const ALONE_US: u64 = 3_000_000;
 /// A question that is open for this long may mean that the ledger's node has died, and its last turns are over. The node then bridges
-/// the election with its own part of the rate, in microseconds.
+/// the election with a part of the rate, in microseconds.
 const BRIDGE_AFTER_US: u64 = 100_000;
 /// The ledger may only be slow. So a bridge has at most as many turns as the rate gives in the first time, and there is at most one in
 /// the second: 4 % for each node that gets no answer. In microseconds.
@@ -317,8 +317,10 @@ impl Flow {
         }
         let rate = pace.rate.filter(|_| pace.concurrency.is_none() && led > 0);
         let whole_us = rate.map_or(u64::MAX, Rate::interval_us);
-        self.bridge.interval_us = whole_us.saturating_mul(all as u64) / led.max(1) as u64;
         if self.bridge.left == 0 {
+            // The others share the part of the ledger's node, which leads about as many groups as this one.
+            let surviving = all.saturating_sub(led).max(led);
+            self.bridge.interval_us = whole_us.saturating_mul(surviving as u64) / led.max(1) as u64;
             self.bridge.left = u32::try_from(BRIDGE_US / whole_us).unwrap_or(u32::MAX);
             self.bridge.next_us = (now_us - BRIDGE_AFTER_US).saturating_add(self.bridge.interval_us);
             self.bridge_from_us = now_us + BRIDGE_EVERY_US;

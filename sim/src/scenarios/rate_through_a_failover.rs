@@ -8,7 +8,7 @@ use crate::stage::{Act, Stage, once};
 
 /// Callbacks in a second, and for how many seconds there are tasks.
 const RATE: usize = 100;
-const SECONDS: usize = 90;
+const SECONDS: usize = 75;
 const WINDOW_US: u64 = 10_000_000;
 
 /// Enough groups for each node to lead about a third.
@@ -40,10 +40,9 @@ pub(super) async fn play(stage: Stage) {
     let mut dice = stage.dice("crashes");
     for node in [0, 1, 2] {
         stage.act(Act::Kill(node)).await;
-        // The ledger moves back after the return, which costs up to 2 % of its own (doc/decisions/031-flows.md).
-        stage.sleep_ms(10_000).await;
+        stage.sleep_ms(3_000).await;
         stage.restart(node).await;
-        stage.sleep_ms(dice.within(14_000..15_000)).await;
+        stage.sleep_ms(dice.within(17_000..18_000)).await;
     }
     let sent = |attempt: &crate::history::Attempt| attempt.is_sent.then_some(attempt.at_us);
     let mut times: Vec<u64> = stage.recorder.lock().attempts.iter().filter_map(sent).collect();
