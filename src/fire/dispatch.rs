@@ -15,7 +15,6 @@ use tokio::sync::{Notify, watch};
 
 use crate::clock::Clock;
 use crate::core::activity::{FlowActivity, NodeActivity};
-use crate::core::apply::{DueEntry, TimerKind};
 use crate::core::flow::target_of_flow;
 use crate::core::retry::RetryPolicy;
 use crate::core::target::Target;
@@ -26,13 +25,12 @@ use crate::fire::deliver::{Deliver, LocalLimit};
 use crate::fire::metrics::Metrics;
 use crate::fire::queues::{PROBES, QueueLimits, Queues, TargetLoad};
 use crate::fire::recorder::Recorder;
-use crate::fire::window::{Next, Ticket, Work};
+use crate::fire::window::{Ticket, Work};
 use crate::fire::windows::Windows;
 use crate::id::{GroupId, TaskKey};
 use crate::raft::{Group, Groups};
 use crate::trusted_clock::TrustedClock;
 
-use self::attempt::{Requeue, Then};
 use self::throttle::Throttle;
 
 /// Fires of one target that one group may have queued and in flight, at least.
@@ -50,6 +48,7 @@ mod attempt;
 mod count;
 mod fired;
 mod record;
+mod slot;
 mod throttle;
 
 /// A task that is due and was taken from the window.
@@ -303,64 +302,5 @@ impl Dispatcher {
         if queues.needs_permit(target) {
             self.0.wanted.notify_one();
         }
-    }
-
-    fn start_allowed(&self) {
-        if !self.0.knows_limits.load(Ordering::SeqCst) {
-            return;
-        }
-        loop {
-            // A separate statement, so that the lock is released before the task is spawned.
-            let next = self.0.queues.lock().pop();
-            let Some((target, fire)) = next else { return };
-            let window = self.0.parts.windows.of(fire.group);
-            let ticket = fire.ticket();
-            if window.with(|window| window.begin(&ticket)) != Some(true) {
-                // The task was deleted or updated, or the leadership was lost: it need not be read.
-                self.finish(target);
-                window.released(&ticket, Next::Nothing, self.0.parts.trusted_clock.best_ms());
-                continue;
-            }
-            self.count_active(1);
-            tokio::spawn(self.clone().fire(target, fire));
-        }
-    }
-
-    /// Makes all attempts of one task that are due now.
-    async fn fire(self, target: Target, fire: Queued) {
-        let Some(group) = self.0.parts.groups.get(fire.group) else {
-            // The group has left this node since the fire was queued, and its window is closed. If it comes back, the task must
-            // not count as busy.
-            let now_ms = self.0.parts.trusted_clock.best_ms();
-            let window = self.0.parts.windows.of(fire.group);
-            window.released(&fire.ticket(), Next::Nothing, now_ms);
-            self.finish(target);
-            self.count_active(-1);
-            return self.start_allowed();
-        };
-        let _counted = group.begin_fire();
-        let made = self.attempts(&group, fire).await;
-        self.finish(target);
-        self.start_allowed();
-        let then = match made {
-            // The claim is held until then.
-            Ok(made) if self.report(&group, fire, made.settle.as_ref()).await => made.then,
-            Ok(_) | Err(Requeue) => Then::Requeue,
-        };
-        let now_ms = self.0.parts.trusted_clock.best_ms();
-        let kind = if fire.is_result {
-            TimerKind::Result
-        } else {
-            TimerKind::Retry
-        };
-        let next = match then {
-            Then::Nothing => Next::Nothing,
-            Then::PutBack(entries) => Next::PutBack(entries),
-            Then::Defer(at_ms) => Next::Defer(at_ms.max(now_ms + 1), DueEntry { kind, target }),
-            Then::Requeue => Next::Defer(now_ms + REQUEUE_MS, DueEntry { kind, target }),
-        };
-        let window = self.0.parts.windows.of(fire.group);
-        window.released(&fire.ticket(), next, now_ms);
-        self.count_active(-1);
     }
 }
