@@ -225,8 +225,8 @@ def three():
 
 
 def batch():
-    benches(1, "-n 1000000 --pending --batch 1000 -c 8")
-    benches(3, "-n 400000 --pending --batch 1000 -c 6")
+    benches(1, "-n 1000000 --pending --batch 1000 -c 24")
+    benches(3, "-n 400000 --pending --batch 1000 -c 12")
 
 
 def steady():
@@ -334,7 +334,7 @@ def pending():
     with Cluster() as cluster:
         cluster.found(1)
         usual = ["-n 100000 --pending -c 64", "-n 4000 --rate 500 --delay 1 --exact"]
-        for options in usual + [f"-n {tasks // 5} --pending --batch 1000 -c 8 --spread 86400"] * 5:
+        for options in usual + [f"-n {tasks // 5} --pending --batch 1000 -c 24 --spread 86400"] * 5:
             cluster.bench(options)
         # The store finishes its merges.
         time.sleep(20)

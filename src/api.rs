@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::State;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
 use crate::clock::Clock;
 use crate::cluster::ClusterCalls;
@@ -63,7 +63,7 @@ pub use monitoring::monitoring;
 pub use operations::Operations;
 pub use server::{Listen, ServeLimits, ServerParts, serve};
 pub use tls::Certificate;
-pub use v1::batch_places;
+pub use v1::BatchPlaces;
 pub use waiting::{WaitingState, app_until};
 
 /// What the handlers need.
@@ -91,7 +91,7 @@ pub struct ApiState {
     /// Who has changed something.
     pub audit: Audit,
     /// Places for the parts of batches.
-    pub batches: Arc<Semaphore>,
+    pub batches: Arc<BatchPlaces>,
     /// The setting of the same name; 0: no limit.
     pub requests_per_second: u32,
 }

@@ -20,6 +20,7 @@ pub mod instant;
 pub mod intent;
 pub mod language;
 pub mod op;
+pub mod origin;
 pub mod plan;
 pub mod quota;
 pub mod reason;

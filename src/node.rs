@@ -292,7 +292,7 @@ impl Node {
             metrics: self.metrics.api.clone(),
             events: self.dispatcher.events().clone(),
             audit,
-            batches: api::batch_places(),
+            batches: Arc::default(),
             requests_per_second: self.config.requests_per_second,
         })
     }

@@ -19,6 +19,7 @@ pub mod overlay;
 mod receiving;
 pub mod snapshot;
 pub mod spool;
+mod write_back;
 
 pub use commits::GroupMeta;
 pub use error::StoreError;

@@ -356,7 +356,7 @@ pub(super) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
         metrics,
         events,
         audit: super::Audit::default(),
-        batches: Arc::new(tokio::sync::Semaphore::new(1)),
+        batches: Arc::default(),
         requests_per_second: 0,
     };
     (open(app(state)), readiness)

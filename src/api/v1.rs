@@ -36,7 +36,7 @@ use crate::router::Consistency;
 use dry_run::{DRY_RUN, WrittenOrExplained, is_dry_run};
 use task::{TaskFields, Written as WrittenFields};
 
-pub use batch::batch_places;
+pub use batch::BatchPlaces;
 
 mod action;
 mod backfill;

@@ -93,7 +93,8 @@ impl Touched {
 pub struct Batch<'v, V> {
     view: &'v V,
     group: GroupState,
-    touched: BTreeMap<TaskKey, Touched>,
+    /// Boxed, because the map moves its values at each insert.
+    touched: BTreeMap<TaskKey, Box<Touched>>,
     /// The directory before and after this batch, if it was read.
     directory: Option<(Directory, Directory)>,
     tally: Tally,
@@ -178,7 +179,7 @@ impl<'v, V: View> Batch<'v, V> {
         for (key, touched) in self.touched {
             let pending = |state: &Option<TaskState>| u64::from(is_pending(state.as_ref()));
             self.group.pending = self.group.pending + pending(&touched.after) - pending(&touched.before);
-            self.group.digest = changes::collect(key, touched, &mut changes, self.group.digest);
+            self.group.digest = changes::collect(key, *touched, &mut changes, self.group.digest);
         }
         if let Some((before, after)) = self.directory.filter(|(before, after)| before != after) {
             self.group.digest = changes::collect_directory(&before, &after, &mut changes, self.group.digest);
@@ -206,13 +207,13 @@ impl<'v, V: View> Batch<'v, V> {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
                 let before = self.view.state(key)?;
-                entry.insert(Touched {
+                entry.insert(Box::new(Touched {
                     after: before.clone(),
                     before,
                     task: TaskChange::Keep,
                     pages: BTreeMap::new(),
                     is_cancelled: false,
-                })
+                }))
             }
         };
         Ok((touched, &mut self.tally))

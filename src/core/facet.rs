@@ -6,7 +6,7 @@
 use std::iter;
 
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::core::target::Target;
 use crate::core::task::{Life, TaskState};
@@ -53,12 +53,8 @@ impl Facet {
 
 /// The hash of a label, by which it is found. It is stored, so it is frozen.
 pub fn label(name: &str, value: &str) -> u64 {
-    let mut hasher = Xxh3::new();
-    hasher.update(name.as_bytes());
-    // No label has this byte.
-    hasher.update(&[0]);
-    hasher.update(value.as_bytes());
-    hasher.digest()
+    // No label has a zero byte.
+    xxh3_64([name, "\0", value].concat().as_bytes())
 }
 
 /// The hash by which the tasks of a namespace other than `default` are found. No label has an empty name.
@@ -79,7 +75,7 @@ pub fn periodic() -> u64 {
 /// The text by which ids are sorted: those of a namespace are together. `namespace`: `None` for `default`. It is stored, so it is
 /// frozen.
 pub fn id_text(namespace: Option<&str>, id: &str) -> String {
-    format!("{}/{id}", namespace.unwrap_or_default())
+    [namespace.unwrap_or_default(), "/", id].concat()
 }
 
 /// The id by which lists find the task. A deleted task has none.

@@ -36,7 +36,7 @@ pub fn instant_ms(text: &str) -> Option<u64> {
     }
     let (fraction, rest) = fraction.split_at(fraction.len().min(".000".len()));
     let is_between = rest.bytes().any(|digit| digit != b'0');
-    let local: DateTime = format!("{moment}{fraction}").parse().ok()?;
+    let local: DateTime = text[..moment.len() + fraction.len()].parse().ok()?;
     let ms = local.duration_since(EPOCH).as_millis() - i128::from(offset_minutes(offset)?) * 60_000;
     u64::try_from(ms + i128::from(is_between))
         .ok()

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use url::Url;
 
+use crate::core::origin::origin_of;
+
 /// The first 16 bytes of the SHA-256 of a callback's scheme, host and port.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Target(pub [u8; 16]);
@@ -21,7 +23,7 @@ pub fn target_of(url: &str) -> Target {
 /// its own, so that the callbacks of one do not wait for those of another. `None`: the namespace `default`.
 /// The API refuses a URL that does not parse; here it gets the default target.
 pub fn target_in(namespace: Option<&str>, url: &str) -> Target {
-    let Ok(url) = Url::parse(url) else {
+    let Ok(url) = origin_of(url) else {
         return Target::default();
     };
     let mut hasher = Sha256::new();

@@ -20,14 +20,16 @@ use crate::store::creation::Creation;
 use crate::store::journal::{self, JournalError};
 use crate::store::key::Table;
 use crate::store::kv::{Kv, KvError, ReadKv, Row, Write};
+use crate::store::write_back::WriteBack;
 
 /// Maximum size of the journal, in bytes. The journal is replayed at every start, so this determines how long a start takes.
 const JOURNAL_BYTES_MAX: u64 = 96 << 20;
 /// When a table has this many bytes in memory, they are written to disk.
 const MEMTABLE_BYTES_MAX: u64 = 16 << 20;
 
-/// New files of a table are merged when there are this many. Keys are hashes, so each merge rewrites the whole next level.
-const MERGED_AT_ONCE: u8 = 8;
+/// New files of a table are merged when there are this many. Keys are hashes, so each merge rewrites the whole next level. At 20,
+/// fjall slows writes down.
+const MERGED_AT_ONCE: u8 = 12;
 
 /// Threads that write and merge fjall's files. With more than one, the first does not merge: it spins as long as another one does and
 /// more merges wait (a quarter of the store's CPU time while many tasks are created, doc/testing.md).
@@ -52,6 +54,7 @@ pub struct FjallKv {
     tables: [Keyspace; Table::ALL.len()],
     /// Number of rows that were removed since the start.
     removed: AtomicU64,
+    write_back: WriteBack,
 }
 
 impl std::fmt::Debug for FjallKv {
@@ -131,6 +134,7 @@ impl FjallKv {
             database,
             tables,
             removed: AtomicU64::new(0),
+            write_back: WriteBack::start(path.to_owned()).map_err(refused)?,
         })
     }
 
@@ -175,6 +179,8 @@ impl Kv for FjallKv {
         let mut batch = batch.durability(Some(PersistMode::Buffer));
         let removed = writes.iter().filter(|write| write.value.is_none()).count();
         self.removed.fetch_add(removed as u64, Ordering::Relaxed);
+        let bytes = |write: &Write| write.key.len() + write.value.as_ref().map_or(0, Vec::len);
+        self.write_back.note_written(writes.iter().map(bytes).sum());
         for Write { table, key, value } in writes {
             match value {
                 Some(value) => batch.insert(self.table(table), key, value),

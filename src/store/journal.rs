@@ -105,7 +105,7 @@ pub(super) fn check(state: &Path) -> Result<(), JournalError> {
 }
 
 /// The journals, sorted by number.
-fn journals(state: &Path) -> Result<Vec<(u64, PathBuf)>, JournalError> {
+pub(super) fn journals(state: &Path) -> Result<Vec<(u64, PathBuf)>, JournalError> {
     let failed = |error| JournalError::Io {
         path: state.to_owned(),
         error,

@@ -36,15 +36,28 @@ use input::{Array, Input, Items, Lines};
 mod input;
 
 const NDJSON: &str = "application/x-ndjson";
-/// Parts of batches that are done at the same time, for each processor. With more, callbacks and elections would wait.
-const PLACES_PER_PROCESSOR: usize = 2;
+/// Parts of batches that are written at the same time. One thread applies them, and other writes wait for it: some 7 ms for each.
+const WRITTEN_AT_ONCE: usize = 24;
 /// A part that takes longer than this waits for other nodes, and leaves its place to the next one.
 const PLACE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The places for the batches of a node.
-pub fn batch_places() -> Arc<Semaphore> {
-    let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
-    Arc::new(Semaphore::new(PLACES_PER_PROCESSOR * processors))
+#[derive(Debug)]
+pub struct BatchPlaces {
+    /// Only half of the processors read items. If all did, the loop of the groups could not run meanwhile: batches would move in step, and
+    /// the runtime and the apply thread would wait for each other in turns.
+    reading: Semaphore,
+    writing: Semaphore,
+}
+
+impl Default for BatchPlaces {
+    fn default() -> Self {
+        let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
+        Self {
+            reading: Semaphore::new(processors.div_ceil(2)),
+            writing: Semaphore::new(WRITTEN_AT_ONCE),
+        }
+    }
 }
 
 pub(super) static BATCH: Call = Call {
@@ -218,8 +231,9 @@ fn respond(work: Work) -> Response {
 impl Work {
     /// Does the next items, and returns their results. More items arrive meanwhile.
     async fn next(mut self) -> Option<(Result<Bytes, Infallible>, Self)> {
-        let (items, place) = loop {
-            let place = self.api.batches.clone().acquire_owned().await;
+        let (api, limit) = (self.api.clone(), self.limit);
+        let (items, reading) = loop {
+            let place = api.batches.reading.acquire().await;
             match self.input.take(&self.namespace, self.api.clock.wall_ms()) {
                 Some(items) => break (items, place),
                 None => drop(place),
@@ -232,8 +246,9 @@ impl Work {
             items,
             reservation: _reservation,
         } = items;
+        let place = api.batches.writing.acquire().await;
+        drop(reading);
         let (requests, refused) = self.requests(items);
-        let (api, limit) = (self.api.clone(), self.limit);
         let write = async {
             let mut written = std::pin::pin!(api.tasks.write_all(&requests));
             // One that waits for a group without a leader does not hold up the others.

@@ -69,7 +69,8 @@ fn attempts(fire: &Value) -> String {
     let attempts = fire["log"].as_array().map_or(&[][..], Vec::as_slice);
     let line = |attempt: &Value| {
         let [at, took, reason, node] = ["started_at", "took_ms", "reason", "node"].map(|field| text(&attempt[field]));
-        format!("{at}: {reason} after {took} ms, node {node}")
+        let index = text(&attempt["log_index"]);
+        format!("{at}: {reason} after {took} ms, node {node}, log index {index}")
     };
     attempts.iter().map(line).collect::<Vec<_>>().join("\n")
 }
@@ -83,12 +84,12 @@ mod tests {
     #[test]
     fn a_fire_shows_its_due_times_and_attempts() {
         let fire = json!({"due_at": "2027-01-01T00:00:00.000Z", "dues": 3, "log": [
-            {"attempt": 1, "started_at": "t1", "took_ms": 7, "reason": "http_503", "node": "aa", "generation": 2},
-            {"attempt": 2, "started_at": "t2", "took_ms": 8, "reason": "http_200", "node": "aa", "generation": 2}]});
+            {"attempt": 1, "started_at": "t1", "took_ms": 7, "reason": "http_503", "node": "aa", "log_index": 5},
+            {"attempt": 2, "started_at": "t2", "took_ms": 8, "reason": "http_200", "node": "aa", "log_index": 9}]});
         assert_eq!(due(&fire), "2027-01-01T00:00:00.000Z and 2 after it");
         assert_eq!(
             attempts(&fire),
-            "t1: http_503 after 7 ms, node aa\nt2: http_200 after 8 ms, node aa"
+            "t1: http_503 after 7 ms, node aa, log index 5\nt2: http_200 after 8 ms, node aa, log index 9"
         );
         assert_eq!(due(&json!({"due_at": "t", "dues": 1})), "t");
     }

@@ -1,14 +1,11 @@
 //! The digest by which replicas are compared.
 
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::id::TaskKey;
 
 /// The part of one row in [`super::GroupState::digest`], which is the wrapping sum over all rows. The sum depends on the rows
 /// alone: neither the order of changes nor the size of batches matters, and a scan of the store gives the same value.
 pub fn digest_of_row(key: TaskKey, row: &[u8]) -> u64 {
-    let mut hasher = Xxh3::new();
-    hasher.update(&key.0);
-    hasher.update(row);
-    hasher.digest()
+    xxh3_64(&[&key.0, row].concat())
 }

@@ -107,8 +107,8 @@ impl<'a> Fields<'a> {
     }
 
     pub fn integer(&self, name: &str, range: RangeInclusive<u64>) -> Result<Option<u64>, Invalid> {
-        let wanted = format!("a number from {} to {}", range.start(), range.end());
         let Some(raw) = self.raw(name) else { return Ok(None) };
+        let wanted = format!("a number from {} to {}", range.start(), range.end());
         let digits = json::integer(raw, &self.path_of(name), &wanted)?;
         let number = digits.parse().ok().filter(|number| range.contains(number));
         number.map(Some).ok_or_else(|| self.must_be(name, &wanted))
@@ -166,7 +166,7 @@ impl<'a> Fields<'a> {
 
     /// The path of a field, for error texts.
     pub fn path_of(&self, name: &str) -> String {
-        format!("{}{name}", self.path)
+        [&self.path, name].concat()
     }
 
     /// The error for a value that is not allowed.

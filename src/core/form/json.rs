@@ -126,12 +126,12 @@ pub fn wrong_kind(field: &str, wanted: &str, raw: &RawValue) -> Invalid {
 /// Where the nesting passes the limit. Text that is not JSON may be misread here, but the parser refuses it afterwards.
 fn too_deep(text: &[u8]) -> Option<usize> {
     // Counting is much faster than following the strings, and nearly every request has fewer brackets than that.
-    if text
-        .iter()
-        .map(|byte| usize::from(matches!(byte, b'{' | b'[')))
-        .sum::<usize>()
-        <= DEPTH_MAX
-    {
+    // A sum that is checked for overflow is not vectorised.
+    let count = |part: &[u8]| {
+        part.iter()
+            .fold(0_u8, |sum, byte| sum.wrapping_add(matches!(byte, b'{' | b'[').into()))
+    };
+    if text.chunks(128).map(count).map(usize::from).sum::<usize>() <= DEPTH_MAX {
         return None;
     }
     let mut depth = 0_usize;

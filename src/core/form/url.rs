@@ -5,6 +5,7 @@ use ::core::net::IpAddr;
 use url::{Host, Url};
 
 use crate::core::address::AddressKind;
+use crate::core::origin::origin_of;
 use crate::core::target::is_callable;
 use crate::limits::URL_BYTES_MAX;
 
@@ -64,7 +65,7 @@ pub fn check(text: &str) -> Result<(), UrlError> {
     if authority.contains('@') {
         return Err(UrlError::UserInfo);
     }
-    let url = Url::parse(text).map_err(UrlError::Syntax)?;
+    let url = origin_of(text).map_err(UrlError::Syntax)?;
     // The same check is made again before each attempt.
     if !is_callable(&url) {
         return Err(UrlError::UserInfo);

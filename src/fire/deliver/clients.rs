@@ -17,6 +17,7 @@ use rustls_platform_verifier::Verifier;
 use url::{Host, Url};
 
 use crate::clock::Clock;
+use crate::core::origin::origin_of;
 use crate::entropy::Entropy;
 use crate::fire::deliver::kept::{Slot, Slots};
 use crate::fire::deliver::names::{Names, PeerNames, SystemLookup, TargetNames};
@@ -180,7 +181,7 @@ impl Clients {
 
 /// The host name in a URL; `None` if the host is an IP address.
 fn name_in(url: &str) -> Option<String> {
-    match Url::parse(url).ok()?.host()? {
+    match origin_of(url).ok()?.host()? {
         Host::Domain(name) => Some(name.to_owned()),
         Host::Ipv4(_) | Host::Ipv6(_) => None,
     }

@@ -24,7 +24,7 @@ struct EntryPart {
 
 /// The writes of one group, and the results so far.
 struct GroupBatch<'r> {
-    requests: Vec<&'r Request>,
+    requests: Vec<(TaskKey, &'r Request)>,
     results: Vec<Option<Result<Written, Refusal>>>,
     /// This replica has applied everything that was acknowledged before the batch came. Only then is a decision without a log
     /// entry valid.
@@ -37,8 +37,9 @@ impl Replicas {
     /// Does writes of several groups. The results have the order of the writes.
     pub(in crate::router) async fn write_all(&self, writes: &[&Request]) -> Vec<Result<Written, Refusal>> {
         let mut groups: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
-        for (place, write) in writes.iter().enumerate() {
-            let group = self.groups().group_of(write.id.key());
+        let writes: Vec<_> = writes.iter().map(|write| (write.id.key(), *write)).collect();
+        for (place, (key, _)) in writes.iter().enumerate() {
+            let group = self.groups().group_of(*key);
             groups.entry(group).or_default().push(place);
         }
         let done = groups.into_iter().map(async |(group, places)| {
@@ -54,7 +55,7 @@ impl Replicas {
         results
     }
 
-    async fn write_group(&self, id: GroupId, requests: Vec<&Request>) -> Vec<Result<Written, Refusal>> {
+    async fn write_group(&self, id: GroupId, requests: Vec<(TaskKey, &Request)>) -> Vec<Result<Written, Refusal>> {
         let group = match self.led(id) {
             Ok(group) => group,
             Err(refusal) => return vec![Err(refusal); requests.len()],
@@ -102,8 +103,7 @@ impl GroupBatch<'_> {
         // A batch is mostly new or repeated as a whole. So after the first new task, further creates are proposed without a read.
         let mut has_new_task = false;
         let open = self.results.iter_mut().zip(&self.requests).enumerate();
-        for (place, (result, request)) in open.filter(|(_, (result, _))| result.is_none()) {
-            let key = request.id.key();
+        for (place, (result, &(key, request))) in open.filter(|(_, (result, _))| result.is_none()) {
             if changing.contains(&key) {
                 continue;
             }
@@ -154,7 +154,7 @@ impl GroupBatch<'_> {
             Err(refusal) => {
                 for (place, _) in writes {
                     self.results[place] = Some(Err(refusal.clone()));
-                    self.refused.insert(self.requests[place].id.key(), refusal.clone());
+                    self.refused.insert(self.requests[place].0, refusal.clone());
                 }
             }
         }
