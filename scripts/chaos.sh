@@ -18,7 +18,7 @@ checks the callbacks. Without a CASE, all cases run:
   partition-deaf     it can send to the others, but receives nothing from them, for 10 s
   partition-mute     it receives from the others, but cannot send to them, for 10 s
   rolling-restart    stop and start each node in turn
-  upgrade            three nodes are upgraded one by one from the previous commit (or $XCRON_BEFORE), and one is downgraded
+  upgrade            three nodes are upgraded one by one from the latest release (or $XCRON_BEFORE), and downgraded again
   power-cut          kill -9 of all nodes at the same time, then a start of all
   power-loss         the same, and the disks lose all data that was not synced (needs root, loop devices, perl)
   grow               1 -> 3 -> 5 -> 7 nodes with tasks pending
@@ -294,17 +294,17 @@ rolling_restart() {
 find_before() {
     local tree=target/before/tree
     BEFORE=${XCRON_BEFORE:-}
-    note "beside ${BEFORE:-$(git rev-parse --short HEAD~1)}"
+    note "beside ${BEFORE:-$(git describe --tags --abbrev=0)}"
     if [ -n "$BEFORE" ]; then
         command -v "$BEFORE" >/dev/null || give_up "XCRON_BEFORE=$BEFORE is no program"
         return
     fi
     BEFORE=$PWD/target/before/xcron
     rm -rf "$tree" && mkdir -p "$tree"
-    git archive HEAD~1 | tar -x -C "$tree"
+    git archive "$(git describe --tags --abbrev=0)" | tar -x -C "$tree"
     # In the same target folder, so that the dependencies are built already. Afterwards the current program is built again.
     CARGO_TARGET_DIR=$PWD/target cargo build --release --locked --quiet --manifest-path "$tree/Cargo.toml" >&2 ||
-        give_up 'the commit before does not build'
+        give_up 'the latest release does not build'
     cp target/release/xcron "$BEFORE"
     touch src/main.rs
     cargo build --release --locked --quiet >&2 || give_up 'the program does not build'
@@ -317,14 +317,13 @@ upgrade() {
     start_nodes 3
     XCRON=$now
     start_load 80
-    for number in 1 2 3; do
-        stop_node "$number"
-        start_node "$number"
-        sleep 5
+    for XCRON in "$now" "$BEFORE"; do
+        for number in 1 2 3; do
+            stop_node "$number"
+            start_node "$number"
+            sleep 5
+        done
     done
-    XCRON=$BEFORE
-    stop_node 2
-    start_node 2
     XCRON=$now
     judge 0
 }

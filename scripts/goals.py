@@ -16,6 +16,7 @@ Usage: scripts/goals.py CASE...
   idle       CPU of three idle nodes
   nine       creates and fires on nine nodes
   pending    $PENDING tasks on one node (10 million): memory, disk, idle CPU, restart, cost of creates
+  lists      5 million tasks on one node: the first page of each filter, and what labels and a history cost a create
 
 The program is $XCRON, or target/release/xcron; $BENCH may name another one for the load. Settings such as XCRON_GROUPS reach the nodes.
 The peers need etcd, h2load, redis-server and redis-benchmark (Debian: etcd-server, nghttp2-client, redis-server); PEERS=0 leaves them out.
@@ -108,7 +109,7 @@ class Servers:
 
 
 class Cluster(Servers):
-    def found(self, nodes, **variables):
+    def start_all(self, nodes, **variables):
         self.apis, self.peers = [], []
         with open(f"{self.directory}/secret", "w") as secret:
             secret.write(os.urandom(32).hex())
@@ -117,6 +118,9 @@ class Cluster(Servers):
             self.peers.append(free_address())
         for node in range(nodes):
             self.start(node, **variables)
+
+    def found(self, nodes, **variables):
+        self.start_all(nodes, **variables)
         if nodes > 1:
             until("the cluster is founded", lambda: get(self.apis[0], "/v1/cluster/init", b"{}"))
         self.settle()
@@ -132,7 +136,7 @@ class Cluster(Servers):
             time.sleep(0.4)
             view = json.loads(get(self.apis[0], "/v1/cluster") or "null")
             is_placed = lambda group: group["planned"][:1] == [group["leader"]] and set(group["voters"]) == set(group["planned"])
-            return view and sum(node["led"] > 0 for node in view["nodes"]) == len(self.apis) and all(map(is_placed, view["groups"]))
+            return view and sum(node["led"] > 0 for node in view["nodes"]) == len(self.apis) and all(map(is_placed, view["groups"])) and not view["problems"]
 
         took = until("the nodes are ready", lambda: all(get(api, "/readyz") for api in self.apis))
         return took + (until("the groups are as planned", is_as_planned) if len(self.apis) > 1 else 0)
@@ -247,7 +251,7 @@ def burst(tasks=20_000, delay=3):
 
 
 def million():
-    burst(1_000_000, 35)
+    burst(1_000_000, 25)
 
 
 def slow():
@@ -348,7 +352,41 @@ def pending():
         cluster.probes()
 
 
-CASES = {case.__name__: case for case in (one, three, batch, steady, burst, million, slow, kill, rate, join, idle, nine, pending)}
+def lists():
+    with Cluster() as cluster:
+        cluster.found(1)
+
+        def create(count, url="http://127.0.0.1:9/", **fields):
+            task = {"schedule": {"after": "1d"}, "callback": {"url": url}} | fields
+            body, before = json.dumps([task] * 1_000).encode(), cluster.cpu()
+            answers = ThreadPoolExecutor(8).map(lambda _: get(cluster.apis[0], "/v1/tasks:batch", body), range(count // 1_000))
+            assert sum(answer.count(b'"status":201') for answer in answers) == count
+            return f"{(cluster.cpu() - before) * 1e6 / count:.0f} us"
+
+        rare = {"labels": {"team": "rare"}, "flow": "rare", "schedule": {"cron": "0 0 1 1 *"}}
+        create(1_000, "http://127.0.0.1:10/", **rare)
+        create(1_000, schedule={"after": "1s"}, retry="none")
+        assert get(cluster.apis[0], "/v1/tasks:bulk", b'{"action":"pause","filter":{"label":"team=rare"}}')
+        for _ in range(5):
+            cluster.bench("-n 1000000 --pending --batch 1000 -c 24 --spread 86400")
+            print(cluster.memory_mb("VmRSS"), "MB")
+        # The store finishes its merges.
+        time.sleep(10)
+        soon = time.strftime("%FT%TZ", time.gmtime(time.time() + 30 * 3_600))
+        filters = "order=id order=due label=team=rare flow=rare target=http://127.0.0.1:10 failed=true status=paused kind=periodic"
+        for query in f"{filters} status=pending id_prefix=01 id_prefix=none due_after={soon} due_before={soon}".split():
+            ms = []
+            for _ in range(2):
+                began, page = time.time(), json.loads(get(cluster.apis[0], f"/v1/tasks?{query}"))
+                ms.append((time.time() - began) * 1_000)
+            print(f"{query}: {len(page['tasks'])} tasks in {ms[0]:.0f} ms, again in {ms[1]:.0f} ms")
+        more = {"labels": {"team": "billing", "kind": "order"}, "history": {"for": "30d", "max_fires": 100}}
+        for _ in range(2):
+            print(f"CPU of a create: {create(200_000)}; with two labels and a history {create(200_000, **more)}")
+        cluster.probes()
+
+
+CASES = {case.__name__: case for case in (one, three, batch, steady, burst, million, slow, kill, rate, join, idle, nine, pending, lists)}
 
 if __name__ == "__main__":
     if not sys.argv[1:] or any(case not in CASES for case in sys.argv[1:]):

@@ -15,11 +15,21 @@ step() {
     printf '== %s: %d s\n' "$name" $((SECONDS - start))
 }
 
+dependencies() {
+    command -v cargo-deny >/dev/null || { echo 'NOT RUN: cargo-deny is not installed' && return; }
+    cargo deny --locked check licenses sources || return
+    # Without a network, the advisories that were fetched last are used.
+    timeout 20 cargo deny fetch db 2>/dev/null || compgen -G "${CARGO_HOME:-$HOME/.cargo}/advisory-dbs/*/crates" >/dev/null ||
+        { echo 'NOT RUN: the advisories cannot be fetched' && return; }
+    cargo deny --locked check --disable-fetch advisories
+}
+
 step 'format' cargo fmt --all -- --check
-step 'lint' cargo clippy --locked --workspace --all-targets -- -D warnings
+step 'dependencies' dependencies
+step 'lint' cargo clippy --locked --workspace --all-targets --all-features -- -D warnings
 # Most tests of whole nodes wait more than they work: two for each core.
 step 'test' cargo test --locked --workspace -- --test-threads=$(($(nproc) * 2))
-step 'doc' env RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps
+step 'doc' env RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --all-features --no-deps
 
 # The simulation is a separate workspace. It uses the built dependencies of the product, because the profiles are equal.
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}

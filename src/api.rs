@@ -24,6 +24,7 @@ use reference::routes::Routes;
 mod access;
 mod audit;
 mod audited;
+mod backup;
 mod bodies;
 mod body;
 mod call;
@@ -130,6 +131,7 @@ fn routes() -> Routes {
         .merge(audited::routes())
         .merge(tokens::routes())
         .on(&export::EXPORT, export::tasks)
+        .on(&backup::BACKUP, backup::part)
         .on(&cluster::STATUS, cluster::status)
         .on(&cluster::ACTIVITY, cluster::activity)
         .on(&waiting::INIT, cluster::init)

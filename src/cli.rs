@@ -2,14 +2,17 @@
 //!
 //! `exit.rs` has the exit codes, `online.rs` what the commands share that talk to a node. Called by `main.rs`.
 
+mod backup;
 mod bench;
 mod callback;
+mod check;
 mod client;
 mod clock;
 mod cluster;
 mod config;
 mod cron;
 mod dev;
+mod doctor;
 mod exit;
 mod export;
 mod flow;
@@ -28,6 +31,7 @@ mod secret;
 mod serve;
 mod shell;
 mod signals;
+mod systemd;
 mod task;
 mod token;
 
@@ -67,6 +71,12 @@ enum Command {
     Cluster(cluster::Args),
     /// Give clusters names, and choose the one that commands ask
     Profile(profile::Args),
+    /// Save a running cluster, check a backup, or make a new cluster of one
+    Backup(backup::Args),
+    /// Say in one line, and by the exit code, whether the cluster is well: for monitors
+    Check(check::Args),
+    /// Check disk, clock, limits and ports before a start; takes the settings of `serve`
+    Doctor(crate::config::Flags),
     /// Write the tasks of a cluster or of a data directory, one line of JSON each
     Export(export::Args),
     /// Show how many callbacks the next 24 hours have, and when most of them are due
@@ -144,6 +154,9 @@ fn start(command: Command) -> anyhow::Result<ExitCode> {
         }
         Command::Cluster(args) => cluster::run(args),
         Command::Profile(args) => profile::run(args),
+        Command::Backup(args) => backup::run(args),
+        Command::Check(args) => check::run(&args),
+        Command::Doctor(flags) => doctor::run(flags),
         Command::Export(args) => export::run(args),
         Command::Forecast(args) => forecast::run(&args),
         Command::Import(args) => import::run(&args, &SystemClock::default()),

@@ -28,7 +28,7 @@ use check::Number;
 use macros::settings;
 
 pub use check::InvalidSetting;
-pub use cluster::{OptionalAddress, Seeds};
+pub use cluster::{OptionalAddress, Seeds, parse_groups};
 pub use listen::{HostNames, NotAListen};
 pub use load::{Flags, LoadError, Loaded, Source, check_file};
 pub use show::show;

@@ -234,11 +234,6 @@ impl DataDirectory {
         self.path.join(STATE_DIRECTORY)
     }
 
-    /// Path of the file with the cluster's secret, unless a setting names another file.
-    pub fn secret(&self) -> PathBuf {
-        self.path.join(SECRET_FILE)
-    }
-
     /// The stored identity, without any check of the other data.
     pub fn stored(&self) -> Result<Option<Identity>, IdentityError> {
         self.read(IDENTITY_FILE, |name, body| stored::decode(name, IDENTITY_V4, body))

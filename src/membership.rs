@@ -5,7 +5,7 @@
 //! can cost time but not safety. doc/decisions/006-gossip.md describes the messages. Started by the node; used by
 //! placement, by the router, and for the addresses of peers.
 mod contacts;
-mod facts;
+pub mod facts;
 mod gossip;
 mod metrics;
 mod observe;

@@ -27,7 +27,7 @@ mod calls;
 mod client;
 mod connection_limits;
 mod dialing;
-mod frame;
+pub mod frame;
 mod greeter;
 mod hello;
 mod link;

@@ -12,12 +12,14 @@ mod error;
 mod flows;
 mod found;
 mod front;
+mod gauges;
 mod judge;
 mod memory;
 mod metrics;
 mod open;
 mod recover;
 mod reload;
+mod restore;
 mod room;
 mod secret;
 mod time;
@@ -58,6 +60,8 @@ pub use error::{BootstrapError, NodeError};
 pub use front::{Listeners, Shown, Waiting, waiting};
 pub use open::{listen, note_damage};
 pub use recover::{Offline, Survey};
+pub use restore::Restoring;
+pub use secret::check_files;
 pub use world::{Basics, LogWorld, PeerWorld, World};
 
 use certificate::CertificateFiles;
@@ -153,6 +157,7 @@ fn certificate(
     let certificate = Arc::new(CertificateFiles::load(&config.tls_cert_file, &config.tls_key_file)?);
     let (current, metrics, clock) = (certificate.clone(), basics.metrics.api.clone(), basics.clock.clone());
     renewing.spawn(reload(
+        basics.metrics.node.reload_failures.clone(),
         "clients refuse the API: renew the certificate in tls_cert_file",
         move || {
             let Some(expiry_secs) = current.expiry_secs() else {
@@ -166,9 +171,11 @@ fn certificate(
         },
     ));
     let current = certificate.clone();
-    renewing.spawn(reload("the API goes on with its old certificate", move || {
-        current.renew()
-    }));
+    renewing.spawn(reload(
+        basics.metrics.node.reload_failures.clone(),
+        "the API goes on with its old certificate",
+        move || current.renew(),
+    ));
     Ok(Some(certificate))
 }
 
@@ -263,6 +270,7 @@ impl Node {
     /// The input for `/readyz` and the gauges of the node.
     fn watched(&self) -> Watched {
         Watched {
+            windows: self.windows.clone(),
             groups: self.groups.clone(),
             router: self.router.clone(),
             view: self.view.clone(),
@@ -299,27 +307,16 @@ impl Node {
 
     /// Encodes the metrics. Sets the gauges for current values just before.
     fn metrics_text(&self) -> Arc<dyn Fn() -> String + Send + Sync> {
-        let (metrics, groups, windows) = (self.metrics.clone(), self.groups.clone(), self.windows.clone());
-        let (dispatcher, trusted_clock) = (self.dispatcher.clone(), self.trusted_clock.clone());
-        let unserved = self.unserved.clone();
-        Arc::new(move || {
-            let (queued, in_flight) = dispatcher.load();
-            metrics.fire.queued.set(queued);
-            metrics.fire.in_flight.set(in_flight);
-            let now_ms = trusted_clock.best_ms();
-            let unserved = *unserved.lock();
-            let overdue = windows.overdue(now_ms) + queued + unserved.overdue;
-            metrics.fire.overdue.set(overdue);
-            let unserved_ms = unserved.oldest_ms.map_or(0, |at_ms| now_ms.saturating_sub(at_ms));
-            metrics.fire.behind_ms.set(windows.behind_ms(now_ms).max(unserved_ms));
-            // Each group is counted by its leader.
-            let led = groups.iter().filter(|group| group.leads().is_some());
-            metrics
-                .fire
-                .tasks_pending
-                .set(led.map(|group| group.pending()).sum::<u64>());
-            metrics.encode()
-        })
+        let sources = Mutex::new(gauges::GaugeSources {
+            metrics: self.metrics.clone(),
+            groups: self.groups.clone(),
+            windows: self.windows.clone(),
+            dispatcher: self.dispatcher.clone(),
+            trusted_clock: self.trusted_clock.clone(),
+            view: self.view.clone(),
+            unserved: self.unserved.clone(),
+        });
+        Arc::new(move || sources.lock().encode())
     }
 }
 

@@ -31,7 +31,7 @@ mod parts;
 mod promise;
 mod proposal;
 mod proposer;
-mod records;
+pub mod records;
 pub mod recover;
 mod removal;
 mod replica;
@@ -42,7 +42,7 @@ mod shorten;
 mod slots;
 mod transfer;
 mod wake;
-mod wire;
+pub mod wire;
 
 #[cfg(test)]
 pub mod testing;

@@ -3,6 +3,7 @@
 //! Owns the trait [`Tasks`] and its outcomes, which distinguish "not done" from "may have been done". `call.rs` finds the leader
 //! of a task's group, `replica.rs` does the call there, and `wire.rs` encodes it for other nodes. Called only by `api`.
 
+mod backups;
 mod call;
 mod directory;
 mod dues;
@@ -27,6 +28,7 @@ use crate::core::task::TaskView;
 use crate::id::{GroupId, NodeId, TaskId};
 use crate::peer::BoxFuture;
 
+pub use backups::{BackupCursor, BackupPage, BackupViews};
 pub use call::{Router, RouterParts};
 pub use directory::{DirectoryCalls, DirectoryFollower, KnownDirectory};
 pub use dues::{DueCursor, FailedFire, Failures, Missing, Upcoming};
@@ -103,6 +105,9 @@ pub trait Tasks: Send + Sync + 'static {
 
     /// Up to `limit` tasks in the order of their next dues, from `from` on and before `before_ms`. It may lack the latest changes.
     fn next_dues(&self, from: DueCursor, before_ms: u64, limit: usize) -> BoxFuture<'_, Upcoming>;
+
+    /// The first part of a group for a backup, or that of the cursor. `None`: there is no such group, or the cursor is lost.
+    fn backup(&self, group: GroupId, cursor: Option<BackupCursor>) -> BoxFuture<'_, CallResult<Option<BackupPage>>>;
 
     /// Pending tasks of a namespace with a quota, about a second ago.
     fn pending_of(&self, namespace: &str) -> Option<u64>;

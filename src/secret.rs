@@ -35,11 +35,11 @@ pub type Key = [u8; 32];
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
     /// It has no key.
-    #[error("the secret file holds no key: put one of at least {KEY_CHARACTERS_MIN} characters on a line")]
+    #[error("the file holds no key: put one of at least {KEY_CHARACTERS_MIN} characters on a line")]
     Empty,
     /// A key is too short.
     #[error(
-        "line {line} of the secret file: the key has {characters} characters; use at least {KEY_CHARACTERS_MIN} random ones"
+        "line {line} of the file: the key has {characters} characters; use at least {KEY_CHARACTERS_MIN} random ones"
     )]
     Short {
         /// Line number, from 1.
@@ -47,20 +47,20 @@ pub enum SecretError {
         characters: usize,
     },
     /// A key has a control character. The file is probably not a secret.
-    #[error("line {line} of the secret file holds a control character: it must be text, one key a line")]
+    #[error("line {line} of the file holds a control character: it must be text, one key a line")]
     Control {
         /// Line number, from 1.
         line: usize,
     },
     /// A key is listed twice, probably by a mistake while changing the secret.
-    #[error("line {line} of the secret file repeats the key of line {first}: remove one of them")]
+    #[error("line {line} of the file repeats the key of line {first}: remove one of them")]
     Repeated {
         /// Line number, from 1.
         line: usize,
         first: usize,
     },
     /// There are too many keys.
-    #[error("the secret file holds more than {KEYS_MAX} keys: drop those that no node uses any more")]
+    #[error("the file holds more than {KEYS_MAX} keys: drop those that no node uses any more")]
     TooMany,
 }
 
@@ -276,13 +276,13 @@ mod tests {
             ("# only a comment\n\n".into(), "holds no key"),
             (
                 format!("{OLD}\n\nshort-key\n"),
-                "line 3 of the secret file: the key has 9 characters",
+                "line 3 of the file: the key has 9 characters",
             ),
-            ("fifteen-letters".into(), "line 1 of the secret file: the key has 15"),
-            (format!("{OLD}\n{NEW}\0\n"), "line 2 of the secret file holds a control"),
+            ("fifteen-letters".into(), "line 1 of the file: the key has 15"),
+            (format!("{OLD}\n{NEW}\0\n"), "line 2 of the file holds a control"),
             (
                 format!("# a\n{NEW}\n{OLD}\n {NEW}\n"),
-                "line 4 of the secret file repeats the key of line 2",
+                "line 4 of the file repeats the key of line 2",
             ),
             (KEYS.map(|n| NEW.to_owned() + n).join("\n"), "more than 8 keys"),
         ] {

@@ -23,7 +23,7 @@ const RESERVE_PART: u64 = 5;
 /// Minimum reserve. It is enough for a start, deletes and outcomes: the next segment of the log, and all tables of the store.
 const RESERVE_BYTES_MIN: u64 = 96 << 20;
 /// Below this, a warning is logged. On a small disk it is three tenths, but always more than the reserve.
-const LOW_BYTES: u64 = 4 << 30;
+pub const LOW_BYTES: u64 = 4 << 30;
 const LOW_TENTHS: u64 = 3;
 /// The smallest disk for a new node: the first two segments of the log, the reserve, and the same space again for tasks.
 pub const DISK_BYTES_MIN: u64 = 256 << 20;

@@ -2,6 +2,7 @@
 //!
 //! Each batch of entries is written atomically and without fsync. After a crash, the log is replayed from the applied
 //! position. Only `fjall_kv.rs` uses fjall; a simulator replaces it by its own [`Kv`].
+mod backup;
 mod commits;
 mod creation;
 pub mod departure;
@@ -21,6 +22,7 @@ pub mod snapshot;
 pub mod spool;
 mod write_back;
 
+pub use backup::BackupView;
 pub use commits::GroupMeta;
 pub use error::StoreError;
 pub use group::{Due, GroupStore};

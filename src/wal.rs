@@ -82,7 +82,7 @@
 
 mod error;
 mod files;
-mod frame;
+pub mod frame;
 mod group;
 mod index;
 mod ledger;

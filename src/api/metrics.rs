@@ -5,7 +5,7 @@ use std::time::Duration;
 use hyper::StatusCode;
 
 use crate::metrics::buckets::API_SECONDS;
-use crate::metrics::{Counters, Gauge, Histograms, declare};
+use crate::metrics::{Counter, Counters, Gauge, Histograms, declare};
 
 declare! {
     pub struct Metrics {
@@ -19,6 +19,8 @@ declare! {
         refusals: Counters = "api_refusals", "status";
         /// When the certificate of the API expires, in seconds since the Unix epoch; 0 without TLS.
         certificate_expiry: Gauge = "api_certificate_expiry_seconds";
+        /// TLS handshakes that have failed, as when a client refuses an expired certificate.
+        tls_failures: Counter = "api_tls_failures";
     }
 }
 

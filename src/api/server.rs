@@ -210,7 +210,10 @@ async fn secured<Io>(
     };
     match accepted {
         Ok(Ok(io)) => Box::pin(connection(io, client, parts, slot, stopping)).await,
-        Ok(Err(error)) => debug!(%error, %client, "a TLS handshake has failed"),
+        Ok(Err(error)) => {
+            parts.metrics.tls_failures.inc();
+            debug!(%error, %client, "a TLS handshake has failed");
+        }
         Err(_) => debug!(%client, "a TLS handshake took too long"),
     }
 }

@@ -228,6 +228,14 @@ impl Tasks for FakeTasks {
         Box::pin(async move { answer })
     }
 
+    fn backup(
+        &self,
+        _: crate::id::GroupId,
+        _: Option<crate::router::BackupCursor>,
+    ) -> BoxFuture<'_, CallResult<Option<crate::router::BackupPage>>> {
+        Box::pin(async { Ok(Some(("part".into(), None))) })
+    }
+
     fn pending_of(&self, _: &str) -> Option<u64> {
         Some(3)
     }

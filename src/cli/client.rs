@@ -154,6 +154,12 @@ fn is_tls(error: &(dyn std::error::Error + 'static)) -> bool {
     }
 }
 
+/// For libraries that make their own TLS clients.
+pub(super) fn choose_ciphers() {
+    // It fails only if it was done before.
+    drop(crypto::ring::default_provider().install_default());
+}
+
 /// TLS that trusts the certificates of this machine, and those in the file.
 fn trusted(ca_file: Option<&Path>) -> anyhow::Result<ClientConfig> {
     let extra = match ca_file {

@@ -12,12 +12,15 @@ use std::sync::OnceLock;
 
 use anyhow::Context;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::prelude::*;
 
 use crate::config::{Log, LogFormat};
 use crate::store::fjall_kv::OPENING_THREAD;
 use lines::Lines;
 
 mod lines;
+#[cfg(feature = "otel")]
+mod otlp;
 
 /// Longest line in bytes. Longer ones are cut.
 const LINE_BYTES_MAX: usize = 8 << 10;
@@ -32,16 +35,24 @@ pub(super) fn start(log: &Log) -> anyhow::Result<()> {
     let lines = Lines::start(io::stderr(), report_lost).context("cannot start the log's thread")?;
     let lines = LINES.get_or_init(|| lines);
     // Colours are control characters, which are escaped.
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+    let builder = tracing_subscriber::fmt::layer()
         .with_ansi(false)
         // These errors would go to stderr, which has just failed.
         .log_internal_errors(false)
         .with_writer(|| OneLine(lines.clone()));
-    let started = match log.format {
-        LogFormat::Text => builder.try_init(),
-        LogFormat::Json => builder.json().try_init(),
+    let written = match log.format {
+        LogFormat::Text => builder.boxed(),
+        LogFormat::Json => builder.json().boxed(),
     };
+    let subscriber = tracing_subscriber::registry().with(written.with_filter(filter));
+    let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    let is_traced = is_set("OTEL_EXPORTER_OTLP_ENDPOINT") || is_set("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT");
+    #[cfg(feature = "otel")]
+    let subscriber = subscriber.with(is_traced.then(otlp::layer).transpose().context("cannot send traces")?);
+    let started = subscriber.try_init();
+    if is_traced && !cfg!(feature = "otel") {
+        tracing::warn!("no traces are sent: this program was built without --features otel");
+    }
     std::panic::set_hook(Box::new(|panic| {
         // The store's library can panic on damaged files. The node reports that as damage.
         if std::thread::current().name() == Some(OPENING_THREAD) {
@@ -55,6 +66,8 @@ pub(super) fn start(log: &Log) -> anyhow::Result<()> {
 
 /// Waits until all lines are written, but not for ever: stderr may have a reader that has stopped.
 pub(super) fn flush() {
+    #[cfg(feature = "otel")]
+    otlp::flush();
     if let Some(lines) = LINES.get() {
         lines.flush();
     }

@@ -13,7 +13,7 @@ use tracing::{info, warn};
 
 use crate::cli::config::refuse;
 use crate::cli::online::VARIABLES;
-use crate::cli::{logging, print, process, signals};
+use crate::cli::{logging, print, process, signals, systemd};
 use crate::config::{Config, Flags, Source};
 use crate::id::NodeHex;
 use crate::node::{self, Basics, World};
@@ -111,6 +111,7 @@ async fn serve(config: Config, until_stdin_ends: bool) -> anyhow::Result<()> {
             () = signal => {}
             () = stdin_end(), if until_stdin_ends => {}
         }
+        systemd::stopping();
     };
     let listen = |address, option| {
         let hint = || format!("cannot listen on {address}; choose another address with {option}");
@@ -129,8 +130,10 @@ async fn serve(config: Config, until_stdin_ends: bool) -> anyhow::Result<()> {
     let ready = || {
         // The node runs even if its output cannot be written.
         let _ = print(&greeting);
+        systemd::ready();
     };
     let (basics, (waiting, shown)) = (Basics::of_this_machine(), node::waiting());
+    tokio::spawn(systemd::report(basics.metrics.fire.rounds.clone()));
     let open = async {
         let world = World::open(&config, &basics, waiting, api).await?;
         log_start(&config, &world, api);

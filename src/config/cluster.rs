@@ -66,9 +66,9 @@ impl fmt::Display for Seeds {
 /// The number of groups is invalid. clap and toml add the name of the setting.
 #[derive(Debug, thiserror::Error)]
 #[error("groups must be a divisor of {SHARDS} and at most {GROUPS_MAX}, for example 16, 32, 64 or 128")]
-pub(super) struct NotADivisor;
+pub struct NotADivisor;
 
-pub(super) fn parse_groups(text: &str) -> Result<GroupCount, NotADivisor> {
+pub fn parse_groups(text: &str) -> Result<GroupCount, NotADivisor> {
     text.parse().ok().and_then(group_count).ok_or(NotADivisor)
 }
 

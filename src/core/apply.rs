@@ -170,6 +170,17 @@ impl<'v, V: View> Batch<'v, V> {
         reply
     }
 
+    /// Adds the state of a task from a backup.
+    pub fn restore(&mut self, key: TaskKey, state: TaskState) -> Result<(), V::Error> {
+        self.touch(key)?.0.after = Some(state);
+        Ok(())
+    }
+
+    /// Adds the directory of a backup. There must be none yet.
+    pub fn restore_directory(&mut self, directory: Directory) {
+        self.directory = Some((Directory::default(), directory));
+    }
+
     /// Ends the batch. Returns the new state of the group and everything to write.
     pub fn finish(mut self) -> (GroupState, Changes) {
         let mut changes = Changes {

@@ -43,6 +43,7 @@ mod names;
 
 pub use self::credentials::BadCredentials;
 pub use self::names::PeerNames;
+pub(super) use headers::traceparent;
 
 #[derive(Clone, Debug)]
 pub struct Attempt {

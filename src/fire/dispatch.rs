@@ -146,6 +146,8 @@ struct Inner {
 impl Dispatcher {
     pub fn new(parts: DispatchParts) -> Self {
         let queues = Mutex::new(Queues::new(parts.limits));
+        // An alert needs a series that is there before anything has happened.
+        drop(parts.metrics.not_tried.of(LocalLimit::Files.name()));
         let started_ms = parts.clock.monotonic_ms();
         // All groups together can fill the places of a target twice. A few busy groups can do so too.
         let both = 2 * parts.limits.in_flight_per_target_max;
@@ -227,6 +229,11 @@ impl Dispatcher {
     /// Completes when a limited target has got a fire, or has finished one.
     pub async fn wants_permits(&self) {
         self.0.wanted.notified().await;
+    }
+
+    /// Targets that do not answer, and for which fires wait or run.
+    pub fn silent_targets(&self) -> usize {
+        self.0.queues.lock().silent()
     }
 
     /// Number of queued fires, and of fires in flight.

@@ -175,6 +175,7 @@ impl GroupFiring {
     async fn trusted_ms(&self) -> u64 {
         let mut was_doubted = false;
         loop {
+            self.windows.of(self.group.id()).note_round();
             if let Some(now_ms) = self.trusted_clock.wall_ms() {
                 if was_doubted {
                     self.windows.of(self.group.id()).with(|window| {
@@ -199,7 +200,11 @@ impl GroupFiring {
         });
         let refill = begun.flatten();
         if let Some(refill) = refill {
+            let began = self.clock.monotonic();
             let found = store.dues(refill.from, refill.to_ms, refill.limit)?;
+            self.metrics
+                .refill
+                .observe(self.clock.monotonic().saturating_sub(began));
             shared.with(|window| window.end_refill(refill, found.into_iter()));
         }
         let lanes = shared.with(Window::begin_lanes).flatten();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::core::apply::Tally;
-use crate::metrics::buckets::{CALLBACK_SECONDS, LATENESS_SECONDS};
+use crate::metrics::buckets::{CALLBACK_SECONDS, LATENESS_SECONDS, WORK_SECONDS};
 use crate::metrics::{Counter, Counters, Gauge, Gauges, Histogram, Registry, declare};
 
 declare! {
@@ -49,6 +49,16 @@ declare! {
         outcomes: Outcomes = "outcomes", "verdict";
         /// Next dues that were not what their schedules say, and were moved there.
         dues_corrected: Counter = "dues_corrected";
+        /// Tasks with failed fires that can be sent again.
+        tasks_failed: Gauge = "tasks_failed";
+        /// Tasks that are due within this time; the count stops at some thousand.
+        due_soon: Gauges = "tasks_due_soon", "within";
+        /// Targets that do not answer, and for which fires wait or run.
+        breakers_open: Gauge = "breakers_open";
+        /// Time to read the next part of a due index.
+        refill: Histogram = "refill_duration_seconds", WORK_SECONDS;
+        /// Rises about once a second while every group that is led here looks for due tasks.
+        rounds: Counter = "fire_rounds";
     }
 }
 

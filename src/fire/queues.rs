@@ -297,6 +297,16 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         queue.is_some_and(|queue| queue.health() == Health::Silent)
     }
 
+    /// Targets that do not answer, and have items.
+    pub fn silent(&self) -> usize {
+        let silent = self
+            .targets
+            .values()
+            .filter(|queue| queue.health() == Health::Silent)
+            .count();
+        silent - self.idle.values().filter(|target| self.is_silent(**target)).count()
+    }
+
     pub fn waiting(&self) -> usize {
         self.waiting
     }

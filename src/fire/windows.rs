@@ -3,6 +3,7 @@
 //! A change reaches the window before the client gets its answer: an acknowledged delete has already stopped its fire.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -19,6 +20,8 @@ pub struct GroupWindow {
     slot: Mutex<Slot>,
     /// Wakes the group's loop earlier than planned.
     changed: Notify,
+    /// The loop has run since the last counted round.
+    has_run: AtomicBool,
 }
 
 /// The dispatcher's queues and attempts outlive a leadership. So its tasks are known even while no window is open.
@@ -88,6 +91,10 @@ impl GroupWindow {
         }
     }
 
+    pub fn note_round(&self) {
+        self.has_run.store(true, Ordering::Relaxed);
+    }
+
     pub fn wake(&self) {
         self.changed.notify_one();
     }
@@ -118,6 +125,17 @@ impl Windows {
 
     pub fn of(&self, group: GroupId) -> &GroupWindow {
         &self.groups[usize::from(group.0)]
+    }
+
+    /// Counts a round if the loops of all open windows have run since the last one.
+    pub fn count_round(&self) {
+        let is_alive = |group: &GroupWindow| group.has_run.load(Ordering::Relaxed) || group.with(|_| ()).is_none();
+        if self.groups.iter().all(is_alive) {
+            self.groups
+                .iter()
+                .for_each(|group| group.has_run.store(false, Ordering::Relaxed));
+            self.metrics.rounds.inc();
+        }
     }
 
     /// Closes every window: no further attempt starts on this node.
@@ -225,6 +243,20 @@ mod tests {
         shared.woken().await;
         let second = taken(&shared)[0];
         assert!(may_start(&shared, &second) && !may_start(&shared, &first));
+    }
+
+    #[test]
+    fn a_round_needs_the_loop_of_every_open_window() {
+        let windows = Windows::new(GroupCount::new(4).expect("a divisor"), Arc::default());
+        for group in 0..2 {
+            windows.of(GroupId(group)).open(Window::new(1, 0, 64));
+        }
+        let rounds = [0, 0, 1, 1, 0].map(|group| {
+            windows.of(GroupId(group)).note_round();
+            windows.count_round();
+            windows.metrics.rounds.get()
+        });
+        assert_eq!(rounds, [0, 0, 1, 1, 2]);
     }
 
     #[test]

@@ -103,7 +103,7 @@ pub enum FactsError {
 
 /// The content of a member's key-value pairs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Received {
+pub struct Received {
     pub(super) facts: Facts,
     /// The node has announced its stop. It counts as dead immediately.
     pub(super) has_left: bool,
@@ -198,7 +198,7 @@ fn json(value: &impl Serialize) -> String {
 }
 
 /// Parses the facts of the member `node` at `peer`. `value` returns the text of a key.
-pub(super) fn decode<'a>(
+pub fn decode<'a>(
     node: NodeId,
     peer: SocketAddr,
     value: impl Fn(&str) -> Option<&'a str>,

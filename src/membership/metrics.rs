@@ -7,5 +7,9 @@ declare! {
     pub struct Metrics {
         /// Gossip datagrams dropped before they were read, by reason.
         dropped: Counters = "gossip_dropped", "reason";
+        /// Gossip datagrams that were sent or accepted.
+        messages: Counters = "gossip_messages", "direction";
+        /// Their bytes.
+        bytes: Counters = "gossip_bytes", "direction";
     }
 }

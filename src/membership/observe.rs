@@ -103,7 +103,7 @@ impl Dropped {
     }
 }
 
-/// Counts all dropped datagrams, and logs some of them.
+/// Counts all datagrams, and logs some of the dropped ones.
 #[derive(Debug)]
 pub(super) struct Reporter {
     metrics: Arc<Metrics>,
@@ -113,6 +113,11 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
+    pub(super) fn passed(&self, direction: &'static str, bytes: usize) {
+        self.metrics.messages.inc(direction);
+        self.metrics.bytes.of(direction).add(bytes as u64);
+    }
+
     pub(super) fn new(metrics: Arc<Metrics>, clock: Arc<dyn Clock>) -> Self {
         Self {
             metrics,

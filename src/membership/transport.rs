@@ -120,6 +120,8 @@ impl Socket for SealedSocket {
         }
         if let Err(error) = self.socket.send(&self.datagram, to).await {
             self.reporter.dropped(Dropped::NotSent, Some(to), Some(&error));
+        } else {
+            self.reporter.passed("out", self.datagram.len());
         }
         Ok(())
     }
@@ -131,7 +133,10 @@ impl Socket for SealedSocket {
                 Ok((bytes, from)) => {
                     self.errors = 0;
                     match message(&self.sealer, &mut self.buffer[..bytes]) {
-                        Ok(message) => return Ok((from, message)),
+                        Ok(message) => {
+                            self.reporter.passed("in", bytes);
+                            return Ok((from, message));
+                        }
                         Err(why) => {
                             self.reporter.dropped(why, Some(from), None);
                         }

@@ -200,6 +200,10 @@ impl Gauges {
         }
     }
 
+    pub fn clear(&self) {
+        self.family.clear();
+    }
+
     pub fn remove(&self, value: &str) {
         self.family.remove(&[(self.label, value.to_owned())]);
     }

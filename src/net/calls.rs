@@ -13,7 +13,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
 use crate::limits::PEER_MESSAGE_BYTES_MAX;
-use crate::net::frame::{Frame, HEADER_BYTES, Kind, Stamp};
+use crate::net::frame::{HEADER_BYTES, Kind, PeerFrame, Stamp};
 use crate::net::offset::Moment;
 use crate::net::{CallError, Lane, Service};
 
@@ -48,7 +48,7 @@ struct Inner {
     large: VecDeque<u64>,
     queued_bytes: usize,
     /// The notices of each [`Lane`], and their bytes.
-    notices: [(VecDeque<Frame>, usize); 2],
+    notices: [(VecDeque<PeerFrame>, usize); 2],
     waiting: BTreeMap<u64, Waiting>,
     /// Set when the connection has ended: the reason why no more calls are accepted.
     closed: Option<String>,
@@ -57,7 +57,7 @@ struct Inner {
 #[derive(Debug)]
 struct Waiting {
     /// The frame to send. `None` after it was taken for sending.
-    frame: Option<Frame>,
+    frame: Option<PeerFrame>,
     asked: Moment,
     /// Receives the answer. `None` for a ping that the connection itself sends.
     answer: Option<oneshot::Sender<Answer>>,
@@ -66,20 +66,20 @@ struct Waiting {
 impl Calls {
     /// Sends a call and waits for its result.
     pub(super) async fn call(&self, service: Service, body: Bytes, asked: Moment, deadline: Duration) -> Answer {
-        let frame = Frame {
+        let frame = PeerFrame {
             service: service as u8,
             deadline_ms: u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX),
             body,
-            ..Frame::bare(Kind::Request, 0)
+            ..PeerFrame::bare(Kind::Request, 0)
         };
         self.ask(frame, asked, deadline).await
     }
 
     /// Queues a notice, or drops it if its lane is full.
     pub(super) fn tell(&self, lane: Lane, body: Bytes) {
-        let frame = Frame {
+        let frame = PeerFrame {
             body,
-            ..Frame::bare(Kind::Notice, 0)
+            ..PeerFrame::bare(Kind::Notice, 0)
         };
         let mut inner = self.inner.lock();
         let is_open = inner.closed.is_none();
@@ -94,17 +94,19 @@ impl Calls {
 
     /// Sends a ping and waits for the answer.
     pub(super) async fn ping(&self, asked: Moment, deadline: Duration) -> Result<(), CallError> {
-        self.ask(Frame::bare(Kind::Ping, 0), asked, deadline).await.map(drop)
+        self.ask(PeerFrame::bare(Kind::Ping, 0), asked, deadline)
+            .await
+            .map(drop)
     }
 
     /// Sends a ping without waiting for the answer.
     pub(super) fn ping_unwatched(&self, asked: Moment) {
         // If the queue is full, no ping is needed: the calls in it show too whether the peer answers.
-        drop(self.inner.lock().push(Frame::bare(Kind::Ping, 0), asked, None));
+        drop(self.inner.lock().push(PeerFrame::bare(Kind::Ping, 0), asked, None));
         self.added.notify_one();
     }
 
-    async fn ask(&self, frame: Frame, asked: Moment, deadline: Duration) -> Answer {
+    async fn ask(&self, frame: PeerFrame, asked: Moment, deadline: Duration) -> Answer {
         let (answer, mut answered) = oneshot::channel();
         let id = self.inner.lock().push(frame, asked, Some(answer))?;
         self.added.notify_one();
@@ -139,7 +141,7 @@ impl Calls {
 
     /// Moves the next calls into `frames`, up to a limit, with the sender's time and log position. From now on these
     /// calls count as sent.
-    pub(super) fn take(&self, stamp: Stamp, frames: &mut Vec<Frame>) {
+    pub(super) fn take(&self, stamp: Stamp, frames: &mut Vec<PeerFrame>) {
         let mut inner = self.inner.lock();
         // Each lane has a share of its own in every batch, and so have the calls.
         for (queue, queued_bytes) in &mut inner.notices {
@@ -163,7 +165,7 @@ impl Calls {
     }
 
     /// Completes the call that `frame` answers. Returns when the call was made, or `None` if no caller waits for it any more.
-    pub(super) fn answer(&self, frame: Frame) -> Option<Moment> {
+    pub(super) fn answer(&self, frame: PeerFrame) -> Option<Moment> {
         let waiting = self.inner.lock().remove(frame.id)?;
         let answer = match frame.kind {
             Kind::Busy => Err(CallError::NotSent(
@@ -209,7 +211,12 @@ impl Calls {
 }
 
 impl Inner {
-    fn push(&mut self, frame: Frame, asked: Moment, answer: Option<oneshot::Sender<Answer>>) -> Result<u64, CallError> {
+    fn push(
+        &mut self,
+        frame: PeerFrame,
+        asked: Moment,
+        answer: Option<oneshot::Sender<Answer>>,
+    ) -> Result<u64, CallError> {
         if let Some(why) = &self.closed {
             return Err(CallError::NotSent(why.clone()));
         }
@@ -239,7 +246,7 @@ impl Inner {
             self.queue_of(frame.body.len()).push_back(id);
         }
         self.queued_bytes += frame.bytes();
-        let frame = Some(Frame { id, ..frame });
+        let frame = Some(PeerFrame { id, ..frame });
         self.waiting.insert(id, Waiting { frame, asked, answer });
         Ok(id)
     }

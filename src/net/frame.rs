@@ -47,8 +47,8 @@ impl Kind {
 
 /// One message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Frame {
-    pub kind: Kind,
+pub struct PeerFrame {
+    pub(super) kind: Kind,
     /// The service that a request is for; otherwise 0. It is a number because a newer node may know more services.
     pub service: u8,
     /// Connects a request with its answer. Unique per connection.
@@ -63,7 +63,7 @@ pub(super) struct Frame {
     pub body: Bytes,
 }
 
-impl Frame {
+impl PeerFrame {
     /// A frame without a body.
     pub(super) fn bare(kind: Kind, id: u64) -> Self {
         Self {
@@ -83,7 +83,7 @@ impl Frame {
     }
 
     /// The bytes before the body.
-    pub(super) fn header(&self) -> [u8; HEADER_BYTES] {
+    pub fn header(&self) -> [u8; HEADER_BYTES] {
         let length = u32::try_from(self.bytes() - LENGTH_BYTES)
             .expect("the size of the body was checked before the frame was queued");
         let mut header = [0; HEADER_BYTES];
@@ -105,7 +105,7 @@ pub(super) struct Stamp {
     pub log: u64,
 }
 
-impl Frame {
+impl PeerFrame {
     /// The frame with the sender's data.
     pub(super) fn stamped(self, Stamp { wall_ms, log }: Stamp) -> Self {
         Self { wall_ms, log, ..self }
@@ -143,13 +143,13 @@ impl Breach {
 
 /// Splits received bytes into frames. Uses memory only for received bytes, not for an announced length.
 #[derive(Debug, Default)]
-pub(super) struct Decoder {
+pub struct Decoder {
     buffer: BytesMut,
 }
 
 impl Decoder {
     /// The buffer to which received bytes are appended.
-    pub(super) fn buffer(&mut self) -> &mut BytesMut {
+    pub fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }
 
@@ -159,7 +159,7 @@ impl Decoder {
     }
 
     /// The next complete frame.
-    pub(super) fn next(&mut self) -> Result<Option<Frame>, Breach> {
+    pub fn next_frame(&mut self) -> Result<Option<PeerFrame>, Breach> {
         let Some(length) = self.buffer.first_chunk::<LENGTH_BYTES>() else {
             return Ok(None);
         };
@@ -176,7 +176,7 @@ impl Decoder {
         }
         let mut bytes = self.buffer.split_to(length).freeze();
         bytes.advance(LENGTH_BYTES);
-        Ok(Some(Frame {
+        Ok(Some(PeerFrame {
             kind: Kind::from_byte(bytes.get_u8()).ok_or(Breach::Garbage)?,
             service: bytes.get_u8(),
             id: bytes.get_u64(),
@@ -194,24 +194,24 @@ mod tests {
 
     use super::*;
 
-    fn decode_all(pieces: &[&[u8]]) -> Result<Vec<Frame>, Breach> {
+    fn decode_all(pieces: &[&[u8]]) -> Result<Vec<PeerFrame>, Breach> {
         let mut decoder = Decoder::default();
         let mut frames = Vec::new();
         for piece in pieces {
             decoder.buffer().extend_from_slice(piece);
-            while let Some(frame) = decoder.next()? {
+            while let Some(frame) = decoder.next_frame()? {
                 frames.push(frame);
             }
         }
         Ok(frames)
     }
 
-    fn encode(frame: &Frame) -> Vec<u8> {
+    fn encode(frame: &PeerFrame) -> Vec<u8> {
         [&frame.header()[..], &frame.body].concat()
     }
 
-    fn golden() -> (Frame, Vec<u8>) {
-        let frame = Frame {
+    fn golden() -> (PeerFrame, Vec<u8>) {
+        let frame = PeerFrame {
             kind: Kind::Request,
             service: 2,
             id: 0x0102_0304_0506_0708,
@@ -275,7 +275,7 @@ mod tests {
         let mut decoder = Decoder::default();
         let claim = u32::try_from(PEER_MESSAGE_BYTES_MAX).expect("fits").to_be_bytes();
         decoder.buffer().extend_from_slice(&claim);
-        assert_eq!(decoder.next(), Ok(None));
+        assert_eq!(decoder.next_frame(), Ok(None));
         assert!(decoder.buffer().capacity() < 1_024);
     }
 
@@ -286,9 +286,9 @@ mod tests {
             ids in any::<[u64; 2]>(),
             cut in 1usize..400,
         ) {
-            let frames: Vec<Frame> = bodies
+            let frames: Vec<PeerFrame> = bodies
                 .into_iter()
-                .map(|body| Frame { id: ids[0], wall_ms: ids[1], body: body.into(), ..golden().0 })
+                .map(|body| PeerFrame { id: ids[0], wall_ms: ids[1], body: body.into(), ..golden().0 })
                 .collect();
             let bytes: Vec<u8> = frames.iter().flat_map(encode).collect();
             prop_assert_eq!(decode_all(&bytes.chunks(cut).collect::<Vec<_>>()), Ok(frames));

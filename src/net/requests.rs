@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::limits::PEER_MESSAGE_BYTES_MAX;
-use crate::net::frame::{Frame, Kind, Stamp};
+use crate::net::frame::{Kind, PeerFrame, Stamp};
 
 /// Maximum number of requests of one connection that are running or whose answer was not sent yet.
 const REQUESTS_MAX: usize = 2_048;
@@ -41,7 +41,7 @@ struct Inner {
     /// Number of requests whose answer was not taken for sending yet.
     open: usize,
     running_bytes: usize,
-    answers: VecDeque<Frame>,
+    answers: VecDeque<PeerFrame>,
     answer_bytes: usize,
 }
 
@@ -54,7 +54,7 @@ impl Requests {
             || inner.answer_bytes > ANSWER_BYTES_MAX
         {
             drop(inner);
-            self.answer(Frame::bare(Kind::Busy, id));
+            self.answer(PeerFrame::bare(Kind::Busy, id));
             return None;
         }
         inner.open += 1;
@@ -63,12 +63,12 @@ impl Requests {
             requests: self.clone(),
             id,
             bytes,
-            answer: Frame::bare(Kind::Failed, id),
+            answer: PeerFrame::bare(Kind::Failed, id),
         })
     }
 
     /// Queues an answer that needs no work.
-    pub(super) fn answer(&self, frame: Frame) {
+    pub(super) fn answer(&self, frame: PeerFrame) {
         let mut inner = self.inner.lock();
         inner.answer_bytes += frame.bytes();
         if frame.kind == Kind::Pong {
@@ -96,7 +96,7 @@ impl Requests {
     }
 
     /// Moves the next answers into `frames`, up to a limit, with the sender's time and log position.
-    pub(super) fn take(&self, stamp: Stamp, frames: &mut Vec<Frame>) {
+    pub(super) fn take(&self, stamp: Stamp, frames: &mut Vec<PeerFrame>) {
         let mut inner = self.inner.lock();
         let mut bytes = 0;
         while bytes < BATCH_BYTES
@@ -118,16 +118,16 @@ pub(super) struct Running {
     requests: Arc<Requests>,
     id: u64,
     bytes: usize,
-    answer: Frame,
+    answer: PeerFrame,
 }
 
 impl Running {
     /// Ends the request with an answer. If the answer is too long, the caller gets `Failed`.
     pub(super) fn end(mut self, body: Bytes) {
         if body.len() <= PEER_MESSAGE_BYTES_MAX {
-            self.answer = Frame {
+            self.answer = PeerFrame {
                 body,
-                ..Frame::bare(Kind::Response, self.id)
+                ..PeerFrame::bare(Kind::Response, self.id)
             };
         }
     }
@@ -136,7 +136,7 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         self.requests.inner.lock().running_bytes -= self.bytes;
-        let answer = Frame::bare(Kind::Failed, self.id);
+        let answer = PeerFrame::bare(Kind::Failed, self.id);
         self.requests.answer(std::mem::replace(&mut self.answer, answer));
     }
 }

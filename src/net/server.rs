@@ -18,7 +18,7 @@ use tracing::{debug, warn};
 use crate::id::{NodeHex, NodeId};
 use crate::log_limit::LogLimit;
 use crate::net::connection_limits::{Admission, ConnectionLimits, ConnectionsMax};
-use crate::net::frame::{Breach, Frame, Kind};
+use crate::net::frame::{Breach, Kind, PeerFrame};
 use crate::net::hello::{HANDSHAKE, HelloRefusal};
 use crate::net::peer_log::{PeerLog, Who};
 use crate::net::requests::{Requests, Running};
@@ -181,7 +181,7 @@ async fn receive<R: AsyncRead + Unpin>(
         let frame = reader.next().await?;
         mark.raise(frame.log);
         match frame.kind {
-            Kind::Ping => requests.answer(Frame::bare(Kind::Pong, frame.id)),
+            Kind::Ping => requests.answer(PeerFrame::bare(Kind::Pong, frame.id)),
             Kind::Notice => shared.handler.hear(from, &frame.body),
             Kind::Request => {
                 if let Some(work) = begin(from, frame, shared, requests) {
@@ -198,12 +198,12 @@ async fn receive<R: AsyncRead + Unpin>(
 /// Returns the future that executes a request, or `None` if the request is already answered.
 fn begin(
     from: NodeId,
-    frame: Frame,
+    frame: PeerFrame,
     shared: &Shared,
     requests: &Arc<Requests>,
 ) -> Option<impl Future<Output = ()> + Send + use<>> {
     let Some(service) = Service::from_byte(frame.service) else {
-        requests.answer(Frame::bare(Kind::Unserved, frame.id));
+        requests.answer(PeerFrame::bare(Kind::Unserved, frame.id));
         return None;
     };
     let Some(running) = requests.begin(frame.id, frame.body.len()) else {
@@ -214,7 +214,7 @@ fn begin(
     Some(work(handler, from, service, frame, running))
 }
 
-async fn work(handler: Arc<dyn Handle>, from: NodeId, service: Service, frame: Frame, running: Running) {
+async fn work(handler: Arc<dyn Handle>, from: NodeId, service: Service, frame: PeerFrame, running: Running) {
     let deadline = Duration::from_millis(frame.deadline_ms.into());
     // After the deadline no caller waits for the answer. A handler that hangs must not keep its slot forever.
     if let Ok(answer) = timeout(deadline, handler.handle(from, service, frame.body)).await {

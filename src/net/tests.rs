@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::frame::{Frame, Kind};
+use super::frame::{Kind, PeerFrame};
 use super::hello::Hello;
 use super::memory::MemoryNet;
 use super::session::{Credentials, Session, initiate, respond};

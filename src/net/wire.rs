@@ -8,7 +8,7 @@ use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-use crate::net::frame::{Breach, Decoder, Frame};
+use crate::net::frame::{Breach, Decoder, PeerFrame};
 use crate::net::session::{Opener, PLAIN_BYTES_MAX, SEALED_BYTES_MAX, Sealer};
 
 /// A connection is closed if nothing can be received or sent for this long. Pings keep a healthy connection active.
@@ -56,9 +56,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 
     /// The next frame.
-    pub(super) async fn next(&mut self) -> Result<Frame, End> {
+    pub(super) async fn next(&mut self) -> Result<PeerFrame, End> {
         loop {
-            if let Some(frame) = self.decoder.next()? {
+            if let Some(frame) = self.decoder.next_frame()? {
                 return Ok(frame);
             }
             if !self.open_message()? {
@@ -115,7 +115,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     }
 
     /// Sends all `frames`, in one write if they are small.
-    pub(super) async fn send(&mut self, frames: &[Frame]) -> Result<(), End> {
+    pub(super) async fn send(&mut self, frames: &[PeerFrame]) -> Result<(), End> {
         for frame in frames {
             self.put(&frame.header()).await?;
             self.put(&frame.body).await?;

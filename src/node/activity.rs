@@ -15,7 +15,7 @@ use crate::raft::{Group, Groups};
 use crate::router::KnownDirectory;
 
 /// Most entries of the due index that are read for one answer, in all groups together. That takes some milliseconds.
-const AHEAD_ROWS_MAX: usize = 8_192;
+pub(super) const AHEAD_ROWS_MAX: usize = 8_192;
 
 pub(super) struct ActivitySources {
     pub(super) groups: Groups,
@@ -50,7 +50,7 @@ impl OwnActivity for ActivitySources {
     }
 }
 
-fn count_ahead(group: &Group, now_ms: u64, rows_max: usize, counts: &mut [DueCount; 3]) {
+pub(super) fn count_ahead(group: &Group, now_ms: u64, rows_max: usize, counts: &mut [DueCount; 3]) {
     let ends_ms = AHEAD_SECS.map(|secs| now_ms + secs * 1_000);
     let [.., last_ms] = ends_ms;
     // A group that cannot be read stops the node by itself.

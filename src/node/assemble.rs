@@ -302,11 +302,13 @@ fn replicas<P>(
         retention_ms: config.retention_secs * 1_000,
         flows: FlowLedgers::default(),
         quotas: Quotas::default(),
+        backups: router::BackupViews::default(),
     })
 }
 
 fn router<P>(world: &World<P>, replicas: &Replicas, call: &Arc<dyn Call>, trusted_clock: &TrustedClock) -> Router {
     Router::new(router::RouterParts {
+        forwarded: world.metrics.node.forwarded.clone(),
         node: world.identity.node,
         replicas: replicas.clone(),
         call: call.clone(),

@@ -12,6 +12,7 @@ use crate::clock::Clock;
 use crate::core::apply::TimerKind;
 use crate::core::plan::odd;
 use crate::failure::Failure;
+use crate::fire::windows::Windows;
 use crate::id::{GroupId, TaskKey};
 use crate::membership::ClusterView;
 use crate::node::metrics::AllMetrics;
@@ -39,6 +40,7 @@ pub(super) struct Unserved {
 /// The parts of the node that are checked.
 pub(super) struct Watched {
     pub groups: Groups,
+    pub windows: Windows,
     pub router: Arc<Router>,
     pub view: watch::Receiver<Arc<ClusterView>>,
     pub clock: Arc<dyn Clock>,
@@ -58,6 +60,7 @@ impl Watched {
     pub(super) async fn judge(self, readiness: &watch::Sender<Readiness>, ready: impl FnOnce()) -> Infallible {
         let (mut judge, mut ready) = (Judge::default(), Some(ready));
         loop {
+            self.windows.count_round();
             let seen = self.look();
             let now = judge.judge(&seen, self.clock.monotonic());
             self.metrics.node.ready.set(now == Readiness::Ready);

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use crate::metrics::{Gauge, Registry, declare};
+use crate::metrics::{Counter, Counters, Gauge, Gauges, Registry, declare};
 use crate::{api, cluster, fire, membership, net, raft, space, trusted_clock, wal};
 
 declare! {
@@ -22,6 +22,20 @@ declare! {
         groups_under_replicated: Gauge = "groups_under_replicated";
         /// Log entries that the slowest copy of a group led here lacks.
         replication_lag: Gauge = "replication_lag_entries";
+        /// Nodes that are silent and have not left in order.
+        nodes_dead: Gauge = "nodes_dead";
+        /// Bytes of the store's tables, without logs.
+        store_bytes: Gauge = "store_bytes";
+        /// Times that a secret, certificate or file of credentials could not be used when it was read again.
+        reload_failures: Counter = "reload_failures";
+        /// Calls for groups that were sent to other nodes, by result.
+        forwarded: Counters = "forwarded_calls", "result";
+        /// The generation of up to 64 groups that are led here.
+        generation: Gauges = "group_generation", "group";
+        /// Their last applied log entry.
+        applied_index: Gauges = "group_applied_index", "group";
+        /// Their voters.
+        voters: Gauges = "group_voters", "group";
     }
 }
 

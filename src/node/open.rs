@@ -18,6 +18,7 @@ use crate::fire::deliver::{DeliverOptions, HttpDeliver, PeerNames};
 use crate::identity::DataDirectory;
 use crate::limits::{ACCEPT_BACKLOG, IDLE_PER_TARGET_MAX};
 use crate::membership::{self, Membership, UdpNetwork};
+use crate::metrics::Counter;
 use crate::net::TcpDial;
 use crate::node::audit_file::audit_files;
 use crate::node::bootstrap::{self, Bootstrap, Bootstrapped, PeerAccess};
@@ -67,10 +68,8 @@ impl World<TcpListener> {
         // A process opens one world.
         let _ = known_secret.set(secret.clone());
         let known_secret = secret.clone();
-        match audit_files(&config.data) {
-            Ok(sinks) => audit.write_to(sinks, config.audit_writes),
-            Err(error) => return Err(NodeError::Audit(error)),
-        }
+        let sinks = audit_files(&config.data).map_err(NodeError::Audit)?;
+        audit.write_to(sinks, config.audit_writes);
         let options = deliver_options(config);
         let deliver = HttpDeliver::new(&options, secret.clone(), clock.clone(), entropy.clone())?;
         let peer_access = match config.peer_listen.0 {
@@ -94,7 +93,8 @@ impl World<TcpListener> {
         })
         .await?;
         let gossip = peers.as_ref().map(|peers| peers.membership.clone());
-        let loops = read_again((secret_path, known_secret), gossip, deliver.clone());
+        let failures = &metrics.node.reload_failures;
+        let loops = read_again((secret_path, known_secret), gossip, deliver.clone(), failures);
         let log = LogWorld::of(&data)?;
         let kv = Arc::new(FjallKv::open(
             &data.state(),
@@ -129,12 +129,15 @@ fn read_again(
     (path, secret): (PathBuf, ClusterSecret),
     gossip: Option<Membership>,
     deliver: HttpDeliver,
+    failures: &Counter,
 ) -> JoinSet<()> {
     let mut loops = JoinSet::new();
     let old = "the file of the cluster's secret cannot be used: the old keys stay in use";
-    loops.spawn(reload(old, move || secret::renew(&path, &secret, gossip.as_ref())));
+    loops.spawn(reload(failures.clone(), old, move || {
+        secret::renew(&path, &secret, gossip.as_ref())
+    }));
     let old = "the file of credentials cannot be used: the old ones stay in use";
-    loops.spawn(reload(old, move || deliver.renew_credentials()));
+    loops.spawn(reload(failures.clone(), old, move || deliver.renew_credentials()));
     loops
 }
 
@@ -149,6 +152,8 @@ fn open_data(config: &Config, clock: &dyn Clock) -> Result<Arc<DataDirectory>, N
             tracing::warn!(directory = %aside.display(), "the old data was moved away; this node starts as a new one");
         }
     }
+    // A directory of another release is refused before a secret or an audit log is made in it.
+    data.stored()?;
     refuse_small_disk(config, &data)?;
     Ok(data)
 }

@@ -12,7 +12,7 @@ use crate::clock::SystemClock;
 use crate::config::Config;
 use crate::core::stored;
 use crate::core::task::{Task, TaskState};
-use crate::entropy::SystemEntropy;
+use crate::entropy::{Entropy, SystemEntropy};
 use crate::header_keys::HeaderKeys;
 use crate::id::{GroupCount, NodeId};
 use crate::identity::{DataDirectory, Identity, IdentityError, IdentityStore, Stage};
@@ -32,6 +32,18 @@ const END: [u8; 2] = [0xff, 0xff];
 fn never_used(path: &Path) -> NodeError {
     let what = "no node of a cluster has ever run here".to_owned();
     IdentityError::Nothing(path.to_owned(), what).into()
+}
+
+pub(super) fn open_log(data: &DataDirectory) -> Result<Wal, NodeError> {
+    let (files, clock) = (Arc::new(data.open_log()?), Arc::new(SystemClock::default()));
+    let options = wal::Options {
+        new_log_id: SystemEntropy::default().next_u64(),
+        ..wal::Options::default()
+    };
+    let (wal, writer) = wal::open(files, options, clock, Arc::default(), Arc::default())?;
+    // Every job that waits for the log receives the error.
+    OwnThread.start(writer, Box::new(drop)).map_err(NodeError::Thread)?;
+    Ok(wal)
 }
 
 /// A locked data directory without a running node.
@@ -87,17 +99,7 @@ impl Offline {
     }
 
     async fn log(&self) -> Result<&Wal, NodeError> {
-        self.log.get_or_try_init(async || self.open_log()).await
-    }
-
-    fn open_log(&self) -> Result<Wal, NodeError> {
-        let files = Arc::new(self.data.open_log()?);
-        let clock = Arc::new(SystemClock::default());
-        let (metrics, synced) = (Arc::default(), Arc::default());
-        let (wal, writer) = wal::open(files, wal::Options::default(), clock, metrics, synced)?;
-        // Every job that waits for the log receives the error.
-        OwnThread.start(writer, Box::new(drop)).map_err(NodeError::Thread)?;
-        Ok(wal)
+        self.log.get_or_try_init(async || open_log(&self.data)).await
     }
 
     /// Applies the log in memory, so that later reads include entries that the state on disk does not have yet. The directory

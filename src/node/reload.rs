@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::blocking::on_runtime;
+use crate::metrics::Counter;
 
 /// How often a file is read again.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -12,6 +13,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// Calls `read` again and again, on a thread for blocking work, until the future is dropped. An error is logged if the next call has
 /// one too: a file may be read while it is written. `what` says what the error means.
 pub(super) async fn reload<E: Display + Send + 'static>(
+    failures: Counter,
     what: &'static str,
     read: impl Fn() -> Result<(), E> + Send + Sync + 'static,
 ) {
@@ -23,7 +25,10 @@ pub(super) async fn reload<E: Display + Send + 'static>(
         match on_runtime(move || read()).await {
             Ok(()) => was_wrong = false,
             Err(_) if !was_wrong => was_wrong = true,
-            Err(error) => tracing::warn!(%error, "{what}"),
+            Err(error) => {
+                failures.inc();
+                tracing::warn!(%error, "{what}");
+            }
         }
     }
 }

@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use crate::config::Config;
 use crate::entropy::Entropy;
 use crate::header_keys::HeaderKeys;
-use crate::identity::DataDirectory;
+use crate::identity::{DataDirectory, SECRET_FILE};
 use crate::membership::Membership;
+use crate::node::certificate::CertificateFiles;
 use crate::node::error::BootstrapError;
 use crate::secret::ClusterSecret;
 
@@ -27,7 +28,7 @@ pub(super) fn secret(
 ) -> Result<(PathBuf, ClusterSecret), BootstrapError> {
     let is_joining = !config.join.0.is_empty();
     let is_named = config.secret_file != Path::new("");
-    let path = path(config, data);
+    let path = path(config);
     match fs::read_to_string(&path) {
         Ok(text) => match ClusterSecret::parse(&text) {
             Ok(secret) => Ok((path, secret)),
@@ -74,6 +75,25 @@ pub(super) fn header_keys(config: &Config) -> Result<HeaderKeys, BootstrapError>
     HeaderKeys::parse(&text).map_err(|error| refused(error.to_string()))
 }
 
+/// Reads the secret, the keys and the certificate as a start would, but makes none. For `xcron doctor`.
+pub fn check_files(config: &Config, now_ms: u64) -> Result<(), String> {
+    header_keys(config).map_err(|error| error.to_string())?;
+    let path = path(config);
+    if config.secret_file != Path::new("") || !config.join.0.is_empty() || path.exists() {
+        let text = fs::read_to_string(&path).map_err(|error| error.to_string());
+        let secret = text.and_then(|text| ClusterSecret::parse(&text).map_err(|error| error.to_string()));
+        secret.map_err(|why| format!("secret_file {}: {why}", path.display()))?;
+    }
+    if config.tls_cert_file != Path::new("") {
+        let files =
+            CertificateFiles::load(&config.tls_cert_file, &config.tls_key_file).map_err(|error| error.to_string())?;
+        if files.expiry_secs().is_some_and(|secs| secs < now_ms / 1_000) {
+            return Err(format!("{} has expired: renew it", config.tls_cert_file.display()));
+        }
+    }
+    Ok(())
+}
+
 /// Warns about files with secrets that every user of the machine can read.
 pub(super) fn warn_about_readable(config: &Config, secret: &Path) {
     for path in [
@@ -89,9 +109,9 @@ pub(super) fn warn_about_readable(config: &Config, secret: &Path) {
     }
 }
 
-fn path(config: &Config, data: &DataDirectory) -> PathBuf {
+fn path(config: &Config) -> PathBuf {
     if config.secret_file == Path::new("") {
-        data.secret()
+        config.data.join(SECRET_FILE)
     } else {
         config.secret_file.clone()
     }

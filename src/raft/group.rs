@@ -23,7 +23,7 @@ use crate::raft::members::Members;
 use crate::raft::parts::RaftParts;
 use crate::raft::replica::Replica;
 use crate::raft::wake::Wake;
-use crate::store::GroupStore;
+use crate::store::{BackupView, GroupStore};
 
 /// How long a stale read waits for entries that are committed and not applied yet.
 const STALE_WAIT: Duration = Duration::from_millis(250);
@@ -114,6 +114,17 @@ impl Group {
     /// The group's data.
     pub fn store(&self) -> &Arc<GroupStore> {
         &self.0.machine.store
+    }
+
+    /// The data as it is applied now. `None` if it is not consistent.
+    pub async fn backup_view(&self) -> Option<BackupView> {
+        let machine = self.machine().clone();
+        self.parts().blocking.run(move || machine.backup_view()).await
+    }
+
+    /// The last entry that is applied here.
+    pub fn applied_index(&self) -> u64 {
+        self.machine().applied_index()
     }
 
     /// Publishes this node's leadership of the group.

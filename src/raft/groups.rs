@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use tokio::sync::{Mutex, Semaphore, mpsc, watch};
 use tokio::task::JoinHandle;
 
+use crate::blocking::Blocking;
 use crate::id::{GroupCount, GroupId, NodeId, TaskKey};
 use crate::log_limit::LogLimit;
 use crate::raft::applier::Applier;
@@ -105,6 +106,11 @@ impl Groups {
 
     pub(super) fn inbox(&self) -> &Arc<Inbox> {
         &self.0.inbox
+    }
+
+    /// The threads for long reads of the store.
+    pub fn blocking(&self) -> &Arc<dyn Blocking> {
+        &self.parts().blocking
     }
 
     /// This node.

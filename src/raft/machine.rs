@@ -18,7 +18,7 @@ use crate::id::GroupId;
 use crate::raft::error::{StartError, refused};
 use crate::raft::proposal::Proposal;
 use crate::raft::records::{self, AppliedPosition, Content, EntryRecord, LogId};
-use crate::store::{GroupMeta, GroupStore, Snapshot, StoreError};
+use crate::store::{BackupView, GroupMeta, GroupStore, Snapshot, StoreError};
 use crate::wal::Wal;
 
 /// Maximum number of bytes of entries applied in one batch. Other groups wait for it.
@@ -214,6 +214,17 @@ impl Machine {
         current
             .is_open
             .then(|| (Snapshot::take(&self.store, current.meta()), current.position.applied))
+    }
+
+    /// The same for a backup.
+    pub fn backup_view(&self) -> Option<BackupView> {
+        let _writing = self.writing.lock();
+        let Current {
+            position,
+            state,
+            is_open,
+        } = self.current.borrow().clone();
+        is_open.then(|| self.store.backup_view(position.applied.index, state))
     }
 
     /// Replaces the data by a snapshot. It is on disk when this returns.

@@ -1,6 +1,6 @@
 //! The metrics of the Raft groups of a node.
 
-use crate::metrics::buckets::BATCH_COUNTS;
+use crate::metrics::buckets::{API_SECONDS, BATCH_COUNTS, LATENESS_SECONDS};
 use crate::metrics::{Counter, Histogram, declare};
 
 declare! {
@@ -18,5 +18,9 @@ declare! {
         leaderships: Counter = "leaderships";
         /// Changes of voters that would have lowered a group's safety, and were refused.
         unsafe_changes: Counter = "unsafe_changes_refused";
+        /// Time from the proposal of a client's write to its answer.
+        proposal: Histogram = "proposal_duration_seconds", API_SECONDS;
+        /// Time to send a snapshot and have it installed.
+        snapshot: Histogram = "snapshot_duration_seconds", LATENESS_SECONDS;
     }
 }

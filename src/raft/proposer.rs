@@ -22,7 +22,13 @@ impl Group {
     pub async fn propose_all(&self, ops: EncodedOps) -> Result<Vec<Reply>, ProposeError> {
         let places = u32::try_from(ops.count()).unwrap_or(u32::MAX);
         let places = self.0.places.clone().try_acquire_many_owned(places);
-        self.enqueue(ops, places.map_err(|_| ProposeError::Overloaded)?).await
+        let (parts, began) = (self.parts(), self.parts().clock.monotonic());
+        let replies = self.enqueue(ops, places.map_err(|_| ProposeError::Overloaded)?).await;
+        parts
+            .metrics
+            .proposal
+            .observe(parts.clock.monotonic().saturating_sub(began));
+        replies
     }
 
     /// Proposes an operation of the node itself. Waits for room, because a burst of creates must not cause the loss of

@@ -13,7 +13,7 @@ use crate::id::{GroupCount, GroupId, NodeId};
 use crate::raft::error::StartError;
 use crate::raft::log::Log;
 use crate::raft::machine::{AppliedHook, Machine};
-use crate::raft::records::AppliedPosition;
+use crate::raft::records::{self, AppliedPosition, LogId};
 use crate::store::{GroupStore, Kv};
 use crate::wal::Wal;
 
@@ -105,6 +105,18 @@ pub async fn make_sole_voter(wal: &Wal, held: &[FoundGroup], node: NodeId) -> Re
         log.found(node).await?;
     }
     Ok(())
+}
+
+/// Begins the log of a group whose rows come from a backup, and returns their position. They count as a snapshot before the log:
+/// otherwise a node that joins would get the log from its first entry, and no rows.
+pub async fn found_restored(wal: &Wal, group: GroupId, node: NodeId) -> Result<Vec<u8>, StartError> {
+    let mut position = AppliedPosition::default();
+    let mut log = Log::open(wal, group, &position)?;
+    (position.applied, position.members_index) = (LogId { term: 1, index: 1 }, 1);
+    position.members.voters.insert(node);
+    log.reset(&position);
+    log.found(node).await?;
+    Ok(records::encode(&position).into())
 }
 
 #[cfg(test)]

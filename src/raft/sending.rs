@@ -121,6 +121,7 @@ impl Sender {
 
     async fn send_snapshot(&self) -> Result<LogId, String> {
         let (parts, machine) = (self.group.parts(), self.group.machine().clone());
+        let began = parts.clock.monotonic();
         self.group.flush().await;
         let taken = parts.blocking.run(move || machine.snapshot()).await;
         let (snapshot, last) = taken.ok_or("this replica is closed")?;
@@ -136,6 +137,10 @@ impl Sender {
         }
         self.installed(last).await?;
         parts.metrics.snapshots_sent.inc();
+        parts
+            .metrics
+            .snapshot
+            .observe(parts.clock.monotonic().saturating_sub(began));
         Ok(last)
     }
 

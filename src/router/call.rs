@@ -14,16 +14,18 @@ use crate::core::facet::FoundBy;
 use crate::core::intent::{Rejection, Request, Written};
 use crate::core::task::TaskView;
 use crate::id::{GroupId, NodeId, TaskId};
+use crate::metrics::Counters;
 use crate::net::{CallError, Service};
 use crate::peer::{BoxFuture, Call};
 use crate::raft::Groups;
 use crate::router::refusal::Refusal;
 use crate::router::wire::{self, GroupCall, GroupReply};
 use crate::router::{
-    CallResult, Consistency, Cursor, DueCursor, Failed, Failures, Fires, LeaderHints, NotDone, Outlook, Page, Replicas,
-    Tasks, Upcoming,
+    BackupCursor, BackupPage, CallResult, Consistency, Cursor, DueCursor, Failed, Failures, Fires, LeaderHints,
+    NotDone, Outlook, Page, Replicas, Tasks, Upcoming,
 };
 
+mod backup;
 mod batch;
 mod flow;
 mod usage;
@@ -48,6 +50,8 @@ pub struct RouterParts {
     /// Knows the leaders of other groups.
     pub hints: Arc<dyn LeaderHints>,
     pub clock: Arc<dyn Clock>,
+    /// Counts the calls to other nodes.
+    pub forwarded: Counters,
 }
 
 pub struct Router(RouterParts);
@@ -96,11 +100,17 @@ impl Router {
 
     /// Sends an encoded call to another node.
     async fn send(&self, node: NodeId, call: Bytes, deadline: Duration) -> Result<GroupReply, Refusal> {
-        match self.0.call.call(node, Service::Router, call, deadline).await {
+        let answer = match self.0.call.call(node, Service::Router, call, deadline).await {
             Ok(answer) => wire::decode_answer(&answer),
             Err(CallError::NotSent(_)) => Err(Refusal::NotLeader(None)),
             Err(CallError::Unknown(_)) => Err(Refusal::Unknown),
-        }
+        };
+        self.0.forwarded.inc(match answer {
+            Err(Refusal::NotLeader(_)) => "no_leader",
+            Err(Refusal::Unknown) => "unknown",
+            _ => "answered",
+        });
+        answer
     }
 
     /// The leader of the group, from this node's replica or else from gossip. A source that names the node `avoided` is ignored.
@@ -296,6 +306,10 @@ impl Tasks for Router {
 
     fn next_dues(&self, from: DueCursor, before_ms: u64, limit: usize) -> BoxFuture<'_, Upcoming> {
         Box::pin(self.next_dues(from, before_ms, limit))
+    }
+
+    fn backup(&self, group: GroupId, cursor: Option<BackupCursor>) -> BoxFuture<'_, CallResult<Option<BackupPage>>> {
+        Box::pin(self.backup(group, cursor))
     }
 
     fn pending_of(&self, namespace: &str) -> Option<u64> {

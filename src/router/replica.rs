@@ -18,6 +18,7 @@ use crate::core::task::{Life, TaskView};
 use crate::id::{GroupId, TaskId};
 use crate::raft::{Group, Groups, ProposeError};
 use crate::router::LeaderHints;
+use crate::router::backups::BackupViews;
 use crate::router::dues::Dues;
 use crate::router::fires::read_fires;
 use crate::router::flows::{FlowLedgers, home_of};
@@ -56,6 +57,7 @@ pub struct ReplicaParts {
     pub flows: FlowLedgers,
     /// The quotas of namespaces.
     pub quotas: Quotas,
+    pub backups: BackupViews,
 }
 
 /// The groups of this node, for the calls of clients.
@@ -135,6 +137,12 @@ impl Replicas {
                 self.barrier(&self.led(GroupId::DIRECTORY)?).await?;
                 self.directory().await.map(GroupReply::Directory)
             }
+            GroupCall::Backup(group) => {
+                let group = self.led(*group)?;
+                self.barrier(&group).await?;
+                Ok(GroupReply::Backup(self.0.backups.first(self.groups(), &group).await?))
+            }
+            GroupCall::BackupNext(cursor) => self.0.backups.next(self.groups(), cursor).await.map(GroupReply::Backup),
             GroupCall::Usage(names) => Ok(GroupReply::Usage(self.quotas().own(names))),
             GroupCall::Begin(flow, asked) => {
                 let home = self.led(home_of(self.groups(), *flow))?;

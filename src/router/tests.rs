@@ -69,6 +69,7 @@ fn replicas(groups: &Groups, hints: &Arc<Hints>) -> Replicas {
     Replicas::new(ReplicaParts {
         flows: FlowLedgers::default(),
         quotas: Quotas::default(),
+        backups: BackupViews::default(),
         groups: groups.clone(),
         deadline: Duration::from_secs(2),
         hints: Arc::new(hints.clone()),
@@ -86,6 +87,12 @@ fn router(cluster: &Cluster, node: NodeId) -> (Router, Arc<Hints>) {
         cluster.net.serve(*node, Arc::new(both));
     }
     let router = Router::new(RouterParts {
+        forwarded: crate::metrics::Counters::register(
+            &mut crate::metrics::Registry::default(),
+            "calls",
+            "Calls.",
+            "result",
+        ),
         node,
         replicas: replicas(&cluster.groups[&node], &hints),
         call: Arc::new(Endpoint(cluster.net.clone(), node)),

@@ -18,6 +18,7 @@ use crate::core::target::Target;
 use crate::core::task::TaskView;
 use crate::id::{GroupId, TaskId, TaskKey};
 use crate::limits::LIST_TASKS_MAX;
+use crate::router::backups::{BackupCursor, BackupPage};
 use crate::router::dues::{DueCursor, Dues};
 use crate::router::fires::Fires;
 use crate::router::flows::Asked;
@@ -81,6 +82,10 @@ pub(super) enum GroupCall<R = Request> {
     Begin(Target, Asked),
     /// Ask what the groups that the receiver leads have of these namespaces.
     Usage(Vec<String>),
+    /// Take a view of the group for a backup, linearizably, and read its first part.
+    Backup(GroupId),
+    /// Read a later part.
+    BackupNext(BackupCursor),
 }
 
 /// The answer of the group.
@@ -105,6 +110,7 @@ pub(super) enum GroupReply {
     Forecast(Forecast),
     Granted(Grant),
     Usage(Vec<Usage>),
+    Backup(BackupPage),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -139,6 +145,7 @@ enum ReplyV1<'a> {
     Forecast(Forecast),
     Granted(Grant),
     Usage(Vec<Usage>),
+    Backup(BackupPage),
 }
 
 impl GroupCall {
@@ -182,6 +189,7 @@ pub(super) fn encode_answer(answer: &Result<GroupReply, Refusal>) -> Bytes {
         Ok(GroupReply::Forecast(forecast)) => ReplyV1::Forecast(forecast.clone()),
         Ok(GroupReply::Granted(grant)) => ReplyV1::Granted(*grant),
         Ok(GroupReply::Usage(usages)) => ReplyV1::Usage(usages.clone()),
+        Ok(GroupReply::Backup(page)) => ReplyV1::Backup(page.clone()),
         Err(refusal) => ReplyV1::Refused(refusal.clone()),
     };
     stored::versioned(MESSAGE_V1, &reply).into()
@@ -221,6 +229,7 @@ pub(super) fn decode_answer(bytes: &[u8]) -> Result<GroupReply, Refusal> {
         ReplyV1::Forecast(forecast) => Ok(GroupReply::Forecast(forecast)),
         ReplyV1::Granted(grant) => Ok(GroupReply::Granted(grant)),
         ReplyV1::Usage(usages) => Ok(GroupReply::Usage(usages)),
+        ReplyV1::Backup(page) => Ok(GroupReply::Backup(page)),
         ReplyV1::Refused(refusal) => Err(refusal),
     }
 }

@@ -211,6 +211,10 @@ impl Kv for FjallKv {
         self.removed.load(Ordering::Relaxed)
     }
 
+    fn table_bytes(&self) -> u64 {
+        self.tables.iter().map(Keyspace::disk_space).sum()
+    }
+
     fn give_back(&self, free_bytes: u64) -> Result<(), KvError> {
         let fail = |error: fjall::Error| translate(&self.path, &error);
         for table in &self.tables {

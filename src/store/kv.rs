@@ -71,6 +71,10 @@ pub trait Kv: ReadKv + Debug + 'static {
     fn removed(&self) -> u64 {
         0
     }
+    /// Bytes of the tables on disk.
+    fn table_bytes(&self) -> u64 {
+        0
+    }
     /// Frees the disk space of removed rows, as far as this is possible with `free_bytes` of free disk space. Blocks
     /// for a long time.
     fn give_back(&self, _free_bytes: u64) -> Result<(), KvError> {

@@ -1,7 +1,8 @@
 //! Who may do what on a real cluster: tokens are made on one node, and hold on all. TLS of the API, with the commands as its clients.
 
+mod secured;
+
 use std::fs;
-use std::process::Command;
 
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -10,6 +11,7 @@ use tokio::net::TcpStream;
 
 use crate::harness::client::Client;
 use crate::harness::cluster::{Cluster, free_address};
+use crate::harness::command::xcron;
 use crate::harness::eventually;
 use crate::harness::node::{Node, Place};
 use crate::harness::sink::Sink;
@@ -216,17 +218,8 @@ async fn a_namespace_has_no_more_tasks_than_its_quota_and_changes_are_audited() 
 
 /// What a command prints and how it ends.
 fn types(node: &Node, line: &str, variables: &[(&str, &str)]) -> (i32, String, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_xcron"));
-    let inherited = std::env::vars_os().map(|(name, _)| name);
-    for name in inherited.filter(|name| name.to_string_lossy().starts_with("XCRON_")) {
-        command.env_remove(name);
-    }
-    command.env("XCRON_API", format!("https://{}", node.address()));
-    command.envs(variables.iter().copied()).args(line.split_whitespace());
-    let output = command.output().expect("the program is built");
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("UTF-8");
-    let code = output.status.code().expect("it ended by itself");
-    (code, text(output.stdout), text(output.stderr))
+    let api = format!("https://{}", node.address());
+    xcron(line, &[&[("XCRON_API", api.as_str())], variables].concat())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -322,7 +322,7 @@ async fn a_minority_answers_that_the_result_is_unknown() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_another_secret_is_refused_with_the_reason() {
     let mut cluster = Cluster::start(2).await;
-    let node = cluster.spawn_non_member("another secret, as long as a secret must be");
+    let (node, _) = cluster.spawn_non_member("another secret, as long as a secret must be");
     eventually("the node reports the reason", async || {
         node.stderr().to_lowercase().contains("secret").then_some(())
     })

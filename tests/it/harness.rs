@@ -7,6 +7,7 @@
 pub mod browser;
 pub mod client;
 pub mod cluster;
+pub mod command;
 pub mod image;
 pub mod namespace;
 pub mod node;

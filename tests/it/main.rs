@@ -3,6 +3,7 @@
 #![allow(clippy::print_stdout, reason = "what a failing test has to tell")]
 
 mod access;
+mod backup;
 mod calls;
 mod cli;
 mod clock;
@@ -17,6 +18,7 @@ mod fields;
 mod firing;
 mod first_start;
 mod flows;
+mod fuzz;
 mod harness;
 mod header_keys;
 mod kill;
@@ -29,3 +31,4 @@ mod process;
 mod readme;
 mod receivers;
 mod targets;
+mod watching;

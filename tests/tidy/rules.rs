@@ -131,6 +131,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "open_files",
             "secret",
             "signature",
+            "space",
             "store",
         ],
     ),

@@ -60,7 +60,34 @@ pub(in crate::api) fn guarded<S: Clone + Send + Sync + 'static>(
     call: &'static Call,
     route: MethodRouter<S>,
 ) -> MethodRouter<S> {
-    route.route_layer(from_fn(move |request, next| admitted(call, request, next)))
+    route.route_layer(from_fn(move |request, next| traced(call, request, next)))
+}
+
+/// Logs a request as a span, if that is asked for.
+async fn traced(call: &'static Call, request: Request, next: Next) -> Response {
+    let is_traced = tracing::enabled!(target: "xcron::spans", tracing::Level::DEBUG);
+    let context = request.extensions().get::<Context>().filter(|_| is_traced);
+    let span = context.map(|Context { id, clock, .. }| {
+        (
+            *id,
+            clock.clone(),
+            clock.monotonic(),
+            request.headers().get("traceparent").cloned(),
+        )
+    });
+    let response = admitted(call, request, next).await;
+    if let Some((id, clock, began, parent)) = span {
+        tracing::debug!(
+            target: "xcron::spans",
+            request = %id,
+            traceparent = parent.as_ref().and_then(|parent| parent.to_str().ok()),
+            status = response.status().as_u16(),
+            failed = response.status().is_server_error(),
+            took_us = u64::try_from(clock.monotonic().saturating_sub(began).as_micros()).ok(),
+            "{}", call.id
+        );
+    }
+    response
 }
 
 async fn admitted(call: &'static Call, mut request: Request, next: Next) -> Response {

@@ -61,7 +61,7 @@ fn text(text: String) -> HeaderValue {
 
 /// W3C trace context. The fire is the trace, and each attempt is a span of it. So the traces of a target can be found by fire id,
 /// and attempts of one fire are together. The ids are computed and not random: a repetition sends the same bytes.
-fn traceparent(fire_id: &str, attempt: u16) -> String {
+pub fn traceparent(fire_id: &str, attempt: u16) -> String {
     let low = fire_id.get(16..).unwrap_or_default();
     let low = u64::from_str_radix(low, 16).unwrap_or_default();
     let span = mix(low.wrapping_add(u64::from(attempt)));

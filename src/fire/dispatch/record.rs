@@ -15,7 +15,7 @@ use crate::core::reason::Reason;
 use crate::core::retry::Tried;
 use crate::core::task::{GONE, LiveFire, Outcome, TaskState, Trigger};
 use crate::events::Event;
-use crate::fire::deliver::LocalLimit;
+use crate::fire::deliver::{LocalLimit, traceparent};
 use crate::fire::dispatch::fired::{Ended, Fired};
 use crate::fire::dispatch::{Dispatcher, Queued};
 use crate::limits::FAILED_TASKS_MAX;
@@ -77,6 +77,7 @@ impl Dispatcher {
         if !matches!(result, AttemptResult::Delivered | AttemptResult::DeliveredLast) {
             parts.metrics.failures.inc(settle.reason.label());
         }
+        log_span(task, &settle);
         self.log_failure(task, &settle);
         settle
     }
@@ -132,6 +133,7 @@ impl Dispatcher {
         let target = Url::parse(&task.url).map(|url| url.origin().ascii_serialization());
         tracing::warn!(
             task = task.id.as_str(),
+            fire = fire_id(settle),
             due = rfc3339_ms(settle.of.fire.due_ms),
             target = target.as_deref().unwrap_or_default(),
             reason = %settle.reason.name(),
@@ -247,6 +249,26 @@ impl Dispatcher {
             tokio::time::sleep(PROPOSE_AGAIN_DELAY).await;
         }
     }
+}
+
+/// The `webhook-id` of the fire.
+fn fire_id(Settle { of, .. }: &Settle) -> String {
+    of.fire.id(of.key, of.revision).to_string()
+}
+
+fn log_span(task: &Fired, settle: &Settle) {
+    tracing::debug!(
+        target: "xcron::spans",
+        task = task.id.as_str(),
+        fire = fire_id(settle),
+        traceparent = traceparent(&fire_id(settle), settle.attempt),
+        due = rfc3339_ms(settle.of.fire.due_ms),
+        attempt = settle.attempt,
+        reason = %settle.reason.name(),
+        failed = !matches!(settle.result, AttemptResult::Delivered | AttemptResult::DeliveredLast),
+        took_us = settle.took_ms.map(|ms| ms.saturating_mul(1_000)),
+        "callback"
+    );
 }
 
 /// Whether a finished task with failed fires is kept longer than others: unless the group has very many of them.

@@ -20,7 +20,7 @@ async fn call(calls: &Calls, body: &'static [u8]) -> Answer {
         .await
 }
 
-fn take(calls: &Calls) -> Vec<Frame> {
+fn take(calls: &Calls) -> Vec<PeerFrame> {
     let mut frames = Vec::new();
     let stamp = Stamp { wall_ms: 77, log: 5 };
     calls.take(stamp, &mut frames);
@@ -51,7 +51,7 @@ async fn answers_find_their_calls_in_any_order() {
         assert_eq!(frames[0].deadline_ms, 1_000);
         frames.reverse();
         for frame in frames {
-            let answer = Frame {
+            let answer = PeerFrame {
                 kind: Kind::Response,
                 ..frame
             };
@@ -123,7 +123,7 @@ async fn a_cancelled_call_is_removed() {
 async fn a_refusal_says_whether_the_call_was_executed() {
     for (kind, is_unknown) in [(Kind::Busy, false), (Kind::Unserved, false), (Kind::Failed, true)] {
         let calls = Calls::default();
-        let refusing = async { calls.answer(Frame::bare(kind, take(&calls)[0].id)) };
+        let refusing = async { calls.answer(PeerFrame::bare(kind, take(&calls)[0].id)) };
         let (answer, _) = tokio::join!(call(&calls, b"a"), refusing);
         assert_eq!(
             (unknown(&answer), not_sent(&answer)),
@@ -183,7 +183,7 @@ async fn small_calls_overtake_large_ones_but_do_not_block_them() {
     let many = (0..2 * BATCH_BYTES / SMALL_BYTES).map(|_| calls.call(Service::Raft, small.clone(), moment(), DEADLINE));
     let mut many = Box::pin(join_all(many));
     assert!((&mut many).now_or_never().is_none());
-    let larges = |frames: &[Frame]| frames.iter().filter(|frame| frame.body.len() > SMALL_BYTES).count();
+    let larges = |frames: &[PeerFrame]| frames.iter().filter(|frame| frame.body.len() > SMALL_BYTES).count();
     assert_eq!([larges(&take(&calls)), larges(&take(&calls))], [1, 1]);
 }
 

@@ -179,9 +179,9 @@ async fn a_request_for_a_service_of_a_newer_release_is_refused_as_not_done() {
     let net = MemoryNet::default();
     let _two = Node::new(&net, 2).start();
     let (mut reader, mut writer) = Rogue::connect(&net, 2).await.frames();
-    let request = Frame {
+    let request = PeerFrame {
         service: 9,
-        ..Frame::bare(Kind::Request, 5)
+        ..PeerFrame::bare(Kind::Request, 5)
     };
     writer.send(&[request]).await.expect("sent");
     let answer = reader.next().await.expect("answered");

@@ -135,7 +135,7 @@ async fn a_recorded_handshake_cannot_be_repeated() {
     let two = Node::new(&net, 2).start();
     let peer = Rogue::connect(&net, 2).await;
     let (mut reader, mut writer) = peer.frames();
-    writer.send(&[Frame::bare(Kind::Ping, 1)]).await.expect("sent");
+    writer.send(&[PeerFrame::bare(Kind::Ping, 1)]).await.expect("sent");
     reader.next().await.expect("answered");
     // An attacker can record and repeat the first message. It gets an answer, but cannot prove that it knows the secret.
     let mut stream = net.connect(address(2)).expect("it listens");
@@ -147,7 +147,7 @@ async fn a_recorded_handshake_cannot_be_repeated() {
     stream.write_all(&answer).await.expect("sent");
     two.counters.wait("secret", 1).await;
     assert_eq!(two.counters.get("open"), 1);
-    writer.send(&[Frame::bare(Kind::Ping, 2)]).await.expect("sent");
+    writer.send(&[PeerFrame::bare(Kind::Ping, 2)]).await.expect("sent");
     reader.next().await.expect("the real peer's connection still works");
 }
 

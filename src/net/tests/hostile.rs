@@ -13,11 +13,11 @@ fn seal(rogue: &mut Rogue, plain: &[u8]) -> Vec<u8> {
 }
 
 fn request(body: &[u8]) -> Vec<u8> {
-    let frame = Frame {
+    let frame = PeerFrame {
         body: Bytes::copy_from_slice(body),
         deadline_ms: 1_000,
         service: Service::Raft as u8,
-        ..Frame::bare(Kind::Request, 1)
+        ..PeerFrame::bare(Kind::Request, 1)
     };
     [&frame.header()[..], body].concat()
 }
@@ -28,7 +28,7 @@ async fn breach(name: &'static str, bytes: impl Fn(&mut Rogue) -> Vec<u8>) {
     let net = MemoryNet::default();
     let (one, two) = (Node::new(&net, 1).start(), Node::new(&net, 2).start());
     let mut rogue = Rogue::connect(&net, 2).await;
-    let proof = seal(&mut rogue, &Frame::bare(Kind::Ping, 1).header());
+    let proof = seal(&mut rogue, &PeerFrame::bare(Kind::Ping, 1).header());
     rogue.stream.write_all(&proof).await.expect("sent");
     two.counters.wait("open", 1).await;
     let bytes = bytes(&mut rogue);
@@ -51,7 +51,10 @@ async fn garbage_after_the_handshake_ends_the_connection() {
     .await;
     breach("unsealed", |rogue| seal(rogue, b"").repeat(2)).await;
     breach("garbage", |rogue| seal(rogue, &[0; 100])).await;
-    breach("garbage", |rogue| seal(rogue, &Frame::bare(Kind::Response, 1).header())).await;
+    breach("garbage", |rogue| {
+        seal(rogue, &PeerFrame::bare(Kind::Response, 1).header())
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -123,7 +126,7 @@ async fn a_connection_to_a_server_that_sends_garbage_is_closed() {
         let mut sealed = Vec::new();
         session
             .sealer
-            .seal(&Frame::bare(Kind::Response, 999).header(), &mut sealed);
+            .seal(&PeerFrame::bare(Kind::Response, 999).header(), &mut sealed);
         stream.write_all(&sealed).await.expect("sent");
         one.counters.wait("late_answer", 1).await;
         sealed.clear();
@@ -141,7 +144,7 @@ async fn a_peer_that_never_reads_answers_is_disconnected() {
     let (one, two) = (Node::new(&net, 1).start(), Node::new(&net, 2).start());
     let (reader, mut writer) = Rogue::connect(&net, 2).await.frames();
     let flood = async {
-        let frames: Vec<Frame> = (0..1_000).map(|id| Frame::bare(Kind::Ping, id)).collect();
+        let frames: Vec<PeerFrame> = (0..1_000).map(|id| PeerFrame::bare(Kind::Ping, id)).collect();
         loop {
             if let Err(end) = writer.send(&frames).await {
                 return end;

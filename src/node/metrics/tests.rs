@@ -34,6 +34,12 @@ HELP xcron_groups_under_replicated Groups led here of which fewer live and caugh
 TYPE xcron_groups_under_replicated gauge
 HELP xcron_replication_lag_entries Log entries that the slowest copy of a group led here lacks.
 TYPE xcron_replication_lag_entries gauge
+HELP xcron_nodes_dead Nodes that are silent and have not left in order.
+TYPE xcron_nodes_dead gauge
+HELP xcron_store_bytes Bytes of the store's tables, without logs.
+TYPE xcron_store_bytes gauge
+HELP xcron_reload_failures Times that a secret, certificate or file of credentials could not be used when it was read again.
+TYPE xcron_reload_failures counter
 HELP xcron_fire_lateness_seconds Time from the due instant to the start of a fire's first attempt.
 TYPE xcron_fire_lateness_seconds histogram
 HELP xcron_attempts Callback requests started, retries included.
@@ -68,6 +74,14 @@ HELP xcron_outcomes Due instants that reached their final outcome.
 TYPE xcron_outcomes counter
 HELP xcron_dues_corrected Next dues that were not what their schedules say, and were moved there.
 TYPE xcron_dues_corrected counter
+HELP xcron_tasks_failed Tasks with failed fires that can be sent again.
+TYPE xcron_tasks_failed gauge
+HELP xcron_breakers_open Targets that do not answer, and for which fires wait or run.
+TYPE xcron_breakers_open gauge
+HELP xcron_refill_duration_seconds Time to read the next part of a due index.
+TYPE xcron_refill_duration_seconds histogram
+HELP xcron_fire_rounds Rises about once a second while every group that is led here looks for due tasks.
+TYPE xcron_fire_rounds counter
 HELP xcron_api_answers Requests answered, by call and code.
 TYPE xcron_api_answers counter
 HELP xcron_api_duration_seconds Time to answer a request, by call.
@@ -78,6 +92,8 @@ HELP xcron_api_refusals Requests refused for their token, their origin or a limi
 TYPE xcron_api_refusals counter
 HELP xcron_api_certificate_expiry_seconds When the certificate of the API expires, in seconds since the Unix epoch; 0 without TLS.
 TYPE xcron_api_certificate_expiry_seconds gauge
+HELP xcron_api_tls_failures TLS handshakes that have failed, as when a client refuses an expired certificate.
+TYPE xcron_api_tls_failures counter
 HELP xcron_log_batch_jobs Writes of all groups that shared one sync of the log.
 TYPE xcron_log_batch_jobs histogram
 HELP xcron_log_batch_bytes Bytes written for one sync of the log.
@@ -98,6 +114,10 @@ HELP xcron_leaderships Leaderships that this node has begun.
 TYPE xcron_leaderships counter
 HELP xcron_unsafe_changes_refused Changes of voters that would have lowered a group's safety, and were refused.
 TYPE xcron_unsafe_changes_refused counter
+HELP xcron_proposal_duration_seconds Time from the proposal of a client's write to its answer.
+TYPE xcron_proposal_duration_seconds histogram
+HELP xcron_snapshot_duration_seconds Time to send a snapshot and have it installed.
+TYPE xcron_snapshot_duration_seconds histogram
 HELP xcron_peer_connections Open connections between nodes.
 TYPE xcron_peer_connections gauge
 HELP xcron_peer_refusals Peer connections and messages refused or dropped, by reason.

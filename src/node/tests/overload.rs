@@ -22,7 +22,7 @@ fn request(number: usize) -> hyper::Request<Full<Bytes>> {
 fn api_of(node: &Node) -> api::ApiState {
     api::ApiState {
         audit: api::Audit::default(),
-        batches: Arc::new(tokio::sync::Semaphore::new(1)),
+        batches: Arc::default(),
         requests_per_second: 0,
         tasks: node.router.clone(),
         directory: node.directory.clone(),

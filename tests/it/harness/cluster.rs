@@ -160,14 +160,13 @@ impl Cluster {
         self.members[index].node = Some(self.launch_alone(index, &self.secret).spawn());
     }
 
-    /// Starts a node with another secret next to the cluster. It is no member.
-    pub fn spawn_non_member(&mut self, secret: &str) -> Node {
+    /// Starts a node with another secret next to the cluster. It is no member. Returns its API too.
+    pub fn spawn_non_member(&mut self, secret: &str) -> (Node, SocketAddr) {
         let path = self.place.path("other-secret");
         write_secret(&path, secret);
         let index = self.enlist();
         let node = self.launch(index, &path).spawn();
-        self.members.pop();
-        node
+        (node, self.members.remove(index).api)
     }
 
     /// The start of a node on a copy of a member's data directory. The new node is no member.

@@ -17,6 +17,7 @@ pub struct View {
     pub cluster: String,
     pub nodes: Vec<NodeView>,
     pub groups: Vec<GroupView>,
+    pub directory: Option<GroupView>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -83,7 +84,7 @@ impl View {
         if self.groups.is_empty() {
             return Some("it shows no groups".to_owned());
         }
-        for group in &self.groups {
+        for group in self.groups.iter().chain(&self.directory) {
             let held: BTreeSet<String> = group.voters.union(&group.learners).cloned().collect();
             // The largest odd number of replicas votes.
             let voting = group.planned.len().saturating_sub(1) | 1;

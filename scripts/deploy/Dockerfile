@@ -1,0 +1,17 @@
+# From the root of the repository: docker build -f scripts/deploy/Dockerfile -t xcron:0.1.0 .
+FROM rust:1.95-bookworm AS build
+WORKDIR /build
+COPY . .
+RUN cargo build --release --locked --features otel && strip target/release/xcron
+
+FROM debian:bookworm-slim
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=build /build/target/release/xcron /usr/bin/xcron
+RUN install -d -o 65532 -g 65532 -m 700 /var/lib/xcron
+USER 65532:65532
+ENV XCRON_DATA=/var/lib/xcron XCRON_LISTEN=0.0.0.0:8000 XCRON_METRICS_LISTEN=0.0.0.0:9100
+VOLUME /var/lib/xcron
+EXPOSE 8000 8100 8100/udp 9100
+HEALTHCHECK --interval=10s --start-period=60s CMD xcron check --ready --api 127.0.0.1:9100 || exit 1
+ENTRYPOINT ["xcron"]
+CMD ["serve"]

@@ -1,0 +1,137 @@
+# Alert rules for Prometheus, for a job named `xcron`. Put the address of your copy of the pages before each `runbook_url`.
+groups:
+  - name: xcron
+    rules:
+      - alert: XcronNodeDown
+        expr: up{job="xcron"} == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A node does not answer
+          runbook_url: doc/runbooks/node-down.md
+      - alert: XcronGroupsWithoutLeader
+        expr: xcron_groups_without_leader > 0
+        for: 10s
+        labels:
+          severity: critical
+        annotations:
+          summary: Some tasks cannot fire
+          runbook_url: doc/runbooks/groups-without-leader.md
+      - alert: XcronUnderReplicated
+        expr: xcron_groups_under_replicated > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Some groups have too few replicas
+          runbook_url: doc/runbooks/under-replicated.md
+      - alert: XcronOverdue
+        expr: xcron_fires_behind_ms > 5000
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: A due task has had no outcome for more than 5 s
+          runbook_url: doc/runbooks/overdue.md
+      - alert: XcronMissed
+        expr: increase(xcron_outcomes_total{verdict=~"skipped_misfire|skipped_unknown"}[10m]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: Due times were skipped
+          runbook_url: doc/runbooks/missed.md
+      - alert: XcronLate
+        expr: histogram_quantile(0.99, sum by (job, le) (rate(xcron_fire_lateness_seconds_bucket[5m]))) > 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Callbacks begin more than a second late
+          runbook_url: doc/runbooks/late.md
+      - alert: XcronDiskLow
+        expr: xcron_disk_free_bytes / (xcron_disk_free_bytes + xcron_disk_used_bytes) < 0.15
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Less than 15 % of a disk is free
+          runbook_url: doc/runbooks/disk-low.md
+      - alert: XcronSlowDisk
+        expr: histogram_quantile(0.99, rate(xcron_log_sync_seconds_bucket[5m])) > 0.1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Syncs of the log take more than 100 ms
+          runbook_url: doc/runbooks/slow-disk.md
+      - alert: XcronClockWrong
+        expr: abs(xcron_clock_offset_ms) > 500 or xcron_clock_held > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: The clock of a node is off, or has jumped
+          runbook_url: doc/runbooks/clock-wrong.md
+      - alert: XcronLeadersFlap
+        expr: sum by (job) (increase(xcron_leaderships_total[10m])) / max by (job) (xcron_groups) > 3
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Leaders keep changing
+          runbook_url: doc/runbooks/leaders-flap.md
+      - alert: XcronBreakerOpen
+        expr: max_over_time(xcron_breakers_open[5m]) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A target does not answer
+          runbook_url: doc/runbooks/breaker-open.md
+      - alert: XcronFiresFail
+        expr: increase(xcron_outcomes_total{verdict="failed"}[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Fires have failed for good
+          runbook_url: doc/runbooks/fires-fail.md
+      - alert: XcronCannotCall
+        expr: rate(xcron_attempts_not_tried_total[2m]) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: A node lacks the means to make callbacks
+          runbook_url: doc/runbooks/cannot-call.md
+      - alert: XcronCertificateExpires
+        expr: (xcron_api_certificate_expiry_seconds > 0) - time() < 14 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: A certificate expires within 14 days
+          runbook_url: doc/runbooks/certificate-expires.md
+      - alert: XcronReloadFails
+        expr: rate(xcron_reload_failures_total[2m]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A node cannot use a changed file
+          runbook_url: doc/runbooks/reload-fails.md
+      - alert: XcronVersionsDiffer
+        expr: count by (job) (count by (job, version) (xcron_build_info)) > 1
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: Nodes run different releases
+          runbook_url: doc/runbooks/versions-differ.md
+      - alert: XcronBug
+        expr: increase(xcron_low_water_healed_total[1h]) + increase(xcron_unsafe_changes_refused_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: A safeguard has caught a fault of xcron
+          runbook_url: doc/runbooks/bug.md

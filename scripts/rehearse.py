@@ -1,0 +1,61 @@
+#!/usr/bin/env python3
+"""Rehearses a restore with real processes. Runs from any directory, on Linux.
+
+Usage: scripts/rehearse.py [LOCATION]      a directory or s3://BUCKET/PATH without backups; the default is a temporary directory
+
+Three nodes with 16 groups and $PENDING tasks (200,000) are saved while clients write and one node is killed. The backup is restored
+into five nodes with 40 groups, of which the first is killed. The others must have the same tasks, next due times and digest.
+The program is $XCRON, or target/release/xcron.
+"""
+
+import os
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from goals import XCRON, Cluster, Servers
+
+
+def xcron(*arguments):
+    return subprocess.run([XCRON, *arguments], stdout=subprocess.PIPE, text=True, check=True).stdout
+
+
+def backup(*arguments):
+    """Returns the digest."""
+    began, lines = time.time(), xcron("backup", *arguments).splitlines()
+    print(f"{lines[0]}, {lines[1]}, in {time.time() - began:.1f} s", flush=True)
+    return lines[1]
+
+
+def tasks(api):
+    """Each line has a task's definition, revision and next due time."""
+    return set(xcron("export", "--api", api).splitlines())
+
+
+with Servers() as scratch, ThreadPoolExecutor() as pool:
+    location = sys.argv[1] if sys.argv[1:] else scratch.directory
+    with Cluster() as old:
+        old.found(3, XCRON_GROUPS="16")
+        old.bench(f"-n {os.environ.get('PENDING', 200_000)} --pending --batch 1000 -c 6 --spread 86400")
+        before = tasks(old.apis[0])
+        load = pool.submit(old.bench, "-n 5000 --rate 500 --pending", old.apis[:2])
+        time.sleep(1)
+        saving = pool.submit(backup, "create", f"{location}/old", "--api", old.apis[0])
+        time.sleep(0.3)
+        assert not saving.done(), "the backup has ended before the fault: raise PENDING"
+        old.kill(2)
+        digests = {saving.result(), backup("verify", f"{location}/old")}
+        load.result()
+        after = tasks(old.apis[0])
+    with Cluster() as new:
+        digests.add(backup("restore", f"{location}/old", "--data", f"{new.directory}/0", "--groups", "40"))
+        new.start_all(5)
+        new.settle()
+        new.kill(0)
+        digests.add(backup("create", f"{location}/new", "--api", new.apis[1]))
+        restored = tasks(new.apis[1])
+    print(f"{len(before)} tasks before the backup, {len(restored)} restored, {len(after)} after the load")
+    assert before < restored <= after, "tasks are missing or differ"
+    assert len(digests) == 1, digests
+    print("PASS")

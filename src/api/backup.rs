@@ -1,0 +1,88 @@
+//! `GET /v1/backup`: one group as it was at one position of its log, a part in each answer.
+//!
+//! `core/backup.rs` owns the bytes. `xcron backup create` is the client.
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::response::Response;
+use hyper::StatusCode;
+use hyper::header::{CONTENT_TYPE, HeaderValue, LINK};
+
+use crate::api::envelope::respond;
+use crate::api::error::{ApiError, Kind, read_error};
+use crate::api::reference::{Answer, Call, NEXT_PAGE, Parameter, READS};
+use crate::api::{ApiState, problem};
+use crate::core::access::Scope;
+use crate::core::form::table::FieldKind;
+use crate::id::GroupId;
+use crate::router::BackupCursor;
+
+const BYTES: &str = "application/octet-stream";
+
+pub(super) static BACKUP: Call = Call {
+    id: "backup",
+    title: "Reads one group for a backup",
+    about: "For `xcron backup create`. The header `Link` leads to the group's next part; it works once, within a minute.",
+    parameters: &[
+        Parameter::query(
+            "group",
+            FieldKind::Integer(0, 65_534),
+            "Its number. The default is the directory",
+            "0",
+        ),
+        Parameter::query(
+            "cursor",
+            FieldKind::Text(1_024),
+            "From the header `Link` of the answer before",
+            "",
+        ),
+    ],
+    answers: &[Answer::text(BYTES, "A part").with_headers(&[NEXT_PAGE])],
+    problems: &[READS],
+    needs: Some(Scope::Admin),
+    ..Call::get("/v1/backup")
+};
+
+pub(super) async fn part(State(api): State<Arc<ApiState>>, request: Request) -> Response {
+    let (start, (head, _)) = (api.clock.monotonic(), request.into_parts());
+    let response = read(&api, head.uri.query().unwrap_or_default()).await;
+    let response = response.unwrap_or_else(|error| problem::of(&error));
+    let took = api.clock.monotonic().saturating_sub(start);
+    api.metrics.answered(BACKUP.id, response.status().as_u16(), took);
+    response
+}
+
+async fn read(api: &ApiState, query: &str) -> Result<Response, ApiError> {
+    let wrong = |is_group| {
+        let detail = if is_group {
+            "`group` is no group of this cluster"
+        } else {
+            "`cursor` is not valid, or its node has lost it: begin the group again"
+        };
+        ApiError::new(Kind::Malformed, detail)
+    };
+    let (mut group, mut cursor) = (GroupId::DIRECTORY, None);
+    for (name, value) in ::url::form_urlencoded::parse(query.as_bytes()) {
+        if name == "group" {
+            group = GroupId(value.parse().map_err(|_| wrong(true))?);
+        } else {
+            cursor = Some(BackupCursor::parse(&value).ok_or_else(|| wrong(false))?);
+        }
+    }
+    let is_first = cursor.is_none();
+    let page = api
+        .tasks
+        .backup(group, cursor)
+        .await
+        .map_err(|failed| read_error(failed, "group"))?;
+    let (part, next) = page.ok_or_else(|| wrong(is_first))?;
+    let mut response = respond(StatusCode::OK, Vec::from(part));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(BYTES));
+    if let Some(next) = next {
+        let link = format!("</v1/backup?cursor={}>; rel=\"next\"", next.text());
+        headers.insert(LINK, HeaderValue::try_from(link).expect("base64"));
+    }
+    Ok(response)
+}

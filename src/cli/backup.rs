@@ -1,0 +1,135 @@
+//! `xcron backup`: saves a running cluster, checks a backup, and makes a new cluster of one.
+//!
+//! `backup/create.rs` asks the cluster, `backup/location.rs` has the files, and `node/restore.rs` fills a directory.
+
+mod create;
+mod location;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context, ensure};
+use clap::Subcommand;
+use indicatif::ProgressBar;
+
+use crate::cli::backup::location::{Location, Manifest};
+use crate::cli::online::Online;
+use crate::cli::{print, process};
+use crate::config::{Config, parse_groups};
+use crate::core::backup::{BackupCheck, BackupPart, Inventory};
+use crate::id::GroupCount;
+use crate::node::Restoring;
+
+const EXAMPLES: &str = "\
+Examples:
+  xcron backup create /backups/monday
+  xcron backup create s3://bucket/xcron/monday      with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT
+  xcron backup verify /backups/monday
+  xcron backup restore /backups/monday --data /var/lib/xcron --groups 128
+
+A backup has neither the cluster's secret nor the keys of headers: keep those files too.";
+
+const RESTORED: &str = "\
+The directory has the same digest, and is the only node of a new cluster.
+  next: stop the old cluster, or both fire. Start this node with the old secret, and the others with empty directories and --join.
+        What was due since the backup fires then, also if it has fired before.
+";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct Args {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Save tasks, their histories, tokens, flows and quotas of a running cluster
+    Create {
+        #[arg(help = "A directory or s3://BUCKET/PATH that has no backup yet")]
+        location: String,
+        #[command(flatten)]
+        online: Online,
+    },
+    /// Read a whole backup, and check its checksums and digests
+    Verify { location: String },
+    /// Make the first data directory of a new cluster
+    Restore {
+        location: String,
+        /// An empty directory; made when missing
+        #[arg(long, value_name = "DIR")]
+        data: PathBuf,
+        /// Raft groups of the new cluster, if not as many as before
+        #[arg(long, value_name = "COUNT", value_parser = parse_groups)]
+        groups: Option<GroupCount>,
+    },
+}
+
+pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
+    process::make_files_private();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let text = runtime.block_on(async {
+        match args.command {
+            Command::Create { location, online } => {
+                Ok(format!("saved {}\n", create::create(&online.api()?, &location).await?))
+            }
+            Command::Verify { location } => {
+                let location = Location::open(&location)?;
+                let manifest = location.manifest().await?;
+                read_all(&location, &manifest, |_| Ok(())).await?;
+                Ok(format!("verified {manifest}\n"))
+            }
+            Command::Restore { location, data, groups } => restore(&Location::open(&location)?, data, groups).await,
+        }
+    })?;
+    print(&text)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn restore(location: &Location, data: PathBuf, groups: Option<GroupCount>) -> anyhow::Result<String> {
+    let manifest = location.manifest().await?;
+    let groups = groups.map_or_else(|| parse_groups(&manifest.groups.to_string()), Ok)?;
+    let mut config = Config {
+        data,
+        groups,
+        ..Config::default()
+    };
+    process::fit(&mut config, process::raise_open_files())?;
+    let mut restoring = Restoring::begin(&config)?;
+    let unusable = || format!("not restored; empty {} before the next try", config.data.display());
+    let read = read_all(location, &manifest, |part| Ok(restoring.add(part)?)).await;
+    restoring
+        .finish(read.with_context(unusable)?)
+        .await
+        .with_context(unusable)?;
+    Ok(format!("restored into {} groups: {manifest}\n{RESTORED}", groups.get()))
+}
+
+/// Checks each part, and passes it to `take`.
+async fn read_all(
+    location: &Location,
+    manifest: &Manifest,
+    mut take: impl FnMut(BackupPart) -> anyhow::Result<()>,
+) -> anyhow::Result<Inventory> {
+    const UNUSABLE: &str = "the backup cannot be used";
+    let (mut check, progress) = (BackupCheck::default(), ProgressBar::new(manifest.parts.len() as u64));
+    for name in &manifest.parts {
+        let part = location
+            .part(name)
+            .await
+            .with_context(|| format!("{UNUSABLE}: parts/{name}"))?;
+        check.add(&part).context(UNUSABLE)?;
+        ensure!(
+            part.head.groups.get() == manifest.groups,
+            "{UNUSABLE}: manifest.json has another number of groups"
+        );
+        take(part)?;
+        progress.inc(1);
+    }
+    let found = check.finish().context(UNUSABLE)?;
+    ensure!(
+        manifest.describes(found),
+        "{UNUSABLE}: its parts are not what manifest.json says"
+    );
+    Ok(found)
+}

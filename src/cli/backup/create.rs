@@ -1,0 +1,92 @@
+//! `xcron backup create`: reads one group after the other, and begins a group again if its node fails.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use indicatif::ProgressBar;
+
+use crate::cli::backup::location::{FORMAT, Location, Manifest};
+use crate::cli::complain;
+use crate::cli::exit::Exit;
+use crate::cli::online::Api;
+use crate::clock::{Clock, SystemClock};
+use crate::cluster::status::ClusterStatus;
+use crate::core::backup::{BackupCheck, BackupPart};
+use crate::core::instant::rfc3339_ms;
+use crate::id::{GroupCount, GroupId};
+
+/// How often a group is tried, and the time between two tries: enough for the restart of a node.
+const TRIES_MAX: u32 = 20;
+const PAUSE: Duration = Duration::from_secs(1);
+
+pub(super) async fn create(api: &Api, location: &str) -> anyhow::Result<Manifest> {
+    api.refuse_namespace()?;
+    api.refuse_curl()?;
+    let began_at = rfc3339_ms(SystemClock::default().wall_ms());
+    let status: ClusterStatus =
+        serde_json::from_slice(&api.get("/v1/cluster").await?).context("the answer is not that of a node")?;
+    let groups = GroupCount::new(status.groups.len().try_into()?).context("the node knows no groups")?;
+    let location = Location::create(location).await?;
+    let (mut check, mut parts) = (BackupCheck::default(), Vec::new());
+    let progress = ProgressBar::new(u64::from(groups.get()) + 1);
+    for group in groups.with_directory() {
+        for tries in 1..=TRIES_MAX {
+            match save_group(api, &location, group, check.clone()).await {
+                Ok((checked, names)) => {
+                    check = checked;
+                    parts.extend(names);
+                    break;
+                }
+                // `Usage`: the cursor is lost.
+                Err(error)
+                    if tries < TRIES_MAX && matches!(Exit::of_error(&error), Exit::Unavailable | Exit::Usage) =>
+                {
+                    progress.suspend(|| complain(&format!("group {} is read again: {error}", group.0)));
+                    tokio::time::sleep(PAUSE).await;
+                }
+                Err(error) => return Err(error.context(format!("no backup was made: group {}", group.0))),
+            }
+        }
+        progress.inc(1);
+    }
+    let found = check.finish()?;
+    let manifest = Manifest {
+        format: FORMAT,
+        cluster: status.cluster,
+        began_at,
+        groups: groups.get(),
+        tasks: found.tasks,
+        pending: found.pending,
+        digest: format!("{:032x}", found.digest),
+        parts,
+    };
+    location.finish(&manifest).await?;
+    Ok(manifest)
+}
+
+/// Returns the check with this group, and the names of its parts.
+async fn save_group(
+    api: &Api,
+    location: &Location,
+    group: GroupId,
+    mut check: BackupCheck,
+) -> anyhow::Result<(BackupCheck, Vec<String>)> {
+    let (mut next, mut names) = (Some(format!("/v1/backup?group={}", group.0)), Vec::new());
+    while let Some(path) = next {
+        let mut page = api.page(&path).await;
+        for _ in 0..TRIES_MAX {
+            if page
+                .as_ref()
+                .is_err_and(|error| Exit::of_error(error) == Exit::Throttled)
+            {
+                tokio::time::sleep(PAUSE).await;
+                page = api.page(&path).await;
+            }
+        }
+        let (part, following) = page?;
+        check.add(&BackupPart::decode(&part)?)?;
+        names.push(location.add(&part).await?);
+        next = following;
+    }
+    Ok((check, names))
+}

@@ -1,0 +1,86 @@
+//! `xcron check`: one line and an exit code for a monitor, as plugins of Nagios have them.
+
+use std::process::ExitCode;
+
+use crate::cli::exit::Exit;
+use crate::cli::online::{Api, Online};
+use crate::cli::print;
+use crate::cluster::activity::Activity;
+use crate::cluster::status::ClusterStatus;
+use crate::core::instant::duration_ms;
+
+const CODES: &str = "\
+Exit codes:
+  0 OK
+  1 WARNING   tasks fire, but late, or 'xcron cluster status' shows a problem
+  2 CRITICAL  the node is not ready or does not answer, or some tasks cannot fire
+  3 UNKNOWN   the question was refused, as without a token";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = CODES)]
+pub(super) struct Args {
+    /// Warn if more than a hundredth of the last minute's callbacks began later than this
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = |text: &str| duration_ms(text).ok_or("give one such as 500ms"))]
+    late_p99: u64,
+    /// Only ask whether this node is ready; that needs no token
+    #[arg(long)]
+    ready: bool,
+    #[command(flatten)]
+    online: Online,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Level {
+    Ok = 0,
+    Warning = 1,
+    Critical = 2,
+    Unknown = 3,
+}
+
+pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let (level, text) = match args.online.api().and_then(|api| runtime.block_on(check(args, &api))) {
+        Ok(found) => found,
+        Err(error) if Exit::of_error(&error) == Exit::Unavailable => (Level::Critical, error.to_string()),
+        Err(error) => (Level::Unknown, error.to_string()),
+    };
+    print(&format!("{}: {text}\n", format!("{level:?}").to_uppercase()))?;
+    Ok(ExitCode::from(level as u8))
+}
+
+async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
+    api.refuse_curl()?;
+    api.get("/readyz").await?;
+    if args.ready {
+        return Ok((Level::Ok, "the node is ready".to_owned()));
+    }
+    let (status, activity) = tokio::try_join!(api.get("/v1/cluster"), api.get("/v1/activity"))?;
+    let ClusterStatus {
+        mut problems,
+        nodes,
+        groups,
+        ..
+    } = serde_json::from_slice(&status)?;
+    let Activity {
+        pending,
+        waiting,
+        minute,
+        ..
+    } = serde_json::from_slice(&activity)?;
+    let late_ms = minute.p99_ms.unwrap_or(0);
+    if late_ms > args.late_p99 {
+        problems.push(format!("callbacks are late: p99 is {late_ms} ms"));
+    }
+    let (level, text) = if groups.iter().any(|group| group.leader.is_none()) {
+        (Level::Critical, problems.join("; "))
+    } else if problems.is_empty() {
+        (Level::Ok, "no problems".to_owned())
+    } else {
+        (Level::Warning, problems.join("; "))
+    };
+    let nodes = nodes.iter().filter(|node| node.alive).count();
+    Ok((
+        level,
+        format!("{text} | nodes={nodes} pending={pending} waiting={waiting} late_p99={late_ms}ms"),
+    ))
+}

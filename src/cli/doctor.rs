@@ -1,0 +1,158 @@
+//! `xcron doctor`: tries whether this machine can run a node with these settings. It leaves nothing behind.
+
+use std::io::{self, Write};
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
+use std::path::Path;
+use std::process::{Command, ExitCode};
+use std::time::Duration;
+
+use crate::cli::config::refuse;
+use crate::cli::{print, process};
+use crate::clock::{Clock, SystemClock};
+use crate::config::{Config, Flags};
+use crate::core::instant::rfc3339_ms;
+use crate::node;
+use crate::space::{DISK_BYTES_MIN, Disk, DiskOf, LOW_BYTES};
+
+const SYNCS: u32 = 20;
+const SLOW_SYNC: Duration = Duration::from_millis(20);
+/// The beginning of 2026. No release is older.
+const EARLIEST_MS: u64 = 1_767_225_600_000;
+/// File systems that lose synced data or do not keep locks, by their numbers in statfs(2).
+const UNFIT: [(u32, &str); 6] = [
+    (0x0102_1994, "tmpfs"),
+    (0x794c_7630, "overlayfs"),
+    (0x6969, "NFS"),
+    (0xff53_4d42, "CIFS"),
+    (0xfe53_4d42, "SMB"),
+    (0x6573_5546, "FUSE"),
+];
+
+enum Finding {
+    Good(String),
+    Warning(String),
+    /// A node would not start, or would do harm.
+    Problem(String),
+}
+use Finding::{Good, Problem, Warning};
+
+pub(super) fn run(flags: Flags) -> anyhow::Result<ExitCode> {
+    let config = match flags.load() {
+        Ok(loaded) => loaded.config,
+        Err(error) => return Ok(refuse(&error)),
+    };
+    let clock = SystemClock::default();
+    let disk = disk(&config.data, &clock);
+    let files = node::check_files(&config, clock.wall_ms());
+    let mut found = vec![
+        (
+            "disk",
+            disk.unwrap_or_else(|error| {
+                Problem(format!(
+                    "{} cannot be written: {error}; choose another --data",
+                    config.data.display()
+                ))
+            }),
+        ),
+        ("clock", time(&clock)),
+        ("open files", open_files(&config)),
+        (
+            "keys",
+            files.map_or_else(Problem, |()| {
+                Good("the secret, keys and certificate that are set can be used".to_owned())
+            }),
+        ),
+        ("listen", port(config.listen, false)),
+    ];
+    found.extend(
+        config
+            .metrics_listen
+            .0
+            .map(|address| ("metrics_listen", port(address, false))),
+    );
+    found.extend(config.peer_listen.0.map(|address| ("peer_listen", port(address, true))));
+    found.extend(config.join.0.iter().map(|peer| ("join", resolved(peer))));
+    for (what, finding) in &found {
+        let (level, text) = match finding {
+            Good(text) => ("ok", text),
+            Warning(text) => ("warning", text),
+            Problem(text) => ("PROBLEM", text),
+        };
+        print(&format!("{level:<8} {what:<15} {text}\n"))?;
+    }
+    Ok(ExitCode::from(u8::from(
+        found.iter().any(|(_, finding)| matches!(finding, Problem(_))),
+    )))
+}
+
+fn disk(data: &Path, clock: &dyn Clock) -> io::Result<Finding> {
+    let existing = data.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
+    let (mut file, began) = (tempfile::tempfile_in(existing)?, clock.monotonic());
+    for _ in 0..SYNCS {
+        file.write_all(&[0; 256])?;
+        file.sync_data()?;
+    }
+    let sync = clock.monotonic().saturating_sub(began) / SYNCS;
+    let free_bytes = DiskOf(existing.to_owned()).room()?.free_bytes;
+    let kind = u32::try_from(rustix::fs::statfs(existing)?.f_type).unwrap_or(0);
+    let facts = format!("{} MiB free, a sync takes {sync:.1?}", free_bytes >> 20);
+    Ok(if free_bytes < DISK_BYTES_MIN {
+        Problem(format!("{facts}; make room for at least {} MiB", DISK_BYTES_MIN >> 20))
+    } else if let Some((_, name)) = UNFIT.iter().find(|(number, _)| *number == kind) {
+        Warning(format!(
+            "{facts}; tasks may be lost on {name}: use a local disk or a volume"
+        ))
+    } else if sync > SLOW_SYNC {
+        Warning(format!("{facts}; every write waits for one: use a faster disk"))
+    } else if free_bytes < LOW_BYTES {
+        Warning(format!("{facts}; keep {} GiB free", LOW_BYTES >> 30))
+    } else {
+        Good(facts)
+    })
+}
+
+fn time(clock: &dyn Clock) -> Finding {
+    let now = rfc3339_ms(clock.wall_ms());
+    if clock.wall_ms() < EARLIEST_MS {
+        return Problem(format!("{now} is before this release: set the clock"));
+    }
+    let told = Command::new("timedatectl")
+        .args(["show", "--property=NTPSynchronized", "--value"])
+        .output();
+    match told.map(|told| told.stdout).unwrap_or_default().trim_ascii() {
+        b"yes" => Good(format!("{now}, synchronized")),
+        b"no" => Warning(format!("{now}, not synchronized: start chrony or systemd-timesyncd")),
+        _ => Warning(format!(
+            "{now}; timedatectl cannot tell whether it is synchronized: make sure that NTP runs"
+        )),
+    }
+}
+
+fn open_files(config: &Config) -> Finding {
+    let (mut fitted, limit) = (config.clone(), process::raise_open_files());
+    let bounds = |config: &Config| (config.connections_max, config.fire.in_flight_max);
+    match process::fit(&mut fitted, limit).map(|()| bounds(&fitted)) {
+        Err(error) => Problem(error.to_string()),
+        Ok(lowered) if lowered == bounds(config) => Good(limit.to_string()),
+        Ok((connections, callbacks)) => Warning(format!(
+            "{limit}, enough for {connections} connections and {callbacks} callbacks: raise LimitNOFILE or ulimit -Hn"
+        )),
+    }
+}
+
+fn port(address: SocketAddr, needs_udp: bool) -> Finding {
+    let udp = needs_udp.then(|| UdpSocket::bind(address)).transpose();
+    match udp.and(TcpListener::bind(address)) {
+        Ok(_) => Good(format!("{address} is free")),
+        Err(error) => Problem(format!(
+            "{address}: {error}; choose another address, unless it is this node that runs there"
+        )),
+    }
+}
+
+fn resolved(peer: &str) -> Finding {
+    match peer.to_socket_addrs() {
+        Ok(_) => Good(format!("{peer} has an address")),
+        Err(error) => Warning(format!("{peer}: {error}; the node will keep trying")),
+    }
+}

@@ -1,0 +1,132 @@
+//! The parts of a backup, their bytes, and the check that they are a whole one.
+//!
+//! A backup has no indexes and no stored keys, so it fits any number of groups. `store/backup.rs` reads and writes the rows, and
+//! `cli/backup.rs` keeps the parts. See doc/decisions/035-backups.md.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::core::apply::{GroupState, digest_of_row};
+use crate::core::stored::{self, RecordError};
+use crate::id::{GroupCount, GroupId, TaskKey};
+
+const PART_V1: u8 = 1;
+
+/// A stored record, as `core/stored/` encodes it. Append-only.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupRow {
+    Task(TaskKey, Bytes),
+    State(TaskKey, Bytes),
+    /// With the number of the page.
+    History(TaskKey, u32, Bytes),
+    Directory(Bytes),
+}
+
+/// The moment at which a group was read. Frozen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupHead {
+    pub groups: GroupCount,
+    pub group: GroupId,
+    /// The rows are the result of the group's log up to this entry.
+    pub log_index: u64,
+    pub state: GroupState,
+}
+
+/// Some rows of one group. Frozen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupPart {
+    pub head: BackupHead,
+    /// Where it begins; empty in the first part of a group.
+    pub from: Vec<u8>,
+    /// Where the group's next part begins.
+    pub next: Option<Vec<u8>>,
+    pub rows: Vec<BackupRow>,
+}
+
+/// Why parts are no backup.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BrokenBackup {
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    #[error("a part is missing, or belongs to another backup")]
+    Gap,
+    #[error("the rows of group {} do not have the digest that its replicas had", .0.0)]
+    Digest(GroupId),
+}
+
+impl BackupPart {
+    pub fn encode(&self) -> Vec<u8> {
+        stored::versioned(PART_V1, self)
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
+        stored::decode("part of a backup", PART_V1, bytes)
+    }
+}
+
+/// What a backup has. It does not depend on the number of groups.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Inventory {
+    pub tasks: u64,
+    pub pending: u64,
+    /// The wrapping sum of the hashes of all rows.
+    pub digest: u128,
+}
+
+/// Checks the parts of a backup, which come in the order of [`GroupCount::with_directory`].
+#[derive(Clone, Debug, Default)]
+pub struct BackupCheck {
+    inventory: Inventory,
+    groups: Option<GroupCount>,
+    /// Number of groups that are whole.
+    done: usize,
+    /// The group that is not: where its next part begins, and the digest of its states so far.
+    open: Option<(BackupHead, Vec<u8>, u64)>,
+}
+
+impl BackupCheck {
+    pub fn add(&mut self, part: &BackupPart) -> Result<(), BrokenBackup> {
+        let (head, from, mut digest) = self.open.take().unwrap_or((part.head, Vec::new(), 0));
+        let groups = *self.groups.get_or_insert(head.groups);
+        let is_next = groups == head.groups && groups.position(head.group) == Some(self.done);
+        if !is_next || head != part.head || from != part.from {
+            return Err(BrokenBackup::Gap);
+        }
+        for row in &part.rows {
+            digest = digest.wrapping_add(replicated_digest(row)?);
+            self.inventory.tasks += u64::from(matches!(row, BackupRow::Task(..)));
+            let hash = xxh3_128(&stored::versioned(PART_V1, row));
+            self.inventory.digest = self.inventory.digest.wrapping_add(hash);
+        }
+        match &part.next {
+            Some(next) => self.open = Some((head, next.clone(), digest)),
+            None if digest != head.state.digest => return Err(BrokenBackup::Digest(head.group)),
+            None => {
+                self.done += 1;
+                self.inventory.pending = self.inventory.pending.saturating_add(head.state.pending);
+            }
+        }
+        Ok(())
+    }
+
+    pub fn finish(&self) -> Result<Inventory, BrokenBackup> {
+        let is_whole = self
+            .groups
+            .is_some_and(|groups| groups.with_directory().count() == self.done);
+        is_whole.then_some(self.inventory).ok_or(BrokenBackup::Gap)
+    }
+}
+
+/// The part of a row in [`GroupState::digest`], if this release can read it.
+fn replicated_digest(row: &BackupRow) -> Result<u64, RecordError> {
+    match row {
+        BackupRow::Task(_, bytes) => stored::decode_task(bytes).map(|_| 0),
+        BackupRow::History(_, _, bytes) => stored::decode_page(bytes).map(|_| 0),
+        BackupRow::State(key, bytes) => stored::decode_state(bytes).map(|_| digest_of_row(*key, bytes)),
+        BackupRow::Directory(bytes) => stored::decode_directory(bytes).map(|_| digest_of_row(TaskKey([0; 16]), bytes)),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,157 @@
+//! What operators watch with: the alerts and the dashboard of scripts/deploy, `check`, `doctor`, the log, and systemd's socket.
+
+use std::fs;
+use std::process::Command;
+
+use hyper::Method;
+use serde_json::{Value, json};
+use tokio::net::UnixDatagram;
+
+use crate::flows::call;
+use crate::harness::cluster::Cluster;
+use crate::harness::command::{ends, xcron};
+use crate::harness::node::Place;
+use crate::harness::sink::Sink;
+use crate::harness::{PATIENCE, eventually};
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+const ALERTS: &str = include_str!("../../scripts/deploy/alerts.yml");
+
+fn of_alerts(key: &str) -> impl Iterator<Item = &'static str> {
+    ALERTS.lines().filter_map(move |line| line.trim().strip_prefix(key))
+}
+
+fn expressions() -> Vec<String> {
+    let dashboard: Value = serde_json::from_str(include_str!("../../scripts/deploy/grafana.json")).expect("JSON");
+    let panels = dashboard["panels"].as_array().expect("a list").iter();
+    let targets = panels.flat_map(|panel| panel["targets"].as_array().expect("a list"));
+    let mut all: Vec<&str> = targets.map(|target| target["expr"].as_str().expect("a text")).collect();
+    all.extend(of_alerts("expr: ").collect::<Vec<_>>());
+    all.iter().map(|text| text.replace("$__rate_interval", "1m")).collect()
+}
+
+#[test]
+fn every_expression_parses_and_every_alert_has_its_runbook() {
+    assert_eq!(of_alerts("- alert: ").count(), of_alerts("runbook_url: ").count());
+    for (name, page) in of_alerts("- alert: ").zip(of_alerts("runbook_url: ")) {
+        assert!(
+            fs::read_to_string(format!("{ROOT}/{page}"))
+                .expect(page)
+                .starts_with(&format!("# {name}\n"))
+        );
+    }
+    let rules: Vec<Value> = (0..)
+        .zip(expressions())
+        .map(|(at, expr)| json!({"record": format!("r{at}"), "expr": expr}))
+        .collect();
+    let place = Place::new();
+    fs::write(
+        place.path("rules"),
+        json!({"groups": [{"name": "all", "rules": rules}]}).to_string(),
+    )
+    .expect("writable");
+    let alerts = format!("{ROOT}/scripts/deploy/alerts.yml");
+    match Command::new("promtool")
+        .args(["check", "rules", &alerts])
+        .arg(place.path("rules"))
+        .output()
+    {
+        Ok(checked) => assert!(checked.status.success(), "{checked:?}"),
+        Err(error) => println!("NOT RUN: promtool: {error}"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_has_every_metric_that_is_watched_and_check_follows_its_failures() {
+    let mut cluster = Cluster::start(3).await;
+    let task = json!({"schedule": {"after": "1h"}, "callback": {"url": "http://127.0.0.1:9/"}});
+    call(&mut cluster.client(0), Method::POST, "/v1/tasks", task).await;
+    let page = cluster
+        .client(0)
+        .request(Method::GET, "/metrics", "")
+        .await
+        .expect("an answer")
+        .text();
+    let all = expressions().join(" ");
+    let words = all.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+    let names: Vec<&str> = words
+        .filter(|word| word.starts_with("xcron_") || word.starts_with("process_"))
+        .collect();
+    assert!(names.len() > 40, "{names:?}");
+    for name in names {
+        assert!(
+            page.lines().any(|line| line.split([' ', '{']).next() == Some(name)),
+            "{name}"
+        );
+    }
+    let check = format!("check --api {}", cluster.apis()[0]);
+    assert_eq!(xcron(&check, &[("XCRON_TOKEN", "xcron_forged")]).0, 3);
+    for (wanted, word, next) in [(0, "OK", 2), (1, "WARNING", 1), (2, "CRITICAL", 0)] {
+        eventually(word, async || {
+            let (code, line, _) = xcron(&check, &[]);
+            (code == wanted && line.starts_with(word)).then_some(())
+        })
+        .await;
+        cluster.kill(next);
+    }
+    ends(&check, 2, "cannot reach");
+}
+
+#[test]
+fn doctor_finds_what_would_stop_a_node_and_leaves_nothing() {
+    let (place, taken) = (
+        Place::new(),
+        std::net::TcpListener::bind("127.0.0.1:0").expect("a port"),
+    );
+    let settings = format!("doctor --config {ROOT}/scripts/deploy/xcron.toml");
+    let doctor = format!("{settings} --data {} --listen", place.data().display());
+    ends(&format!("{doctor} 127.0.0.1:0"), 0, "a sync takes");
+    ends(
+        &format!("{doctor} {}", taken.local_addr().expect("bound")),
+        1,
+        "PROBLEM  listen",
+    );
+    ends(
+        &format!("{doctor} 127.0.0.1:0 --secret-file /dev/null"),
+        1,
+        "holds no key",
+    );
+    ends(&format!("{settings} --data /dev/null/a"), 1, "PROBLEM  disk");
+    assert!(!place.data().exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn systemd_is_told_and_the_log_has_the_ids_of_requests_and_fires() {
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let socket = UnixDatagram::bind(place.path("notify")).expect("a socket");
+    let hears = async |wanted: &str| {
+        let mut told = Vec::with_capacity(256);
+        while !told.starts_with(wanted.as_bytes()) {
+            told.clear();
+            socket.recv_buf(&mut told).await.expect("it is open");
+        }
+    };
+    let systemd = format!(
+        "export NOTIFY_SOCKET={} WATCHDOG_USEC=4000000 WATCHDOG_PID=$$",
+        place.path("notify").display()
+    );
+    let launch = place.node().before(&systemd).set_text("log.format", "json");
+    let mut node = launch.set_text("log.filter", "xcron::spans=debug").spawn();
+    for wanted in ["READY=1", "WATCHDOG=1", "WATCHDOG=1", "WATCHDOG=1", "WATCHDOG=1"] {
+        tokio::time::timeout(PATIENCE, hears(wanted)).await.expect(wanted);
+    }
+    node.ready().await.expect("it serves");
+    let task = json!({"schedule": {"after": "1s"}, "callback": {"url": sink.url("/ok/x")}});
+    let reply = node
+        .client()
+        .request(Method::PUT, "/v1/tasks/a", task.to_string())
+        .await
+        .expect("an answer");
+    let request = reply.headers["xcron-request-id"].to_str().expect("text");
+    let fire = sink.wait_for("a", 1).await.remove(0).fire;
+    let (ended, told) = tokio::join!(node.terminate(), tokio::time::timeout(PATIENCE, hears("STOPPING=1")));
+    told.expect("the stop is told");
+    for field in [format!(r#""request":"{request}""#), format!(r#""fire":"{fire}""#)] {
+        assert!(ended.stderr.contains(&field), "{field}: {ended}");
+    }
+}
