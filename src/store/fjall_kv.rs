@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use fjall::compaction::Leveled;
 use fjall::config::FilterPolicy;
-use fjall::{Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode, Readable};
+use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode, Readable};
 
 use crate::blocking::on_runtime;
 use crate::store::creation::Creation;
@@ -26,6 +26,9 @@ use crate::store::write_back::WriteBack;
 const JOURNAL_BYTES_MAX: u64 = 96 << 20;
 /// When a table has this many bytes in memory, they are written to disk.
 const MEMTABLE_BYTES_MAX: u64 = 16 << 20;
+
+/// After so many requests to seal a full table, the worker counts as busy.
+const SEAL_REQUESTS_MAX: u64 = 8;
 
 /// New files of a table are merged when there are this many. Keys are hashes, so each merge rewrites the whole next level. At 20,
 /// fjall slows writes down.
@@ -55,6 +58,8 @@ pub struct FjallKv {
     /// Number of rows that were removed since the start.
     removed: AtomicU64,
     write_back: WriteBack,
+    /// How often a table was found full since none was.
+    seal_requests: AtomicU64,
 }
 
 impl std::fmt::Debug for FjallKv {
@@ -134,8 +139,30 @@ impl FjallKv {
             database,
             tables,
             removed: AtomicU64::new(0),
+            seal_requests: AtomicU64::new(0),
             write_back: WriteBack::start(path.to_owned()).map_err(refused)?,
         })
+    }
+
+    /// Seals the memory of full tables if fjall's worker is too busy to. fjall asks it again at every commit, in a queue of 1,000 to
+    /// which the worker itself must add: once that is full the worker waits for ever, and memory and journal grow without end. Sealed
+    /// tables are also what makes commits wait for the disk.
+    fn seal_full_tables(&self) -> fjall::Result<()> {
+        let mut is_any_full = false;
+        for table in self
+            .tables
+            .iter()
+            .filter(|table| table.tree.active_memtable().size() > MEMTABLE_BYTES_MAX)
+        {
+            is_any_full = true;
+            if self.seal_requests.fetch_add(1, Ordering::Relaxed) >= SEAL_REQUESTS_MAX {
+                table.rotate_memtable()?;
+            }
+        }
+        if !is_any_full {
+            self.seal_requests.store(0, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     fn table(&self, table: Table) -> &Keyspace {
@@ -187,7 +214,8 @@ impl Kv for FjallKv {
                 None => batch.remove(self.table(table), key),
             }
         }
-        batch.commit().map_err(|error| translate(&self.path, &error))
+        let committed = batch.commit().and_then(|()| self.seal_full_tables());
+        committed.map_err(|error| translate(&self.path, &error))
     }
 
     fn persist(&self) -> Pin<Box<dyn Future<Output = Result<(), KvError>> + Send>> {
@@ -339,6 +367,28 @@ mod tests {
     /// Bytes of all table files.
     fn on_disk(kv: &FjallKv) -> u64 {
         kv.tables.iter().map(Keyspace::disk_space).sum()
+    }
+
+    #[test]
+    fn a_full_table_is_sealed_while_the_worker_is_busy() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let database = Database::builder(directory.path())
+            .worker_threads_unchecked(0)
+            .open()
+            .expect("it is created");
+        let kv = FjallKv {
+            tables: Table::ALL.map(|table| database.keyspace(table.name(), || options(table)).expect("a table")),
+            database,
+            path: directory.path().to_owned(),
+            removed: AtomicU64::new(0),
+            seal_requests: AtomicU64::new(0),
+            write_back: WriteBack::start(directory.path().to_owned()).expect("a thread"),
+        };
+        for row in 0..ROWS {
+            kv.commit(vec![write(row, Some(vec![0; 20_000]))])
+                .expect("it is written");
+        }
+        assert_eq!(kv.table(Table::Task).sealed_memtable_count(), 2, "of 40 MB");
     }
 
     #[test]
