@@ -366,7 +366,9 @@ def lists():
         rare = {"labels": {"team": "rare"}, "flow": "rare", "schedule": {"cron": "0 0 1 1 *"}}
         create(1_000, "http://127.0.0.1:10/", **rare)
         create(1_000, schedule={"after": "1s"}, retry="none")
-        assert get(cluster.apis[0], "/v1/tasks:bulk", b'{"action":"pause","filter":{"label":"team=rare"}}')
+        pause = {"action": "pause", "filter": {"label": "team=rare"}}
+        bulk = lambda **more: json.loads(get(cluster.apis[0], "/v1/tasks:bulk", json.dumps(pause | more).encode()))
+        bulk(confirm=bulk(dry_run=True)["confirm"])
         for _ in range(5):
             cluster.bench("-n 1000000 --pending --batch 1000 -c 24 --spread 86400")
             print(cluster.memory_mb("VmRSS"), "MB")

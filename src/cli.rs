@@ -186,6 +186,10 @@ fn or_serve(cli: Cli) -> Result<Command, clap::Error> {
 fn usage(mut error: clap::Error, arguments: &[OsString]) -> anyhow::Result<ExitCode> {
     name_variable(&mut error, arguments);
     unless_closed(error.print())?;
+    // For a monitor, 2 would mean that the cluster is down.
+    if error.use_stderr() && arguments.get(1).is_some_and(|command| command == "check") {
+        return Ok(ExitCode::from(check::Level::Unknown as u8));
+    }
     Ok(ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(EXIT_USAGE)))
 }
 

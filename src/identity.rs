@@ -36,6 +36,8 @@ const SPOOL_DIRECTORY: &str = "incoming";
 const PEERS_FILE: &str = "peers";
 /// File with the damage that a failed start has found.
 const DAMAGE_FILE: &str = "damage";
+/// This file exists while a backup is being restored.
+const RESTORING_FILE: &str = "restoring";
 /// The version of the file, which is read before anything else. Beside earlier ones lies a log of the former consensus engine.
 const IDENTITY_V4: u8 = 4;
 
@@ -59,6 +61,9 @@ pub enum IdentityError {
          return as a new node: it gets its data from the other nodes. If they are lost permanently, use xcron recover", .0.display()
     )]
     Superseded(PathBuf),
+    /// A restore has begun here, and has not ended.
+    #[error("data directory {}: the restore of a backup has not ended. Empty the directory, and restore again", .0.display())]
+    HalfRestored(PathBuf),
     /// The directory has no data of a node.
     #[error("data directory {}: {_1}", .0.display())]
     Nothing(PathBuf, String),
@@ -203,6 +208,7 @@ impl DataDirectory {
         let lock_path = path.join(LOCK_FILE);
         let lock = File::create(&lock_path).map_err(|error| io_error(&lock_path, "cannot be created", error))?;
         match lock.try_lock() {
+            Ok(()) if path.join(RESTORING_FILE).exists() => Err(IdentityError::HalfRestored(path.to_owned())),
             Ok(()) => Ok(Self {
                 path: path.to_owned(),
                 _lock: lock,
@@ -227,6 +233,17 @@ impl DataDirectory {
 
     fn log(&self) -> PathBuf {
         self.path.join(LOG_DIRECTORY)
+    }
+
+    /// Until this is taken back, the directory cannot be opened again.
+    pub fn mark_restoring(&self, is_restoring: bool) -> Result<(), IdentityError> {
+        let file = self.path.join(RESTORING_FILE);
+        let marked = if is_restoring {
+            write_whole(&file, &[])
+        } else {
+            fs::remove_file(&file).and_then(|()| sync_directory(&self.path))
+        };
+        marked.map_err(|error| io_error(&file, "cannot be written", error))
     }
 
     /// Path of the state.

@@ -10,13 +10,13 @@ use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderValue, LINK};
 
 use crate::api::envelope::respond;
-use crate::api::error::{ApiError, Kind, read_error};
+use crate::api::error::{ApiError, Kind};
 use crate::api::reference::{Answer, Call, NEXT_PAGE, Parameter, READS};
 use crate::api::{ApiState, problem};
 use crate::core::access::Scope;
 use crate::core::form::table::FieldKind;
 use crate::id::GroupId;
-use crate::router::BackupCursor;
+use crate::router::{BackupCursor, Failed, NotDone};
 
 const BYTES: &str = "application/octet-stream";
 
@@ -71,11 +71,10 @@ async fn read(api: &ApiState, query: &str) -> Result<Response, ApiError> {
         }
     }
     let is_first = cursor.is_none();
-    let page = api
-        .tasks
-        .backup(group, cursor)
-        .await
-        .map_err(|failed| read_error(failed, "group"))?;
+    let page = api.tasks.backup(group, cursor).await.map_err(|failed| match failed {
+        Failed::NotDone(NotDone::Unavailable(why)) => ApiError::new(Kind::Unavailable, why),
+        _ => ApiError::new(Kind::Unavailable, "the group could not be read. Try again"),
+    })?;
     let (part, next) = page.ok_or_else(|| wrong(is_first))?;
     let mut response = respond(StatusCode::OK, Vec::from(part));
     let headers = response.headers_mut();

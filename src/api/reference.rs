@@ -280,7 +280,9 @@ pub(super) const NEXT_PAGE: (&str, &str) = ("Link", "The path of the next page (
 pub(super) const REVISION: (&str, &str) = ("ETag", "The revision of the task in quotes");
 
 /// The problems of every call below `/v1/`.
-pub(super) static COMMON: [&Code; 10] = [
+pub(super) static COMMON: [&Code; 11] = [
+    // Any call refuses a parameter that it does not have.
+    &codes::MALFORMED,
     &codes::TOO_MANY_REQUESTS,
     &codes::UNAUTHORISED,
     &codes::NOT_ALLOWED,

@@ -12,16 +12,16 @@ use crate::core::instant::duration_ms;
 const CODES: &str = "\
 Exit codes:
   0 OK
-  1 WARNING   tasks fire, but late, or 'xcron cluster status' shows a problem
+  1 WARNING   tasks fire, but 'xcron cluster status' shows a problem, or they are later than --late-p99
   2 CRITICAL  the node is not ready or does not answer, or some tasks cannot fire
   3 UNKNOWN   the question was refused, as without a token";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = CODES)]
 pub(super) struct Args {
-    /// Warn if more than a hundredth of the last minute's callbacks began later than this
-    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = |text: &str| duration_ms(text).ok_or("give one such as 500ms"))]
-    late_p99: u64,
+    /// Warn if more than a hundredth of the last minute's callbacks began later than this; waiting for the rate of a flow counts
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| duration_ms(text).ok_or("give one such as 500ms"))]
+    late_p99: Option<u64>,
     /// Only ask whether this node is ready; that needs no token
     #[arg(long)]
     ready: bool,
@@ -30,7 +30,7 @@ pub(super) struct Args {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Level {
+pub(super) enum Level {
     Ok = 0,
     Warning = 1,
     Critical = 2,
@@ -68,7 +68,7 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
         ..
     } = serde_json::from_slice(&activity)?;
     let late_ms = minute.p99_ms.unwrap_or(0);
-    if late_ms > args.late_p99 {
+    if args.late_p99.is_some_and(|most_ms| late_ms > most_ms) {
         problems.push(format!("callbacks are late: p99 is {late_ms} ms"));
     }
     let (level, text) = if groups.iter().any(|group| group.leader.is_none()) {

@@ -11,6 +11,7 @@ use crate::cli::{print, process};
 use crate::clock::{Clock, SystemClock};
 use crate::config::{Config, Flags};
 use crate::core::instant::rfc3339_ms;
+use crate::identity::{DataDirectory, IdentityStore};
 use crate::node;
 use crate::space::{DISK_BYTES_MIN, Disk, DiskOf, LOW_BYTES};
 
@@ -44,6 +45,9 @@ pub(super) fn run(flags: Flags) -> anyhow::Result<ExitCode> {
     let clock = SystemClock::default();
     let disk = disk(&config.data, &clock);
     let files = node::check_files(&config, clock.wall_ms());
+    // Each stays bound, so that two settings with one address are found.
+    let mut bound = Vec::new();
+    let mut port = |address, needs_udp| port(address, needs_udp, &mut bound);
     let mut found = vec![
         (
             "disk",
@@ -86,6 +90,11 @@ pub(super) fn run(flags: Flags) -> anyhow::Result<ExitCode> {
 }
 
 fn disk(data: &Path, clock: &dyn Clock) -> io::Result<Finding> {
+    if DataDirectory::is_in(data)
+        && let Err(error) = DataDirectory::open(data).and_then(|data| data.identity())
+    {
+        return Ok(Problem(error.to_string()));
+    }
     let existing = data.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
     let (mut file, began) = (tempfile::tempfile_in(existing)?, clock.monotonic());
     for _ in 0..SYNCS {
@@ -140,10 +149,13 @@ fn open_files(config: &Config) -> Finding {
     }
 }
 
-fn port(address: SocketAddr, needs_udp: bool) -> Finding {
+fn port(address: SocketAddr, needs_udp: bool, bound: &mut Vec<TcpListener>) -> Finding {
     let udp = needs_udp.then(|| UdpSocket::bind(address)).transpose();
     match udp.and(TcpListener::bind(address)) {
-        Ok(_) => Good(format!("{address} is free")),
+        Ok(listener) => {
+            bound.push(listener);
+            Good(format!("{address} is free"))
+        }
         Err(error) => Problem(format!(
             "{address}: {error}; choose another address, unless it is this node that runs there"
         )),

@@ -1,6 +1,6 @@
 //! Makes a data directory of a backup: the only node of a new cluster, with any number of groups.
 //!
-//! The identity is written last, so no node starts on a restore that has not ended. Called by `cli/backup.rs`.
+//! No node starts on a restore that has not ended. Called by `cli/backup.rs`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -58,6 +58,7 @@ impl Restoring {
             return Err(RestoreError::NotEmpty(config.data.clone()));
         }
         let data = DataDirectory::open(&config.data)?;
+        data.mark_restoring(true)?;
         let kv: Arc<dyn Kv> = Arc::new(FjallKv::open(
             &data.state(),
             config.store.cache_bytes,
@@ -115,6 +116,7 @@ impl Restoring {
         }
         self.kv.persist().await?;
         self.identity.stage = Stage::Settled;
-        Ok(self.data.save(&self.identity)?)
+        self.data.save(&self.identity)?;
+        Ok(self.data.mark_restoring(false)?)
     }
 }

@@ -159,6 +159,13 @@ async fn nothing_is_written_over_and_no_damaged_backup_is_used() {
     ends(&verify, 3, "no backup");
     ends(&create, 0, "saved");
     ends(&verify, 0, "verified");
+    for (wrong, why) in [("s3:/a".as_ref(), "two slashes"), (data.as_path(), "data directory")] {
+        ends(
+            &format!("backup create {} --api {}", wrong.display(), node.address()),
+            2,
+            why,
+        );
+    }
     ends(&create, 4, "has a backup already");
     node.kill();
     ends(&restore, 1, "is not empty");
@@ -173,8 +180,12 @@ async fn nothing_is_written_over_and_no_damaged_backup_is_used() {
     fs::remove_file(part).expect("there");
     fs::remove_dir_all(data).expect("there");
     ends(&restore, 1, "is missing");
-    assert!(
-        place.node().try_start().await.is_err(),
-        "no node starts on half of a restore"
-    );
+    let refused = place
+        .node()
+        .argument("--rejoin")
+        .try_start()
+        .await
+        .expect_err("half of a restore");
+    assert!(refused.stderr.contains("restore again"), "{refused}");
+    ends(&format!("doctor --data {}", place.data().display()), 1, "restore again");
 }

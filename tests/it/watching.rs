@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::net::UnixDatagram;
 
 use crate::flows::call;
-use crate::harness::cluster::Cluster;
+use crate::harness::cluster::{Cluster, free_address};
 use crate::harness::command::{ends, xcron};
 use crate::harness::node::Place;
 use crate::harness::sink::Sink;
@@ -95,6 +95,7 @@ async fn a_cluster_has_every_metric_that_is_watched_and_check_follows_its_failur
         cluster.kill(next);
     }
     ends(&check, 2, "cannot reach");
+    ends("check --bad", 3, "--bad");
 }
 
 #[test]
@@ -117,6 +118,12 @@ fn doctor_finds_what_would_stop_a_node_and_leaves_nothing() {
         "holds no key",
     );
     ends(&format!("{settings} --data /dev/null/a"), 1, "PROBLEM  disk");
+    let free = free_address();
+    ends(
+        &format!("{doctor} {free} --metrics-listen {free}"),
+        1,
+        "PROBLEM  metrics_listen",
+    );
     assert!(!place.data().exists());
 }
 

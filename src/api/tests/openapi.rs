@@ -209,6 +209,21 @@ async fn every_example_works() {
     assert!(sent > 50, "{sent}");
 }
 
+/// `send` compares each answer with the document.
+#[tokio::test]
+async fn the_refusal_of_an_unknown_parameter_is_described_for_every_call() {
+    let unknown = Parameter::query("unknown", FieldKind::Boolean, "", "true");
+    let (app, _readiness) = app_with(has(clearing()));
+    for call in routes().calls.into_iter().filter(|call| call.has_problems()) {
+        assert_eq!(
+            send(&app, example(call, &[&unknown], "")).await.status,
+            400,
+            "{}",
+            call.id
+        );
+    }
+}
+
 #[test]
 fn the_original_calls_are_described_with_all_their_fields() {
     let callback = forms::CALLBACK.names().map(|name| format!("callback.{name}"));

@@ -16,6 +16,7 @@ use sha2::{Digest, Sha256};
 use crate::cli::client;
 use crate::cli::exit::{Complaint, Exit, usage};
 use crate::core::backup::{BackupPart, Inventory};
+use crate::identity::DataDirectory;
 use crate::limits::PEER_MESSAGE_BYTES_MAX;
 
 pub(super) const FORMAT: u32 = 1;
@@ -67,6 +68,9 @@ pub(super) struct Location {
 impl Location {
     pub(super) fn open(text: &str) -> anyhow::Result<Self> {
         let store: Box<dyn ObjectStore> = match text.split_once("://") {
+            None if text.starts_with("s3:") => {
+                return Err(usage(format!("{text}: write s3://BUCKET/PATH, with two slashes")));
+            }
             None => Box::new(
                 LocalFileSystem::new_with_prefix(text)
                     .map_err(|_| no_backup(text))?
@@ -97,7 +101,12 @@ impl Location {
 
     /// A location for a new backup.
     pub(super) async fn create(text: &str) -> anyhow::Result<Self> {
-        if !text.contains("://") {
+        if DataDirectory::is_in(text.as_ref()) {
+            return Err(usage(format!(
+                "{text} is the data directory of a node: keep backups elsewhere"
+            )));
+        }
+        if !text.contains("://") && !text.starts_with("s3:") {
             std::fs::create_dir_all(text).with_context(|| format!("cannot make {text}"))?;
         }
         let location = Self::open(text)?;
@@ -159,7 +168,9 @@ impl Location {
 
     /// The library's text has all causes already.
     fn failed(&self, error: &object_store::Error) -> anyhow::Error {
-        let next = if self.text.starts_with("s3://") {
+        let next = if matches!(error, object_store::Error::AlreadyExists { .. }) {
+            "another backup was made there meanwhile: give each a location of its own"
+        } else if self.text.starts_with("s3://") {
             "check the bucket, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT; http needs AWS_ALLOW_HTTP=true"
         } else {
             "check the permissions and the free space of the directory"

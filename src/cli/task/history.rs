@@ -38,7 +38,7 @@ const FIRES: Listing = Listing {
         Column::wide("attempts made", attempts),
     ],
     id: "fire_id",
-    if_empty: "no fires yet: 'xcron task explain' has the next due time",
+    if_empty: "no fires yet that have ended: 'xcron task explain' has open ones and the next due time",
 };
 
 impl History {
