@@ -292,16 +292,18 @@ rolling_restart() {
 
 # Sets BEFORE to the program of the previous commit. Builds it if the caller names none.
 find_before() {
-    local tree=target/before/tree
+    local tree=target/before/tree release
+    # Before the first release, the previous commit.
+    release=$(git describe --tags --abbrev=0 2>/dev/null || git rev-parse --short HEAD~1)
     BEFORE=${XCRON_BEFORE:-}
-    note "beside ${BEFORE:-$(git describe --tags --abbrev=0)}"
+    note "beside ${BEFORE:-$release}"
     if [ -n "$BEFORE" ]; then
         command -v "$BEFORE" >/dev/null || give_up "XCRON_BEFORE=$BEFORE is no program"
         return
     fi
     BEFORE=$PWD/target/before/xcron
     rm -rf "$tree" && mkdir -p "$tree"
-    git archive "$(git describe --tags --abbrev=0)" | tar -x -C "$tree"
+    git archive "$release" | tar -x -C "$tree"
     # In the same target folder, so that the dependencies are built already. Afterwards the current program is built again.
     CARGO_TARGET_DIR=$PWD/target cargo build --release --locked --quiet --manifest-path "$tree/Cargo.toml" >&2 ||
         give_up 'the latest release does not build'
