@@ -157,6 +157,10 @@ fn responses(call: &Call, schemas: &mut SchemaGenerator) -> Value {
         });
         refused.into_iter().collect()
     };
+    responses.insert(
+        "431".to_owned(),
+        json!({"description": "The head of the request is too large"}),
+    );
     for answer in call.answers {
         responses.insert(answer.status.to_string(), response(answer, schemas));
     }
