@@ -70,7 +70,6 @@ fn lost(run: &Run<'_>, facts: &Facts<'_>, loads: &Loads<'_>) -> Option<String> {
             || facts.is_deleted_by(promised_us)
             || facts.is_stopped_by(promised_us)
             || may_be_unknown(run, task, due_us, promised_us)
-            || (due_us <= create.to_us && was_claimed(run, facts, due_ms, create.to_us))
             || may_be_passed_over(run, facts, task, due_ms, promised_us)
             || is_attempted_through(run, facts, due_ms, dues.get(place + 1).copied())
             || loads.keep_waiting(&task.url, due_us, promised_us, run.history.ended_us);
@@ -137,14 +136,6 @@ fn may_be_passed_over(run: &Run<'_>, facts: &Facts<'_>, task: &Task, due_ms: u64
 /// With a fault nearby, an at-most-once fire may be skipped although no target has received it.
 fn may_be_unknown(run: &Run<'_>, task: &Task, due_us: u64, promised_us: u64) -> bool {
     task.at_most_once && !run.is_fault_free(due_us.saturating_sub(NEAR_US), promised_us)
-}
-
-/// The fire was claimed while the task was at most once, and a fault came before the update that ended this. It may have been sent, so it
-/// is recorded as unknown.
-fn was_claimed(run: &Run<'_>, facts: &Facts<'_>, due_ms: u64, updated_us: u64) -> bool {
-    let is_its = |outcome: &Outcome| outcome.fire.due_ms == due_ms && outcome.reason == Reason::Unknown;
-    let was_once = |earlier: &&Task| may_be_unknown(run, earlier, true_us(due_ms), updated_us);
-    facts.contents().iter().any(was_once) && facts.stored.is_some_and(|(_, state)| state.outcomes.iter().any(is_its))
 }
 
 /// The time by which the attempt for a due time must begin.
