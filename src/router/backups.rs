@@ -56,11 +56,6 @@ pub struct BackupViews {
 
 impl BackupViews {
     pub(super) async fn first(&self, groups: &Groups, group: &Group) -> Result<BackupPage, Refusal> {
-        if self.views.lock().len() >= VIEWS_MAX {
-            return Err(Refusal::Failed(format!(
-                "{VIEWS_MAX} other backups are reading from its node"
-            )));
-        }
         let view = group.backup_view().await.ok_or(Refusal::NotLeader(None))?;
         self.read(groups, view, Vec::new()).await
     }
@@ -68,6 +63,16 @@ impl BackupViews {
     pub(super) async fn next(&self, groups: &Groups, cursor: &BackupCursor) -> Result<BackupPage, Refusal> {
         let view = self.views.lock().remove(cursor).ok_or(Refusal::NotLeader(None))?;
         self.read(groups, view, cursor.from.clone()).await
+    }
+
+    /// The view that has waited longest makes room: its backup was probably abandoned. If not, it reads the group again.
+    fn keep(&self, cursor: BackupCursor, view: BackupView) {
+        let mut views = self.views.lock();
+        views.insert(cursor, view);
+        if views.len() > VIEWS_MAX {
+            let oldest = views.keys().map(|cursor| cursor.number).min();
+            views.retain(|cursor, _| Some(cursor.number) != oldest);
+        }
     }
 
     async fn read(&self, groups: &Groups, view: BackupView, from: Vec<u8>) -> Result<BackupPage, Refusal> {
@@ -81,7 +86,7 @@ impl BackupViews {
             from,
         });
         if let Some(cursor) = next.clone() {
-            self.views.lock().insert(cursor.clone(), view);
+            self.keep(cursor.clone(), view);
             let views = Arc::downgrade(&self.views);
             tokio::spawn(async move {
                 tokio::time::sleep(VIEW_KEPT).await;

@@ -126,6 +126,11 @@ async fn the_parts_of_a_group_are_of_one_moment() {
     let node = place.node().set("groups", 1).start().await;
     let mut client = node.client();
     fill(&mut client, "http://127.0.0.1:9/").await;
+    // Abandoned backups hold up no other.
+    for _ in 0..20 {
+        let reply = client.request(Method::GET, "/v1/backup?group=0", "").await;
+        assert_eq!(reply.expect("an answer").status, 200);
+    }
     let (mut check, mut parts) = (BackupCheck::default(), 0);
     let mut paths = vec!["/v1/backup".to_owned(), "/v1/backup?group=0".to_owned()];
     while let Some(path) = paths.pop() {
@@ -169,6 +174,14 @@ async fn nothing_is_written_over_and_no_damaged_backup_is_used() {
     ends(&create, 4, "has a backup already");
     node.kill();
     ends(&restore, 1, "is not empty");
+    let manifest = fs::read_to_string(path.join("manifest.json")).expect("there");
+    for (text, code, told) in [
+        (manifest.replace(r#"_at": "2"#, r#"_at": "3"#), 1, "is damaged"),
+        (manifest, 0, "verified"),
+    ] {
+        fs::write(path.join("manifest.json"), text).expect("writable");
+        ends(&verify, code, told);
+    }
     let part = fs::read_dir(path.join("parts"))
         .expect("there")
         .flatten()

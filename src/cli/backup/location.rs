@@ -37,6 +37,14 @@ pub(super) struct Manifest {
     pub parts: Vec<String>,
 }
 
+/// The file of a manifest.
+#[derive(Serialize, Deserialize)]
+struct Checked<M> {
+    #[serde(flatten)]
+    manifest: M,
+    checksum: String,
+}
+
 impl Manifest {
     pub(super) fn describes(&self, found: Inventory) -> bool {
         (self.tasks, self.pending) == (found.tasks, found.pending) && self.digest == format!("{:032x}", found.digest)
@@ -131,7 +139,8 @@ impl Location {
     }
 
     pub(super) async fn finish(&self, manifest: &Manifest) -> anyhow::Result<()> {
-        let file = serde_json::to_vec_pretty(manifest)?;
+        let checksum = checksum(&serde_json::to_vec(manifest)?);
+        let file = serde_json::to_vec_pretty(&Checked { manifest, checksum })?;
         let written = self
             .store
             .put_opts(&MANIFEST.into(), file.into(), PutMode::Create.into())
@@ -141,10 +150,17 @@ impl Location {
 
     pub(super) async fn manifest(&self) -> anyhow::Result<Manifest> {
         let file = self.read(MANIFEST).await?.ok_or_else(|| no_backup(&self.text))?;
-        let manifest: Manifest = serde_json::from_slice(&file).with_context(|| format!("{MANIFEST} is damaged"))?;
+        let Checked::<Manifest> {
+            manifest,
+            checksum: stored,
+        } = serde_json::from_slice(&file).with_context(|| format!("{MANIFEST} is damaged"))?;
         ensure!(
             manifest.format == FORMAT,
             "a later release has made this backup: use that one"
+        );
+        ensure!(
+            stored == checksum(&serde_json::to_vec(&manifest)?),
+            "{MANIFEST} is damaged: its checksum is wrong"
         );
         Ok(manifest)
     }
