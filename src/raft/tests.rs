@@ -120,12 +120,9 @@ async fn a_transfer_waits_for_callbacks_unless_it_is_forced() {
     let cluster = Cluster::start(3, 3).await;
     let group = cluster.copy(1);
     let fire = group.begin_fire();
-    assert!(
-        group
-            .transfer_leadership(2, SHORT, TransferMode::Opportunistic)
-            .await
-            .is_err()
-    );
+    let transfer = group.transfer_leadership(2, SHORT, TransferMode::Opportunistic);
+    let (tried, fires_meanwhile) = tokio::join!(biased; transfer, async { group.may_fire() });
+    assert!(tried.is_err() && fires_meanwhile);
     assert!(group.leads().is_some() && group.may_fire(), "it still leads and fires");
     let cut = tokio::time::timeout(
         SHORT,

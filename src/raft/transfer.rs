@@ -86,6 +86,11 @@ impl Group {
             let moment = tokio::time::timeout(DRAIN_TIMEOUT, self.0.fires.none()).await;
             moment.map_err(|_| in_flight())?;
         }
+        if mode == TransferMode::Opportunistic {
+            // Beside a slow callback the pause would be in vain, and would make all other tasks of the group late.
+            let settled = tokio::time::timeout(drain_timeout, self.fires_settled()).await;
+            settled.map_err(|_| in_flight())?;
+        }
         let _pause = PauseGuard::begin(self);
         if tokio::time::timeout(drain_timeout, self.0.fires.none()).await.is_err() && mode != TransferMode::Forced {
             return Err(in_flight());
