@@ -9,6 +9,7 @@ Usage: scripts/goals.py CASE...
   steady     500 and 5,000 tasks a second on one node and on three: latency of creates, and lateness
   burst      20,000 tasks that are due in one second
   million    a million of them
+  overload   2,000 fires a second alone, beside single creates on 2,000 connections, and beside batches on 240
   slow       creates with a sync that takes 4 ms
   kill       one of three nodes is killed under load; five times
   rate       a flow of 100 callbacks a second on three nodes, each of which is killed once
@@ -254,6 +255,26 @@ def million():
     burst(1_000_000, 25)
 
 
+def overload():
+    """The node is at its limit with a tenth of these connections. The flood's clients give way, as if they were on another machine."""
+
+    def flood(options):
+        os.nice(5)
+        cluster.bench(f"--pending --spread 86400 {options}")
+
+    with Cluster() as cluster:
+        cluster.found(1)
+        for seconds, options in ((8, None), (12, "-n 250000 -c 2000"), (70, "-n 4000000 --batch 1000 -c 240")):
+            with ThreadPoolExecutor() as pool:
+                fired = pool.submit(cluster.bench, f"-n {2_000 * seconds} --batch 1000 -c 4 --delay 4 --spread {seconds} --exact")
+                time.sleep(3)
+                if options:
+                    pool.submit(flood, options).result()
+                fired.result()
+        print(f"at most {cluster.memory_mb('VmHWM')} MB")
+        cluster.probes()
+
+
 def slow():
     benches(1, "-n 100000 --pending -c 256")
     with Cluster() as cluster:
@@ -388,7 +409,10 @@ def lists():
         cluster.probes()
 
 
-CASES = {case.__name__: case for case in (one, three, batch, steady, burst, million, slow, kill, rate, join, idle, nine, pending, lists)}
+CASES = {
+    case.__name__: case
+    for case in (one, three, batch, steady, burst, million, overload, slow, kill, rate, join, idle, nine, pending, lists)
+}
 
 if __name__ == "__main__":
     if not sys.argv[1:] or any(case not in CASES for case in sys.argv[1:]):

@@ -193,12 +193,20 @@ impl Placement {
                 Step::TransferLeadership(_) => hand_overs += 1,
                 Step::SetVoters { .. } | Step::FinishChange | Step::RemoveLearner(_) => {}
             }
-            self.stepping.insert(group.id(), step.clone());
-            self.steps.spawn(async move {
-                let taken = tokio::time::timeout(STEP, take(&group, &step, mode, &standing)).await;
-                (group.id(), step, mode, taken)
-            });
+            self.begin(group, step, mode, standing);
         }
+    }
+
+    fn begin(&mut self, group: Group, step: Step, mode: TransferMode, standing: Standing) {
+        let (clock, metrics) = (self.parts.clock.clone(), self.parts.groups.metrics().clone());
+        self.stepping.insert(group.id(), step.clone());
+        self.steps.spawn(async move {
+            let began = clock.monotonic();
+            let taken = tokio::time::timeout(STEP, take(&group, &step, mode, &standing)).await;
+            let result = if matches!(taken, Ok(Ok(()))) { "done" } else { "failed" };
+            metrics.moves.observe(result, clock.monotonic().saturating_sub(began));
+            (group.id(), step, mode, taken)
+        });
     }
 
     /// What a change of the group's voters is judged by.

@@ -86,6 +86,21 @@ pub trait Tasks: Send + Sync + 'static {
     /// Does many creates and deletes, each with its own result, in their order. Those of one task are done one after the other.
     fn write_all<'r>(&'r self, requests: &'r [Request]) -> BoxFuture<'r, Vec<CallResult<Written>>>;
 
+    /// How long a batch should wait for each of its writes, so that this node's store catches up.
+    fn pause_per_write(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
+
+    /// Whether fires are being attempted or recorded on this node.
+    fn is_firing(&self) -> bool {
+        false
+    }
+
+    /// Whether some group has no leader that this node knows.
+    fn lacks_leader(&self) -> bool {
+        false
+    }
+
     /// Reads a task. A deleted task is not found.
     fn read(&self, id: TaskId, consistency: Consistency) -> BoxFuture<'_, CallResult<TaskView>>;
 

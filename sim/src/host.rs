@@ -327,6 +327,7 @@ fn basics(clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>) -> Basics {
     Basics {
         secret: Arc::default(),
         audit: xcron::api::Audit::default(),
+        api_runtime: None,
         clock,
         entropy,
         metrics: Arc::default(),

@@ -15,6 +15,10 @@ declare! {
         duration: Histograms = "api_duration_seconds", "call", API_SECONDS;
         /// Open connections to the API.
         connections: Gauge = "api_connections";
+        /// Requests whose answer has not begun.
+        in_flight: Gauge = "api_requests_in_flight";
+        /// Time for which batches were held back for the store, in milliseconds.
+        batch_pause_ms: Counter = "api_batch_pause_ms";
         /// Requests refused for their token, their origin or a limit, by HTTP status.
         refusals: Counters = "api_refusals", "status";
         /// When the certificate of the API expires, in seconds since the Unix epoch; 0 without TLS.
@@ -24,13 +28,17 @@ declare! {
     }
 }
 
+const REFUSALS: [&str; 3] = ["401", "403", "429"];
+
 impl Metrics {
+    /// A rate misses the first count of a series that was not there before.
+    pub(super) fn show_refusals(&self) {
+        drop(REFUSALS.map(|status| self.refusals.of(status)));
+    }
+
     /// Counts an answer if it is such a refusal. Most of them come before any handler.
     pub(super) fn note_status(&self, status: StatusCode) {
-        if let Some(label) = ["401", "403", "429"]
-            .into_iter()
-            .find(|label| *label == status.as_str())
-        {
+        if let Some(label) = REFUSALS.into_iter().find(|label| *label == status.as_str()) {
             self.refusals.inc(label);
         }
     }

@@ -118,6 +118,7 @@ impl fmt::Debug for ServerParts {
 /// connections immediately.
 pub async fn serve<L: Listen>(mut listener: L, parts: ServerParts, shutdown: impl Future<Output = ()> + Send) {
     let limits = parts.limits;
+    parts.metrics.show_refusals();
     let slots = Slots::new(usize::try_from(limits.connections_max).unwrap_or(usize::MAX));
     let tls = parts.certificate.clone().map(tls::acceptor);
     let (stop, stopping) = watch::channel(());
@@ -337,6 +338,7 @@ fn service(
         request.extensions_mut().insert(context.clone());
         let (mut app, metrics) = (app.clone(), metrics.clone());
         Box::pin(async move {
+            let _counted = metrics.in_flight.hold();
             let mut answer = match refused {
                 Some(refused) => refused,
                 None => match app.call(request.map(Body::new)).await {

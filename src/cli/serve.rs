@@ -93,17 +93,27 @@ fn start(mut config: Config, until_stdin_ends: bool) -> anyhow::Result<()> {
         warn!(variable, "no setting has this variable: it is ignored");
     }
     let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(cores.max(WORKER_THREADS_MIN))
-        .enable_all()
-        .build()
-        .context("cannot start threads")?;
-    let result = runtime.block_on(serve(config, until_stdin_ends));
-    runtime.shutdown_timeout(BLOCKING_END_TIMEOUT);
+    let start = |name: &str| {
+        tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(cores.max(WORKER_THREADS_MIN))
+            .thread_name(name)
+            .enable_all()
+            .build()
+            .context("cannot start threads")
+    };
+    // However many requests wait, fires and heartbeats do not queue behind them: doc/decisions/036-overload.md.
+    let (runtime, api_runtime) = (start("xcron-node")?, start("xcron-api")?);
+    let basics = Basics {
+        api_runtime: Some(api_runtime.handle().clone()),
+        ..Basics::of_this_machine()
+    };
+    let result = runtime.block_on(serve(config, basics, until_stdin_ends));
+    api_runtime.shutdown_timeout(BLOCKING_END_TIMEOUT / 2);
+    runtime.shutdown_timeout(BLOCKING_END_TIMEOUT / 2);
     result
 }
 
-async fn serve(config: Config, until_stdin_ends: bool) -> anyhow::Result<()> {
+async fn serve(config: Config, basics: Basics, until_stdin_ends: bool) -> anyhow::Result<()> {
     let stop_timeout = Duration::from_millis(config.stop_timeout_ms);
     let signal = signals::stop(stop_timeout).context("cannot receive signals")?;
     let shutdown = async {
@@ -132,7 +142,7 @@ async fn serve(config: Config, until_stdin_ends: bool) -> anyhow::Result<()> {
         let _ = print(&greeting);
         systemd::ready();
     };
-    let (basics, (waiting, shown)) = (Basics::of_this_machine(), node::waiting());
+    let (waiting, shown) = node::waiting();
     tokio::spawn(systemd::report(basics.metrics.fire.rounds.clone()));
     let open = async {
         let world = World::open(&config, &basics, waiting, api).await?;

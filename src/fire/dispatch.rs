@@ -178,12 +178,13 @@ impl Dispatcher {
     pub fn queue(&self, fires: impl Iterator<Item = (Target, Queued)>) {
         {
             let mut queues = self.0.queues.lock();
-            let mut is_wanted = false;
+            let mut throttled = 0;
             for (target, fire) in fires {
                 queues.push(target, fire);
-                is_wanted |= queues.needs_permit(target);
+                throttled += u64::from(queues.needs_permit(target));
             }
-            if is_wanted {
+            if throttled > 0 {
+                self.0.parts.metrics.throttled.add(throttled);
                 self.0.wanted.notify_one();
             }
         }

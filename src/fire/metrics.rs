@@ -59,6 +59,18 @@ declare! {
         refill: Histogram = "refill_duration_seconds", WORK_SECONDS;
         /// Rises about once a second while every group that is led here looks for due tasks.
         rounds: Counter = "fire_rounds";
+        /// Attempts after which another one was scheduled.
+        retries: Counter = "retries_scheduled";
+        /// Fires that had to wait for a permit of their flow.
+        throttled: Counter = "fires_throttled";
+        /// Attempts that were put off at the last look, since they would have been early.
+        early: Counter = "early_attempts_prevented";
+        /// Claims and outcomes that were rejected, since another leadership had begun.
+        stale: Counter = "stale_reports";
+        /// Due times that are held in memory.
+        window_entries: Gauge = "window_entries";
+        /// Tasks that are paused.
+        tasks_paused: Gauge = "tasks_paused";
     }
 }
 

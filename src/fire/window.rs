@@ -182,7 +182,7 @@ impl Window {
     }
 
     /// Entries held in memory: due times, busy tasks, and marks.
-    fn held_entries(&self) -> usize {
+    pub fn held_entries(&self) -> usize {
         self.lanes.held() + self.lanes.marks() + self.busy.len() + self.stale.len() + self.held
     }
 

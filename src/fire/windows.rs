@@ -151,6 +151,14 @@ impl Windows {
             .sum()
     }
 
+    /// Number of entries in memory, over all groups.
+    pub fn held_entries(&self) -> usize {
+        self.groups
+            .iter()
+            .filter_map(|group| group.with(|window| window.held_entries()))
+            .sum()
+    }
+
     /// Age of the oldest due time without an outcome, over all groups that this node leads, in milliseconds.
     pub fn behind_ms(&self, now_ms: u64) -> u64 {
         let oldest = self

@@ -30,6 +30,7 @@ impl Peers {
         let link_parts = LinkParts {
             parts,
             log: PeerLog::default(),
+            runtime: tokio::runtime::Handle::current(),
         };
         Self(Arc::new(Shared {
             link_parts: Arc::new(link_parts),

@@ -21,4 +21,6 @@ pub struct PeerParts {
 pub(super) struct LinkParts {
     pub parts: PeerParts,
     pub log: PeerLog,
+    /// Runs the connections. A client's request may open one, but heartbeats must not wait among requests.
+    pub runtime: tokio::runtime::Handle,
 }

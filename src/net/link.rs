@@ -105,7 +105,7 @@ impl Link {
         });
         drop(state);
         // This must happen without the lock: a runtime that is stopping drops the task here, and `Ending` takes the lock.
-        let task = tokio::spawn(run(ending, address)).abort_handle();
+        let task = link_parts.runtime.spawn(run(ending, address)).abort_handle();
         if let Some(active) = &mut self.state.lock().active {
             active.task = Some(task);
         }

@@ -75,13 +75,6 @@ impl Front {
             init: shown.init,
             entropy: basics.entropy.clone(),
         };
-        let limits = api::ServeLimits {
-            connections_max: config.connections_max,
-            header_timeout: Duration::from_millis(config.header_timeout_ms),
-            keep_alive: Duration::from_millis(config.keep_alive_ms),
-            // Longer than the router's own deadline, so that its answer can still be sent.
-            request_timeout: Duration::from_millis(config.request_timeout_ms) + ANSWER_GRACE,
-        };
         let (stop, stopped) = oneshot::channel::<()>();
         let is_loopback = config.listen.ip().to_canonical().is_loopback();
         let rules = api::AccessRules {
@@ -101,7 +94,7 @@ impl Front {
             access: access.clone(),
             certificate,
             bodies: api::Bodies::new(basics.clock.clone()),
-            limits,
+            limits: limits(config),
             metrics: basics.metrics.api.clone(),
             audit: basics.audit.clone(),
             clock: basics.clock.clone(),
@@ -125,7 +118,11 @@ impl Front {
         });
         let monitoring = OptionFuture::from(monitoring);
         let serving = api::serve(listeners.api, parts, async move { drop(stopped.await) });
-        let task = tokio::spawn(async move {
+        let runtime = basics
+            .api_runtime
+            .clone()
+            .unwrap_or_else(tokio::runtime::Handle::current);
+        let task = runtime.spawn(async move {
             tokio::select! {
                 () = serving => {}
                 Some(()) = monitoring => {}
@@ -150,5 +147,15 @@ impl Front {
     pub(super) fn stop(self) -> impl Future<Output = ()> {
         drop(self.stop);
         async move { drop(self.task.await) }
+    }
+}
+
+fn limits(config: &Config) -> api::ServeLimits {
+    api::ServeLimits {
+        connections_max: config.connections_max,
+        header_timeout: Duration::from_millis(config.header_timeout_ms),
+        keep_alive: Duration::from_millis(config.keep_alive_ms),
+        // Longer than the router's own deadline, so that its answer can still be sent.
+        request_timeout: Duration::from_millis(config.request_timeout_ms) + ANSWER_GRACE,
     }
 }

@@ -48,12 +48,15 @@ impl GaugeSources {
                 .filter(|member| !member.is_alive && !member.has_left)
                 .count(),
         );
-        node.store_bytes.set(
-            self.groups
-                .iter()
-                .next()
-                .map_or(0, |group| group.store().kv().table_bytes()),
+        node.store_bytes.set(self.groups.kv().table_bytes());
+        node.store_backlog.set(self.groups.kv().backlog());
+        node.nodes_draining.set(
+            view.members
+                .values()
+                .filter(|member| member.is_alive && member.facts.draining)
+                .count(),
         );
+        fire.window_entries.set(self.windows.held_entries());
         self.count_led(now_ms);
         self.metrics.encode()
     }
@@ -68,10 +71,10 @@ impl GaugeSources {
             .collect();
         fire.tasks_pending.set(led.iter().map(Group::pending).sum::<u64>());
         // A group that cannot be read stops the node by itself.
-        let failed = led
-            .iter()
-            .filter_map(|group| group.store().facet_count(Facet::Failed).ok());
-        fire.tasks_failed.set(failed.map(|count| count.tasks).sum::<u64>());
+        for (gauge, facet) in [(&fire.tasks_failed, Facet::Failed), (&fire.tasks_paused, Facet::Paused)] {
+            let counts = led.iter().filter_map(|group| group.store().facet_count(facet).ok());
+            gauge.set(counts.map(|count| count.tasks).sum::<u64>());
+        }
         let mut ahead = <[DueCount; 3]>::default();
         for group in &led {
             count_ahead(group, now_ms, AHEAD_ROWS_MAX / led.len(), &mut ahead);
@@ -79,7 +82,7 @@ impl GaugeSources {
         for (secs, count) in AHEAD_SECS.iter().zip(ahead) {
             fire.due_soon.of(&format!("{secs}s")).set(count.tasks);
         }
-        for gauges in [&node.generation, &node.applied_index, &node.voters] {
+        for gauges in [&node.generation, &node.applied_index, &node.voters, &node.learners] {
             gauges.clear();
         }
         for group in led.iter().take(GROUP_LABELS_MAX) {
@@ -88,7 +91,11 @@ impl GaugeSources {
                 .of(&label)
                 .set(group.leads().map_or(0, |lead| lead.generation));
             node.applied_index.of(&label).set(group.applied_index());
-            node.voters.of(&label).set(group.members().committed.len());
+            let members = group.members();
+            node.voters.of(&label).set(members.committed.len());
+            node.learners
+                .of(&label)
+                .set(members.members.len() - members.voters().len());
         }
     }
 }

@@ -24,6 +24,10 @@ declare! {
         replication_lag: Gauge = "replication_lag_entries";
         /// Nodes that are silent and have not left in order.
         nodes_dead: Gauge = "nodes_dead";
+        /// Live nodes whose groups are moving away.
+        nodes_draining: Gauge = "nodes_draining";
+        /// How far the store's merges are behind: above 0 batches are slowed down, and at 12 creates are refused.
+        store_backlog: Gauge = "store_backlog";
         /// Bytes of the store's tables, without logs.
         store_bytes: Gauge = "store_bytes";
         /// Times that a secret, certificate or file of credentials could not be used when it was read again.
@@ -36,6 +40,8 @@ declare! {
         applied_index: Gauges = "group_applied_index", "group";
         /// Their voters.
         voters: Gauges = "group_voters", "group";
+        /// Their learners.
+        learners: Gauges = "group_learners", "group";
     }
 }
 

@@ -60,6 +60,7 @@ impl World<TcpListener> {
             metrics,
             secret: known_secret,
             audit,
+            ..
         } = basics.clone();
         let header_keys = secret::header_keys(config)?;
         let data = open_data(config, clock.as_ref())?;

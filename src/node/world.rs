@@ -34,6 +34,8 @@ pub struct Basics {
     pub secret: Arc<OnceLock<ClusterSecret>>,
     /// Who has changed something. It has a file as soon as the data directory is open.
     pub audit: Audit,
+    /// Answers the clients; `None`: the runtime of the node does.
+    pub api_runtime: Option<tokio::runtime::Handle>,
 }
 
 impl Basics {
@@ -44,6 +46,7 @@ impl Basics {
             metrics: Arc::default(),
             secret: Arc::default(),
             audit: Audit::default(),
+            api_runtime: None,
         }
     }
 }

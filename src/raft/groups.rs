@@ -113,6 +113,15 @@ impl Groups {
         &self.parts().blocking
     }
 
+    pub fn metrics(&self) -> &Arc<crate::raft::Metrics> {
+        &self.parts().metrics
+    }
+
+    /// The store of all groups.
+    pub fn kv(&self) -> &Arc<dyn crate::store::Kv> {
+        &self.parts().kv
+    }
+
     /// This node.
     pub fn node(&self) -> NodeId {
         self.parts().node

@@ -1,7 +1,7 @@
 //! The metrics of the Raft groups of a node.
 
 use crate::metrics::buckets::{API_SECONDS, BATCH_COUNTS, LATENESS_SECONDS};
-use crate::metrics::{Counter, Histogram, declare};
+use crate::metrics::{Counter, Histogram, Histograms, declare};
 
 declare! {
     /// The metrics of the groups of a node.
@@ -22,5 +22,7 @@ declare! {
         proposal: Histogram = "proposal_duration_seconds", API_SECONDS;
         /// Time to send a snapshot and have it installed.
         snapshot: Histogram = "snapshot_duration_seconds", LATENESS_SECONDS;
+        /// Time for a change of a group's members or leader, by result.
+        moves: Histograms = "group_move_seconds", "result", LATENESS_SECONDS;
     }
 }

@@ -263,6 +263,10 @@ fn last(refusal: Refusal, is_unknown: bool) -> Failed {
             limit: LIMIT,
             retry_after_ms: RETRY_AFTER_MS,
         }),
+        Refusal::StoreBehind => Failed::NotDone(NotDone::TooMany {
+            limit: "store_backlog",
+            retry_after_ms: RETRY_AFTER_MS,
+        }),
         Refusal::DiskReserve => Failed::NotDone(NotDone::DiskReserve),
         Refusal::Quota(exceeded) => Failed::NotDone(NotDone::Quota(exceeded)),
         Refusal::Failed(why) => unavailable(&why),
@@ -276,6 +280,19 @@ fn unavailable(why: &str) -> Failed {
 }
 
 impl Tasks for Router {
+    fn is_firing(&self) -> bool {
+        self.0.replicas.groups().with_tasks().any(|group| group.has_fires())
+    }
+
+    fn lacks_leader(&self) -> bool {
+        !(0..self.0.replicas.groups().count().get()).all(|group| self.is_led(GroupId(group)))
+    }
+
+    fn pause_per_write(&self) -> Duration {
+        // It doubles with each step, so the rate settles where the store keeps up, on any disk.
+        Duration::from_micros((1 << self.0.replicas.groups().kv().backlog()) / 2)
+    }
+
     fn write(&self, request: Request) -> BoxFuture<'_, CallResult<Written>> {
         Box::pin(self.write(request))
     }

@@ -24,6 +24,8 @@ pub(super) enum Refusal {
     Rejected(Rejection),
     /// Not done: the namespace has or creates too many tasks.
     Quota(Exceeded),
+    /// Not done: what the leader's store can take before it has merged its files is reserved for deletes and fires.
+    StoreBehind,
 }
 
 impl Refusal {
@@ -31,7 +33,7 @@ impl Refusal {
     pub(super) fn is_final(&self) -> bool {
         match self {
             Self::Rejected(_) | Self::DiskReserve | Self::Quota(_) => true,
-            Self::NotLeader(_) | Self::Overloaded | Self::Unknown | Self::Failed(_) => false,
+            Self::NotLeader(_) | Self::Overloaded | Self::StoreBehind | Self::Unknown | Self::Failed(_) => false,
         }
     }
 }

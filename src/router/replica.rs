@@ -229,6 +229,7 @@ impl Replicas {
         Limits {
             release: self.0.hints.release(),
             takes_more: self.0.space.takes_more(),
+            is_store_behind: self.0.groups.kv().backlog() == crate::store::BACKLOG_FULL,
         }
     }
 
@@ -337,6 +338,7 @@ struct Limits {
     /// The newest release that all nodes can read.
     release: u16,
     takes_more: bool,
+    is_store_behind: bool,
 }
 
 impl Limits {
@@ -348,6 +350,9 @@ impl Limits {
         // Operations that end something are always allowed: the reserve is for them.
         if op.task().is_some() && !self.takes_more {
             return Err(Refusal::DiskReserve);
+        }
+        if op.task().is_some() && self.is_store_behind {
+            return Err(Refusal::StoreBehind);
         }
         Ok(())
     }

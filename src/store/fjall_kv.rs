@@ -1,4 +1,4 @@
-//! The store of the state on fjall. The only module that uses fjall.
+//! The store of the state on fjall. With `merger.rs`, the only module that uses fjall.
 //!
 //! One database per node, one keyspace per table, and one journal for all. A commit is not fsynced: see
 //! doc/decisions/001-log.md.
@@ -7,11 +7,10 @@ use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fjall::compaction::Leveled;
 use fjall::config::FilterPolicy;
 use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch, PersistMode, Readable};
 
@@ -20,6 +19,7 @@ use crate::store::creation::Creation;
 use crate::store::journal::{self, JournalError};
 use crate::store::key::Table;
 use crate::store::kv::{Kv, KvError, ReadKv, Row, Write};
+use crate::store::merger::{self, Merger};
 use crate::store::write_back::WriteBack;
 
 /// Maximum size of the journal, in bytes. The journal is replayed at every start, so this determines how long a start takes.
@@ -30,12 +30,7 @@ const MEMTABLE_BYTES_MAX: u64 = 16 << 20;
 /// After so many requests to seal a full table, the worker counts as busy.
 const SEAL_REQUESTS_MAX: u64 = 8;
 
-/// New files of a table are merged when there are this many. Keys are hashes, so each merge rewrites the whole next level. At 20,
-/// fjall slows writes down.
-const MERGED_AT_ONCE: u8 = 12;
-
-/// Threads that write and merge fjall's files. With more than one, the first does not merge: it spins as long as another one does and
-/// more merges wait (a quarter of the store's CPU time while many tasks are created, doc/testing.md).
+/// Threads of fjall. They only write memory to the disk: see `merger.rs`.
 const WORKERS: usize = 1;
 
 /// Smallest number of open table files that fjall accepts.
@@ -53,6 +48,9 @@ pub const OPENING_THREAD: &str = "xcron-open";
 /// A fjall database.
 pub struct FjallKv {
     path: PathBuf,
+    merger: Merger,
+    /// Every create asks for the backlog. The tables, whose locks are held during syncs, are only asked while there is one.
+    has_backlog: AtomicBool,
     database: Database,
     tables: [Keyspace; Table::ALL.len()],
     /// Number of rows that were removed since the start.
@@ -136,6 +134,8 @@ impl FjallKv {
         creation.map_or(Ok(()), Creation::finish).map_err(refused)?;
         Ok(Self {
             path: path.to_owned(),
+            merger: Merger::start(database.clone(), tables.to_vec()).map_err(refused)?,
+            has_backlog: AtomicBool::new(true),
             database,
             tables,
             removed: AtomicU64::new(0),
@@ -165,6 +165,12 @@ impl FjallKv {
         Ok(())
     }
 
+    fn measure_backlog(&self) -> usize {
+        let backlog = self.tables.iter().map(merger::backlog).max().unwrap_or(0);
+        self.has_backlog.store(backlog > 0, Ordering::Relaxed);
+        backlog
+    }
+
     fn table(&self, table: Table) -> &Keyspace {
         &self.tables[table as usize]
     }
@@ -174,7 +180,7 @@ impl FjallKv {
 fn options(table: Table) -> KeyspaceCreateOptions {
     let options = KeyspaceCreateOptions::default()
         .max_memtable_size(MEMTABLE_BYTES_MAX)
-        .compaction_strategy(Arc::new(Leveled::default().with_l0_threshold(MERGED_AT_ONCE)));
+        .compaction_strategy(merger::left_to_merger());
     match table {
         // It is only scanned, and a scan uses no filter.
         Table::Due => options.filter_policy(FilterPolicy::disabled()),
@@ -200,6 +206,7 @@ impl ReadKv for FjallKv {
 
 impl Kv for FjallKv {
     fn commit(&self, mut writes: Vec<Write>) -> Result<(), KvError> {
+        self.merger.check().map_err(|error| translate(&self.path, error))?;
         // Neighbours take the same way through a table's memory, which is then in the processor's cache.
         writes.sort_by(|one, other| (one.table, &one.key).cmp(&(other.table, &other.key)));
         let batch = OwnedWriteBatch::with_capacity(self.database.clone(), writes.len());
@@ -215,6 +222,7 @@ impl Kv for FjallKv {
             }
         }
         let committed = batch.commit().and_then(|()| self.seal_full_tables());
+        self.measure_backlog();
         committed.map_err(|error| translate(&self.path, &error))
     }
 
@@ -229,10 +237,19 @@ impl Kv for FjallKv {
     }
 
     fn check(&self) -> Result<(), KvError> {
+        self.merger.check().map_err(|error| translate(&self.path, error))?;
         // This call reports an earlier failure without a write. It only passes buffered data to the operating system,
         // without a sync.
         let checked = self.database.persist(PersistMode::Buffer);
         checked.map_err(|error| translate(&self.path, &error))
+    }
+
+    fn backlog(&self) -> usize {
+        if self.has_backlog.load(Ordering::Relaxed) {
+            self.measure_backlog()
+        } else {
+            0
+        }
     }
 
     fn removed(&self) -> u64 {
@@ -353,6 +370,7 @@ fn is_refusal(error: &fjall::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::BACKLOG_FULL;
 
     const ROWS: u64 = 2_000;
 
@@ -378,6 +396,8 @@ mod tests {
             .expect("it is created");
         let kv = FjallKv {
             tables: Table::ALL.map(|table| database.keyspace(table.name(), || options(table)).expect("a table")),
+            merger: Merger::start(database.clone(), Vec::new()).expect("a thread"),
+            has_backlog: AtomicBool::new(false),
             database,
             path: directory.path().to_owned(),
             removed: AtomicU64::new(0),
@@ -389,6 +409,35 @@ mod tests {
                 .expect("it is written");
         }
         assert_eq!(kv.table(Table::Task).sealed_memtable_count(), 2, "of 40 MB");
+        assert_eq!(kv.backlog(), BACKLOG_FULL / 2);
+    }
+
+    #[test]
+    fn unmerged_files_are_a_backlog_that_ends_without_further_commits() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let mut kv = FjallKv::open(directory.path(), 1 << 20, 100).expect("it opens");
+        // As if the merge of another table took long.
+        kv.merger = Merger::start(kv.database.clone(), Vec::new()).expect("a thread");
+        let rows = |value: usize| {
+            [0, ROWS]
+                .map(|row| write(row, Some(value.to_be_bytes().to_vec())))
+                .into()
+        };
+        let last = (0..=merger::NEW_FILES_MAX + 1).find(|file| {
+            kv.table(Table::Task).rotate_memtable_and_wait().expect("it is written");
+            kv.commit(rows(*file)).expect("commits go on");
+            assert!(*file > usize::from(merger::MERGED_AT_ONCE) || kv.backlog() == 0);
+            kv.backlog() == BACKLOG_FULL
+        });
+        let last = last.expect("fjall's worker does not merge");
+        kv.merger = Merger::start(kv.database.clone(), kv.tables.to_vec()).expect("a thread");
+        let has_ended = |_| {
+            std::thread::sleep(WRITE_OUT_POLL_INTERVAL);
+            kv.backlog() == 0
+        };
+        assert!((0..WRITE_OUT_POLLS_MAX).any(has_ended));
+        let row = kv.get(Table::Task, &ROWS.to_be_bytes()).expect("readable");
+        assert_eq!(row.as_deref(), Some(&last.to_be_bytes()[..]));
     }
 
     #[test]

@@ -10,6 +10,9 @@ use bytes::Bytes;
 
 use crate::store::key::Table;
 
+/// With a little more than this backlog, every commit would wait.
+pub const BACKLOG_FULL: usize = 12;
+
 /// A failed read or write. After it, the node acknowledges nothing more and stops.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KvError {
@@ -69,6 +72,10 @@ pub trait Kv: ReadKv + Debug + 'static {
     fn check(&self) -> Result<(), KvError>;
     /// Number of rows that were removed since the start. Always 0 for a store whose removed rows take no space.
     fn removed(&self) -> u64 {
+        0
+    }
+    /// How far the work in the background is behind the commits, from 0 to [`BACKLOG_FULL`].
+    fn backlog(&self) -> usize {
         0
     }
     /// Bytes of the tables on disk.

@@ -162,3 +162,60 @@ async fn systemd_is_told_and_the_log_has_the_ids_of_requests_and_fires() {
         assert!(ended.stderr.contains(&field), "{field}: {ended}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retries_pauses_and_permits_are_counted() {
+    let place = Place::new();
+    let node = place.node().start().await;
+    let mut client = node.client();
+    ends(
+        &format!("flow set paced --rate 100/s --api {}", node.address()),
+        0,
+        "paced",
+    );
+    let task = json!({"schedule": {"every": "1s"}, "flow": "paced", "callback": {"url": "http://127.0.0.1:9/"}});
+    for path in ["/v1/tasks/a", "/v1/tasks/b"] {
+        call(&mut client, Method::PUT, path, task.clone()).await;
+    }
+    call(&mut client, Method::POST, "/v1/tasks/b/pause", json!({})).await;
+    for name in [
+        "retries_scheduled_total",
+        "fires_throttled_total",
+        "tasks_paused",
+        "window_entries",
+        "api_requests_in_flight",
+    ] {
+        eventually(name, async || {
+            (client.count(&format!("xcron_{name}")).await > 0).then_some(())
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_are_answered_by_threads_of_their_own() {
+    let place = Place::new();
+    let node = place.node().start().await;
+    let written_bytes = || -> usize {
+        let threads = fs::read_dir(format!("/proc/{}/task", node.id()))
+            .expect("it runs")
+            .flatten();
+        let written = threads.filter_map(|thread| {
+            let read = |name| fs::read_to_string(thread.path().join(name)).ok();
+            read("comm").filter(|name| name == "xcron-api\n")?;
+            read("io")?
+                .lines()
+                .find_map(|line| line.strip_prefix("wchar: ")?.parse::<usize>().ok())
+        });
+        written.sum()
+    };
+    let page = node
+        .client()
+        .request(Method::GET, "/metrics", "")
+        .await
+        .expect("an answer");
+    eventually("they have written it", async || {
+        (written_bytes() >= page.body.len()).then_some(())
+    })
+    .await;
+}

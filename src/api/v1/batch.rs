@@ -3,7 +3,6 @@
 //! The answer begins at once, and has the results in the order of the items. `batch/input.rs` reads the items.
 
 use std::convert::Infallible;
-use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +14,6 @@ use futures_util::{StreamExt, stream};
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use schemars::JsonSchema;
 use serde::Serialize;
-use tokio::sync::Semaphore;
 
 use crate::api::call::{namespace, random_id, read_up_to, within};
 use crate::api::context::Context;
@@ -32,33 +30,12 @@ use crate::limits::BATCH_REQUEST_BYTES_MAX;
 use crate::router::{CallResult, Failed};
 
 use input::{Array, Input, Items, Lines};
+pub use places::BatchPlaces;
 
 mod input;
+mod places;
 
 const NDJSON: &str = "application/x-ndjson";
-/// Parts of batches that are written at the same time. One thread applies them, and other writes wait for it: some 7 ms for each.
-const WRITTEN_AT_ONCE: usize = 24;
-/// A part that takes longer than this waits for other nodes, and leaves its place to the next one.
-const PLACE_TIMEOUT: Duration = Duration::from_millis(250);
-
-/// The places for the batches of a node.
-#[derive(Debug)]
-pub struct BatchPlaces {
-    /// Only half of the processors read items. If all did, the loop of the groups could not run meanwhile: batches would move in step, and
-    /// the runtime and the apply thread would wait for each other in turns.
-    reading: Semaphore,
-    writing: Semaphore,
-}
-
-impl Default for BatchPlaces {
-    fn default() -> Self {
-        let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
-        Self {
-            reading: Semaphore::new(processors.div_ceil(2)),
-            writing: Semaphore::new(WRITTEN_AT_ONCE),
-        }
-    }
-}
 
 pub(super) static BATCH: Call = Call {
     id: "batch",
@@ -246,19 +223,17 @@ impl Work {
             items,
             reservation: _reservation,
         } = items;
-        let place = api.batches.writing.acquire().await;
+        let pause = api.tasks.pause_per_write() * u32::try_from(items.len()).unwrap_or(u32::MAX);
+        if !pause.is_zero() {
+            api.metrics
+                .batch_pause_ms
+                .add(pause.as_millis().try_into().unwrap_or(0));
+            tokio::time::sleep(pause).await;
+        }
+        let place = api.batches.to_write(api.tasks.is_firing()).await;
         drop(reading);
         let (requests, refused) = self.requests(items);
-        let write = async {
-            let mut written = std::pin::pin!(api.tasks.write_all(&requests));
-            // One that waits for a group without a leader does not hold up the others.
-            let soon = tokio::time::timeout(PLACE_TIMEOUT, &mut written).await;
-            drop(place);
-            match soon {
-                Ok(written) => written,
-                Err(_) => written.await,
-            }
-        };
+        let write = places::hold(place, || api.tasks.lacks_leader(), api.tasks.write_all(&requests));
         let mut written = std::pin::pin!(within(limit, write));
         let written = loop {
             tokio::select! {

@@ -144,8 +144,11 @@ fn complete_cancelled(state: &mut TaskState, settle: &Settle, node: NodeId, log_
 /// The final verdict after an attempt, or the time of the next attempt as the error.
 fn verdict(settle: &Settle, is_claimed: bool, is_full: bool) -> Result<Verdict, u64> {
     match settle.result {
-        // The request of a claimed fire is sent once at most, even if its leader asks for a retry.
-        AttemptResult::Retry { .. } if is_claimed && settle.is_sent => Ok(Verdict::Failed),
+        // The request of a claimed fire is sent once at most, even if its leader asks for a retry. After an unknown result it only
+        // asks if the task is no longer at most once.
+        AttemptResult::Retry { .. } if is_claimed && settle.is_sent && settle.reason != Reason::Unknown => {
+            Ok(Verdict::Failed)
+        }
         AttemptResult::Retry { .. } if is_full => Ok(Verdict::Failed),
         AttemptResult::Retry { at_ms } => Err(at_ms),
         AttemptResult::Delivered | AttemptResult::DeliveredLast => Ok(Verdict::Delivered),

@@ -91,8 +91,8 @@ impl Dispatcher {
                 return Err(Requeue);
             }
         }
-        // Other tasks wait for their turn too.
-        Err(Requeue)
+        // Other tasks wait for their turn too. This one goes to the end of the queue, without a pause.
+        Ok(Made::nothing(Then::Defer(0)))
     }
 
     /// Whether the attempt may start: returns the current time, or what happens to the task instead. Claims an at-most-once fire.
@@ -154,6 +154,7 @@ impl Dispatcher {
         }
         let now_ms = self.0.parts.trusted_clock.wall_ms().ok_or(Blocked::Unsure)?;
         if now_ms < attempt.not_before_ms {
+            self.0.parts.metrics.early.inc();
             return Err(Blocked::Early);
         }
         // The lease is checked last: without it another node may be firing this task already.

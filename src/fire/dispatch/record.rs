@@ -77,6 +77,9 @@ impl Dispatcher {
         if !matches!(result, AttemptResult::Delivered | AttemptResult::DeliveredLast) {
             parts.metrics.failures.inc(settle.reason.label());
         }
+        if matches!(result, AttemptResult::Retry { .. }) {
+            parts.metrics.retries.inc();
+        }
         log_span(task, &settle);
         self.log_failure(task, &settle);
         settle
@@ -95,8 +98,16 @@ impl Dispatcher {
     pub(super) fn unknown(&self, fire: Queued, task: &Fired, claimed: &LiveFire) -> Settle {
         let claimed = DueAttempt::of(claimed, &task.state);
         let at_ms = self.0.parts.trusted_clock.best_ms();
+        let result = if task.is_once {
+            AttemptResult::Unknown
+        } else {
+            // An update has made the task at least once since the claim.
+            AttemptResult::Retry {
+                at_ms: at_ms.max(claimed.not_before_ms),
+            }
+        };
         let settle = Settle {
-            result: AttemptResult::Unknown,
+            result,
             is_sent: true,
             ..report_of(fire, task, claimed, Reason::Unknown, at_ms)
         };
@@ -237,7 +248,12 @@ impl Dispatcher {
     async fn record(&self, group: &Group, fire: Queued, op: &Op<'_>) -> Option<Reply> {
         loop {
             match group.propose_waiting(op).await {
-                Ok(reply) => return Some(reply),
+                Ok(reply) => {
+                    if reply == Reply::Stale {
+                        self.0.parts.metrics.stale.inc();
+                    }
+                    return Some(reply);
+                }
                 Err(error @ (ProposeError::NotLeader | ProposeError::Unknown | ProposeError::Overloaded)) => {
                     tracing::debug!(task = ?fire.key, %error, "a claim or an outcome was not recorded");
                 }

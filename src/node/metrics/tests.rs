@@ -36,6 +36,10 @@ HELP xcron_replication_lag_entries Log entries that the slowest copy of a group 
 TYPE xcron_replication_lag_entries gauge
 HELP xcron_nodes_dead Nodes that are silent and have not left in order.
 TYPE xcron_nodes_dead gauge
+HELP xcron_nodes_draining Live nodes whose groups are moving away.
+TYPE xcron_nodes_draining gauge
+HELP xcron_store_backlog How far the store's merges are behind: above 0 batches are slowed down, and at 12 creates are refused.
+TYPE xcron_store_backlog gauge
 HELP xcron_store_bytes Bytes of the store's tables, without logs.
 TYPE xcron_store_bytes gauge
 HELP xcron_reload_failures Times that a secret, certificate or file of credentials could not be used when it was read again.
@@ -82,12 +86,28 @@ HELP xcron_refill_duration_seconds Time to read the next part of a due index.
 TYPE xcron_refill_duration_seconds histogram
 HELP xcron_fire_rounds Rises about once a second while every group that is led here looks for due tasks.
 TYPE xcron_fire_rounds counter
+HELP xcron_retries_scheduled Attempts after which another one was scheduled.
+TYPE xcron_retries_scheduled counter
+HELP xcron_fires_throttled Fires that had to wait for a permit of their flow.
+TYPE xcron_fires_throttled counter
+HELP xcron_early_attempts_prevented Attempts that were put off at the last look, since they would have been early.
+TYPE xcron_early_attempts_prevented counter
+HELP xcron_stale_reports Claims and outcomes that were rejected, since another leadership had begun.
+TYPE xcron_stale_reports counter
+HELP xcron_window_entries Due times that are held in memory.
+TYPE xcron_window_entries gauge
+HELP xcron_tasks_paused Tasks that are paused.
+TYPE xcron_tasks_paused gauge
 HELP xcron_api_answers Requests answered, by call and code.
 TYPE xcron_api_answers counter
 HELP xcron_api_duration_seconds Time to answer a request, by call.
 TYPE xcron_api_duration_seconds histogram
 HELP xcron_api_connections Open connections to the API.
 TYPE xcron_api_connections gauge
+HELP xcron_api_requests_in_flight Requests whose answer has not begun.
+TYPE xcron_api_requests_in_flight gauge
+HELP xcron_api_batch_pause_ms Time for which batches were held back for the store, in milliseconds.
+TYPE xcron_api_batch_pause_ms counter
 HELP xcron_api_refusals Requests refused for their token, their origin or a limit, by HTTP status.
 TYPE xcron_api_refusals counter
 HELP xcron_api_certificate_expiry_seconds When the certificate of the API expires, in seconds since the Unix epoch; 0 without TLS.

@@ -1,6 +1,6 @@
 //! A store that fails in the background, and a disk that fills up and becomes free again.
 
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use bytes::Bytes;
 
@@ -8,15 +8,16 @@ use super::*;
 use crate::router::NotDone;
 use crate::space::{Disk, Room};
 use crate::store::key::Table;
-use crate::store::kv::{Kv, KvError, ReadKv, Row, Write};
+use crate::store::kv::{BACKLOG_FULL, Kv, KvError, ReadKv, Row, Write};
 
 const GIB: u64 = 1 << 30;
 
-/// A store that may fail in the background.
+/// A store that may fail or fall behind in the background.
 #[derive(Debug)]
 struct Failing {
     kv: Arc<dyn Kv>,
     has_failed: Arc<AtomicBool>,
+    backlog: AtomicUsize,
 }
 
 impl ReadKv for Failing {
@@ -48,6 +49,10 @@ impl Kv for Failing {
         })
     }
 
+    fn backlog(&self) -> usize {
+        self.backlog.load(Ordering::SeqCst)
+    }
+
     fn view(&self) -> Arc<dyn ReadKv> {
         self.kv.view()
     }
@@ -65,6 +70,7 @@ async fn a_store_that_fails_in_the_background_ends_an_idle_node() {
     world.kv = Arc::new(Failing {
         kv: world.kv.clone(),
         has_failed: has_failed.clone(),
+        backlog: AtomicUsize::new(0),
     });
     let node = Node::start(config, world).await.expect("starts");
     node.all_led().await;
@@ -73,6 +79,47 @@ async fn a_store_that_fails_in_the_background_ends_an_idle_node() {
     has_failed.store(true, Ordering::SeqCst);
     let fault = node.failure.wait().await;
     assert!(fault.contains("in the background"), "{fault}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_that_is_behind_takes_only_deletes_and_outcomes() {
+    let fixture = Fixture::new();
+    let config = Config {
+        data: fixture.directory.path().to_owned(),
+        ..Config::default()
+    };
+    let mut world = open(&config).await.expect("opens");
+    let kv = Arc::new(Failing {
+        kv: world.kv,
+        has_failed: Arc::default(),
+        backlog: AtomicUsize::new(0),
+    });
+    world.kv = kv.clone();
+    world.deliver = Arc::new(fixture.targets.clone());
+    let node = Node::start(config, world).await.expect("starts");
+    node.all_led().await;
+    let router = &node.router;
+    assert_eq!(router.pause_per_write(), Duration::ZERO);
+    kv.backlog.store(BACKLOG_FULL - 1, Ordering::SeqCst);
+    assert!(router.pause_per_write() > Duration::ZERO);
+    create(router, "deleted", fixture.task("deleted", 1_000_000, "ok")).await;
+    create(router, "due", fixture.task("due", 2_000, "ok")).await;
+    kv.backlog.store(BACKLOG_FULL, Ordering::SeqCst);
+    let refused = write(router, "new", Intent::Create(fixture.task("new", 1_000_000, "ok"))).await;
+    assert!(
+        matches!(
+            refused,
+            Err(Failed::NotDone(NotDone::TooMany {
+                limit: "store_backlog",
+                ..
+            }))
+        ),
+        "{refused:?}"
+    );
+    assert!(read(router, "new").await.is_err());
+    let deleted = write(router, "deleted", Intent::Delete(Condition::None)).await;
+    deleted.expect("deletes are still accepted");
+    assert_eq!(settled(router, "due").await.counts.delivered, 1);
 }
 
 /// A disk with the free space that the test sets.

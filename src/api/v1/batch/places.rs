@@ -1,0 +1,85 @@
+//! Bounds how many parts of batches a node reads and writes at a time, so that outcomes of fires wait behind few. Used by `batch.rs`.
+
+use std::num::NonZero;
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+
+/// Parts of batches that are written at the same time. One thread applies them, and other writes wait for it: some 7 ms for each.
+const WRITTEN_AT_ONCE: usize = 24;
+/// While the node fires, a part takes so many places.
+const BESIDE_FIRES: u32 = 4;
+/// How often a part that has not ended looks whether it may be waiting for a leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The places for the batches of a node.
+#[derive(Debug)]
+pub struct BatchPlaces {
+    /// Only half of the processors read items. If all did, batches would move in step: the runtime and the apply thread would wait for
+    /// each other in turns.
+    pub(super) reading: Semaphore,
+    writing: Semaphore,
+}
+
+impl Default for BatchPlaces {
+    fn default() -> Self {
+        let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
+        Self {
+            reading: Semaphore::new(processors.div_ceil(2)),
+            writing: Semaphore::new(WRITTEN_AT_ONCE),
+        }
+    }
+}
+
+impl BatchPlaces {
+    pub(super) async fn to_write(&self, is_firing: bool) -> impl Sized {
+        self.writing
+            .acquire_many(if is_firing { BESIDE_FIRES } else { 1 })
+            .await
+    }
+}
+
+/// Holds `place` during `write`, unless a group has no leader: parts that wait for one must not hold up the others. Slowness alone frees
+/// no place, since more parts would make all slower still.
+pub(super) async fn hold<T>(place: impl Sized, lacks_leader: impl Fn() -> bool, write: impl Future<Output = T>) -> T {
+    let mut write = std::pin::pin!(write);
+    loop {
+        if let Ok(written) = tokio::time::timeout(POLL_INTERVAL, &mut write).await {
+            return written;
+        }
+        if lacks_leader() {
+            drop(place);
+            return write.await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    /// Most of 100 parts that wait at a time for a very slow store.
+    async fn waiting_max(is_firing: bool, lacks_leader: bool) -> Option<usize> {
+        let (places, store, waiting) = (BatchPlaces::default(), Semaphore::new(1), Cell::new(0));
+        let write = async || {
+            let seen = waiting.replace(waiting.get() + 1) + 1;
+            let _turn = store.acquire().await;
+            tokio::time::sleep(POLL_INTERVAL * 10).await;
+            waiting.set(waiting.get() - 1);
+            seen
+        };
+        let part = async |_| hold(places.to_write(is_firing).await, || lacks_leader, write()).await;
+        join_all((0..100).map(part)).await.into_iter().max()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_parts_keep_their_places_unless_a_leader_is_missing() {
+        assert_eq!(waiting_max(false, false).await, Some(WRITTEN_AT_ONCE));
+        assert_eq!(waiting_max(true, false).await, Some(6));
+        assert_eq!(waiting_max(false, true).await, Some(100));
+    }
+}
