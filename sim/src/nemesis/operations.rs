@@ -11,6 +11,7 @@ const SERVES_MS: u64 = 40_000;
 /// Longest times for a stop and for a drain, in milliseconds.
 const STOPS_MS: u64 = 40_000;
 const LEAVES_MS: u64 = 120_000;
+const DRAIN_TRIES: u32 = 5;
 /// Pauses between two steps of an operator, in milliseconds.
 const PAUSES_MS: [u64; 4] = [500, 4_000, 15_000, 60_000];
 
@@ -94,8 +95,13 @@ async fn drain(stage: &Stage, dice: &mut Dice, node: usize) {
         return;
     }
     let through = dice.pick(&stage.others(node));
-    if !stage.drain(node, through).await {
-        return;
+    // An operator asks again if a node that has just started cannot be reached yet.
+    let mut tries = 1..DRAIN_TRIES;
+    while !stage.drain(node, through).await {
+        if tries.next().is_none() {
+            return;
+        }
+        stage.sleep_ms(1_000).await;
     }
     let has_left = |shown: &[Shown]| !shown[node].is_running;
     if !stage.until_or("node to leave", LEAVES_MS, has_left).await {
