@@ -24,16 +24,27 @@ dependencies() {
     cargo deny --locked check --disable-fetch advisories
 }
 
-step 'format' cargo fmt --all -- --check
-step 'dependencies' dependencies
-step 'lint' cargo clippy --locked --workspace --all-targets --all-features -- -D warnings
-# Most tests of whole nodes wait more than they work: two for each core.
-step 'test' cargo test --locked --workspace -- --test-threads=$(($(nproc) * 2))
-step 'doc' env RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --all-features --no-deps
-
 # The simulation is a separate workspace. It uses the built dependencies of the product, because the profiles are equal.
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}
 in_sim() { (cd sim && "$@"); }
+
+# Most tests of whole nodes wait more than they work: two run on each core, and the simulation is built with the time that they leave.
+tests() {
+    cargo test --locked --workspace --no-run || return
+    # The pause lets the tests take cargo's lock first. An error of this build is shown by the steps below.
+    (sleep 10 && in_sim nice -n 19 cargo build --locked --jobs 1 --bin xcron-sim) >/dev/null 2>&1 &
+    local result=0
+    cargo test --locked --workspace -- --test-threads=$(($(nproc) * 2)) || result=$?
+    wait
+    return $result
+}
+
+step 'format' cargo fmt --all -- --check
+step 'dependencies' dependencies
+step 'lint' cargo clippy --locked --workspace --all-targets --all-features -- -D warnings
+step 'test' tests
+step 'doc' env RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --all-features --no-deps
+
 step 'simulation: format' in_sim cargo fmt --all -- --check
 step 'simulation: lint' in_sim cargo clippy --locked --all-targets -- -D warnings
 step 'simulation: test' in_sim cargo test --locked
