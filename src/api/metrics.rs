@@ -19,6 +19,8 @@ declare! {
         in_flight: Gauge = "api_requests_in_flight";
         /// Time for which batches were held back for the store, in milliseconds.
         batch_pause_ms: Counter = "api_batch_pause_ms";
+        /// Items of batches whose result is a problem.
+        batch_failures: Counter = "api_batch_failures";
         /// Requests refused for their token, their origin or a limit, by HTTP status.
         refusals: Counters = "api_refusals", "status";
         /// When the certificate of the API expires, in seconds since the Unix epoch; 0 without TLS.

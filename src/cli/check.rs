@@ -41,8 +41,8 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (level, text) = match args.online.api().and_then(|api| runtime.block_on(check(args, &api))) {
         Ok(found) => found,
-        Err(error) if Exit::of_error(&error) == Exit::Unavailable => (Level::Critical, error.to_string()),
-        Err(error) => (Level::Unknown, error.to_string()),
+        Err(error) if Exit::of_error(&error) == Exit::Unavailable => (Level::Critical, format!("{error:#}")),
+        Err(error) => (Level::Unknown, format!("{error:#}")),
     };
     print(&format!("{}: {text}\n", format!("{level:?}").to_uppercase()))?;
     Ok(ExitCode::from(level as u8))

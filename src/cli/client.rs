@@ -136,7 +136,7 @@ fn unanswered(url: &str, error: legacy::Error) -> anyhow::Error {
         Complaint::new(Exit::Unavailable, format!("{url} broke off without an answer"))
     } else if is_tls(&error) {
         Complaint::new(Exit::Unavailable, format!("no safe connection to {url}"))
-            .next("does the node speak https with a certificate that you trust? Name its authority with --ca-file")
+            .next("does the node speak https with a certificate for this name that you trust? Name its authority with --ca-file")
     } else {
         Complaint::new(Exit::Unavailable, format!("cannot reach {url}"))
             .next("is a node running there? 'xcron' starts one; the API of another one: --api")

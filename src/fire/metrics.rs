@@ -69,7 +69,7 @@ declare! {
         stale: Counter = "stale_reports";
         /// Due times that are held in memory.
         window_entries: Gauge = "window_entries";
-        /// Tasks that are paused.
+        /// Tasks that are paused; the count stops at some thousand.
         tasks_paused: Gauge = "tasks_paused";
     }
 }

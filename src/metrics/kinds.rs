@@ -232,6 +232,12 @@ impl Histograms {
         let series = self.family.get_or_create(&value.with(self.label));
         series.observe(duration.as_secs_f64());
     }
+
+    /// Whether something with this label was observed.
+    #[cfg(test)]
+    pub fn has(&self, value: &'static str) -> bool {
+        self.family.get(&value.with(self.label)).is_some()
+    }
 }
 
 /// The lines of `/metrics` for a metric, without its name.

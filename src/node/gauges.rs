@@ -71,10 +71,17 @@ impl GaugeSources {
             .collect();
         fire.tasks_pending.set(led.iter().map(Group::pending).sum::<u64>());
         // A group that cannot be read stops the node by itself.
-        for (gauge, facet) in [(&fire.tasks_failed, Facet::Failed), (&fire.tasks_paused, Facet::Paused)] {
-            let counts = led.iter().filter_map(|group| group.store().facet_count(facet).ok());
-            gauge.set(counts.map(|count| count.tasks).sum::<u64>());
-        }
+        let failed = led
+            .iter()
+            .filter_map(|group| group.store().facet_count(Facet::Failed).ok());
+        fire.tasks_failed.set(failed.map(|count| count.tasks).sum::<u64>());
+        let paused = |group: &Group| {
+            group
+                .store()
+                .with_facet(Facet::Paused, &[], AHEAD_ROWS_MAX / led.len())
+                .ok()?
+        };
+        fire.tasks_paused.set(led.iter().filter_map(paused).flatten().count());
         let mut ahead = <[DueCount; 3]>::default();
         for group in &led {
             count_ahead(group, now_ms, AHEAD_ROWS_MAX / led.len(), &mut ahead);

@@ -119,7 +119,8 @@ async fn a_slow_target_does_not_stop_the_fires_of_its_group() {
         looks += 1;
         quiet += u32::from(!group.may_fire());
     }
-    assert!(quiet > 0, "it has tried a transfer");
+    let moves = &cluster.groups[&leader].metrics().moves;
+    assert!(moves.has("failed"), "it has tried a transfer");
     assert!(quiet < 300, "quiet for {quiet} of {looks} looks");
     assert_eq!(cluster.leader().await, leader);
     drop(fire);

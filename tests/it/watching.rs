@@ -94,7 +94,7 @@ async fn a_cluster_has_every_metric_that_is_watched_and_check_follows_its_failur
         .await;
         cluster.kill(next);
     }
-    ends(&check, 2, "cannot reach");
+    assert!(ends(&check, 2, "cannot reach").contains("refused"), "it has the cause");
     ends("check --bad", 3, "--bad");
 }
 

@@ -10,7 +10,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -27,7 +27,7 @@ use crate::core::form::task::BATCH_ITEM;
 use crate::core::intent::{self, Condition, Intent, Written};
 use crate::id::{Namespace, TaskId};
 use crate::limits::BATCH_REQUEST_BYTES_MAX;
-use crate::router::{CallResult, Failed};
+use crate::router::{CallResult, Failed, NotDone};
 
 use input::{Array, Input, Items, Lines};
 pub use places::BatchPlaces;
@@ -113,8 +113,10 @@ const LINES: Form = Form {
 /// A batch that is being done.
 struct Work {
     api: Arc<ApiState>,
-    /// Longest time for the items that are done together.
-    limit: Option<Duration>,
+    /// Its limit is the longest time for the items that are done together.
+    context: Context,
+    /// No item of a part of an array has found a leader. The rest is refused at once: each part would wait as long again.
+    has_given_up: bool,
     /// Of all items.
     namespace: Namespace,
     /// The client's idempotency key.
@@ -149,11 +151,11 @@ pub(super) async fn tasks(State(api): State<Arc<ApiState>>, request: Request) ->
         status: 200,
     };
     let are_lines = are_lines(request.headers());
-    let limit = context.limit;
-    match open(request, context, are_lines).await {
+    match open(request, context.clone(), are_lines).await {
         Ok((namespace, key, input)) => respond(Work {
             api,
-            limit,
+            context,
+            has_given_up: false,
             namespace,
             key,
             input,
@@ -208,7 +210,7 @@ fn respond(work: Work) -> Response {
 impl Work {
     /// Does the next items, and returns their results. More items arrive meanwhile.
     async fn next(mut self) -> Option<(Result<Bytes, Infallible>, Self)> {
-        let (api, limit) = (self.api.clone(), self.limit);
+        let api = self.api.clone();
         let (items, reading) = loop {
             let place = api.batches.reading.acquire().await;
             match self.input.take(&self.namespace, self.api.clock.wall_ms()) {
@@ -223,18 +225,44 @@ impl Work {
             items,
             reservation: _reservation,
         } = items;
-        let pause = api.tasks.pause_per_write() * u32::try_from(items.len()).unwrap_or(u32::MAX);
+        let place = self.place(&api, items.len()).await;
+        drop(reading);
+        let (requests, refused) = self.requests(items);
+        let written = match place {
+            Ok(place) => self.write(&api, place, &requests).await,
+            Err(why) => vec![Err(Failed::NotDone(NotDone::Unavailable(why.to_owned()))); requests.len()],
+        };
+        let results = self.results(&requests, written, refused);
+        Some((Ok(results.into()), self))
+    }
+
+    /// Waits for the turn of so many items, or says why they get none.
+    async fn place<'a>(&mut self, api: &'a ApiState, items: usize) -> Result<impl Sized + use<'a>, &'static str> {
+        if self.has_given_up {
+            return Err("the items before this one have found no leader");
+        }
+        // Otherwise the answer would be cut off. Lines end by themselves.
+        if matches!(self.input, Input::Array(_)) && self.context.stopped().now_or_never().is_some() {
+            return Err("the node is stopping");
+        }
+        let pause = api.tasks.pause_per_write() * u32::try_from(items).unwrap_or(u32::MAX);
         if !pause.is_zero() {
             api.metrics
                 .batch_pause_ms
                 .add(pause.as_millis().try_into().unwrap_or(0));
             tokio::time::sleep(pause).await;
         }
-        let place = api.batches.to_write(api.tasks.is_firing()).await;
-        drop(reading);
-        let (requests, refused) = self.requests(items);
-        let write = places::hold(place, || api.tasks.lacks_leader(), api.tasks.write_all(&requests));
-        let mut written = std::pin::pin!(within(limit, write));
+        Ok(api.batches.to_write(api.tasks.is_firing()).await)
+    }
+
+    async fn write(
+        &mut self,
+        api: &ApiState,
+        place: impl Sized,
+        requests: &[intent::Request],
+    ) -> Vec<CallResult<Written>> {
+        let write = places::hold(place, || api.tasks.lacks_leader(), api.tasks.write_all(requests));
+        let mut written = std::pin::pin!(within(self.context.limit, write));
         let written = loop {
             tokio::select! {
                 biased;
@@ -243,8 +271,10 @@ impl Work {
             }
         };
         let written = written.unwrap_or_else(|| vec![Err(Failed::Unknown); requests.len()]);
-        let results = self.results(&requests, written, refused);
-        Some((Ok(results.into()), self))
+        let is_unavailable = |result| matches!(result, &Err(Failed::NotDone(NotDone::Unavailable(_))));
+        self.has_given_up =
+            matches!(self.input, Input::Array(_)) && !written.is_empty() && written.iter().all(is_unavailable);
+        written
     }
 
     /// The writes of the items, and for each item the error if it is none.
@@ -298,6 +328,9 @@ impl Work {
                 (Some(request), written.map_err(|failed| error(request, failed)))
             };
             let result = ItemResult::new(self.index, id, &result);
+            if result.problem.is_some() {
+                self.api.metrics.batch_failures.inc();
+            }
             serde_json::to_writer(&mut json, &result).expect("plain structs encode into memory");
             json.extend(self.form.line_end.as_bytes());
             self.index += 1;

@@ -96,7 +96,7 @@ HELP xcron_stale_reports Claims and outcomes that were rejected, since another l
 TYPE xcron_stale_reports counter
 HELP xcron_window_entries Due times that are held in memory.
 TYPE xcron_window_entries gauge
-HELP xcron_tasks_paused Tasks that are paused.
+HELP xcron_tasks_paused Tasks that are paused; the count stops at some thousand.
 TYPE xcron_tasks_paused gauge
 HELP xcron_api_answers Requests answered, by call and code.
 TYPE xcron_api_answers counter
@@ -108,6 +108,8 @@ HELP xcron_api_requests_in_flight Requests whose answer has not begun.
 TYPE xcron_api_requests_in_flight gauge
 HELP xcron_api_batch_pause_ms Time for which batches were held back for the store, in milliseconds.
 TYPE xcron_api_batch_pause_ms counter
+HELP xcron_api_batch_failures Items of batches whose result is a problem.
+TYPE xcron_api_batch_failures counter
 HELP xcron_api_refusals Requests refused for their token, their origin or a limit, by HTTP status.
 TYPE xcron_api_refusals counter
 HELP xcron_api_certificate_expiry_seconds When the certificate of the API expires, in seconds since the Unix epoch; 0 without TLS.

@@ -1,6 +1,8 @@
 //! Many tasks in one request.
 
 use super::*;
+use crate::api::context::Context;
+use crate::limits::BATCH_ITEMS_AT_ONCE;
 
 const CREATE: &str = r#"{"id":"a","schedule":{"after":"1h"},"callback":{"url":"http://127.0.0.1:9/"}}"#;
 
@@ -94,4 +96,28 @@ async fn an_item_that_failed_says_whether_it_may_have_been_done() {
         );
         assert_eq!(result["id"], "a");
     }
+}
+
+#[tokio::test]
+async fn an_array_does_not_wait_for_a_leader_again_and_again() {
+    let items = [CREATE; BATCH_ITEMS_AT_ONCE + 1].join(",");
+    let tasks = failing(Failed::NotDone(NotDone::Unavailable("it was tried".to_owned())));
+    let seen = tasks.seen.clone();
+    let answer = batch(tasks, None, &format!("[{items}]")).await;
+    assert_eq!(answer.text.matches("it was tried").count(), BATCH_ITEMS_AT_ONCE);
+    assert_eq!(answer.json()["results"][BATCH_ITEMS_AT_ONCE]["status"], 503);
+    assert_eq!(seen.metrics.batch_failures.get(), BATCH_ITEMS_AT_ONCE as u64 + 1);
+}
+
+#[tokio::test]
+async fn a_stopping_node_refuses_the_rest_of_an_array() {
+    let request = request(Method::POST, "/v1/tasks:batch").body(Body::from(format!("[{CREATE}]")));
+    let mut request = request.expect("a request");
+    let context = Context {
+        stopping: Some(tokio::sync::watch::channel(()).1),
+        ..Context::of(&request, &crate::entropy::SystemEntropy::default())
+    };
+    request.extensions_mut().insert(context);
+    let answer = send(&app_with(FakeTasks::default()).0, request).await;
+    assert_eq!(answer.json()["results"][0]["problem"]["certainty"], "not_done");
 }
