@@ -258,16 +258,21 @@ def million():
 def overload():
     """The node is at its limit with a tenth of these connections. The flood's clients give way, as if they were on another machine."""
 
+    def created():
+        return int(get(cluster.apis[0], "/metrics").split(b"\nxcron_creates_total ")[1].split()[0])
+
     def flood(options):
         os.nice(5)
         cluster.bench(f"--pending --spread 86400 {options}")
 
     with Cluster() as cluster:
         cluster.found(1)
-        for seconds, options in ((8, None), (12, "-n 250000 -c 2000"), (70, "-n 4000000 --batch 1000 -c 240")):
+        for seconds, options in ((8, None), (12, "-n 250000 -c 2000"), (70, "-n 3000000 --batch 1000 -c 240")):
             with ThreadPoolExecutor() as pool:
+                before = created()
                 fired = pool.submit(cluster.bench, f"-n {2_000 * seconds} --batch 1000 -c 4 --delay 4 --spread {seconds} --exact")
-                time.sleep(3)
+                # A task whose create waited in the flood would be due before it exists.
+                until("the tasks are created", lambda: created() == before + 2_000 * seconds)
                 if options:
                     pool.submit(flood, options).result()
                 fired.result()

@@ -74,7 +74,7 @@ def queries():
         cluster.spawn("prometheus", ["prometheus", *options])
         cluster.bench("-n 1000 --rate 100 --delay 1")
         for query in (target["expr"] for panel in json.load(dashboard)["panels"] for target in panel["targets"]):
-            path = "/api/v1/query?query=" + urllib.parse.quote(query.replace("$__rate_interval", "1m"))
+            path = "/api/v1/query?query=" + urllib.parse.quote(query.replace("$__rate_interval", "1m").replace("$job", "xcron"))
             until(f"there is data for {query}", lambda: b'"value"' in (get(address, path) or b""), 30)
 
 
