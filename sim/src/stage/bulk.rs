@@ -24,9 +24,6 @@ impl Client {
         };
         let from_us = self.stage.now_us();
         let done = self.operate(order("confirm", dry_run["confirm"].clone())).await;
-        if done.is_some() {
-            self.stage.recorder.lock().answered_bulks.push((self.number, from_us));
-        }
         // An operation tells how many tasks it has changed, and not which.
         let result = if done == Some(calls.len() as u64) {
             self.stage.reach("a bulk action was done");
@@ -39,7 +36,7 @@ impl Client {
         }
     }
 
-    /// The number of changed tasks, if the operation ends soon and without a failure.
+    /// The number of changed tasks, if the operation ends soon.
     async fn operate(&mut self, order: String) -> Option<u64> {
         let began = self.ask_for(Method::POST, "/v1/tasks:bulk", order).await?;
         let path = format!("/v1/operations/{}", began["id"].as_str()?);
@@ -47,7 +44,7 @@ impl Client {
             self.stage.sleep_ms(LOOK_MS).await;
             let operation = self.ask_for(Method::GET, &path, String::new()).await?;
             if operation["status"] != "running" {
-                return operation["done"].as_u64().filter(|_| operation["status"] == "done");
+                return operation["done"].as_u64();
             }
         }
         None
