@@ -380,6 +380,9 @@ pub struct History {
     pub attempts: Vec<Attempt>,
     /// Task and time of the attempts that were withdrawn after they had connected.
     pub withdrawn: Vec<(String, u64)>,
+    /// Client and beginning of the bulk actions that had a certain answer for every task. They tell only how many they have changed,
+    /// so the result for one task may still be unknown.
+    pub answered_bulks: Vec<(usize, u64)>,
     /// Faults, in the order of their starts.
     pub faults: Vec<Fault>,
     /// Time at which the last fault had ended.

@@ -19,6 +19,7 @@ const UNAVAILABLE: u64 = 1004;
 pub fn check(run: &Run<'_>) -> Vec<Violation> {
     let healed_us = run.history.healed_us;
     let since = |us: u64| run.history.ops.iter().filter(move |op| op.from_us >= healed_us + us);
+    let is_answered = |op: &Op| has_result(op) || run.history.answered_bulks.contains(&(op.client, op.from_us));
     let mut served: BTreeMap<usize, (usize, &Op)> = BTreeMap::new();
     for op in since(SERVES_AFTER_US) {
         let (count, last) = served.entry(op.node).or_insert((0, op));
@@ -51,6 +52,6 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
     silent.chain(open).collect()
 }
 
-fn is_answered(op: &Op) -> bool {
+fn has_result(op: &Op) -> bool {
     !matches!(op.result, CallResult::Unknown | CallResult::Refused(UNAVAILABLE))
 }

@@ -29,7 +29,7 @@ const FIRST_HOST: usize = 100;
 pub struct Client {
     pub(super) stage: Stage,
     net: Net,
-    number: usize,
+    pub(super) number: usize,
     node: usize,
     connection: Option<SendRequest<Full<Bytes>>>,
     /// The token of its requests.
