@@ -3,14 +3,15 @@
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
 use jiff::fmt::rfc2822;
+use jiff::fmt::temporal::DateTimePrinter;
 
 use crate::limits::INSTANT_MS_MAX;
 
 /// Milliseconds are counted from here. The code computes with dates and times in UTC, because the library's own instants end one
 /// day before the end of the year 9999.
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
-/// The forms of date and time and of the offset in RFC 3339; a 0 stands for any digit.
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+/// The forms of date and time and of the offset in RFC 3339; a 0 stands for any digit.
 const MOMENT: &str = "0000-00-00T00:00:00";
 const OFFSET: &str = "00:00";
 
@@ -19,7 +20,9 @@ pub fn rfc3339_ms(ms: u64) -> String {
     let bounded = i64::try_from(ms.min(INSTANT_MS_MAX)).expect("the bound fits");
     let instant = EPOCH.checked_add(SignedDuration::from_millis(bounded));
     let instant = instant.expect("the bound is within the library's range");
-    instant.strftime("%Y-%m-%dT%H:%M:%S%.3fZ").to_string()
+    let (printer, mut text) = (DateTimePrinter::new().precision(Some(3)), String::with_capacity(24));
+    printer.print_datetime(&instant, &mut text).expect("a string takes it");
+    text + "Z"
 }
 
 /// Reads an RFC 3339 instant, in milliseconds. One between two milliseconds is the later one, because no fire may be early.

@@ -1,4 +1,4 @@
-//! Parses scheme, host and port of a callback URL, for all who do not need its path.
+//! Parses scheme, host and port of a callback URL, once for many URLs.
 //!
 //! Each thread remembers the last one: the tasks of a batch or a burst mostly have the same, and parsing a host is a twentieth of a
 //! create. The result never depends on what is remembered.
@@ -6,25 +6,55 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use url::{ParseError, Url};
+use url::{ParseError, Position, Url};
+
+/// The latest origin that a thread has seen, and what was computed from it.
+pub struct LastOrigin<T>(RefCell<Option<(String, T)>>);
 
 thread_local! {
-    static LAST: RefCell<Option<(String, Rc<Url>)>> = const { RefCell::new(None) };
+    static PARSED: LastOrigin<Result<Rc<Url>, ParseError>> = const { LastOrigin::none() };
+}
+
+impl<T: Clone> LastOrigin<T> {
+    pub const fn none() -> Self {
+        Self(RefCell::new(None))
+    }
+
+    /// The result of `compute` for the start of the URL, which has at least scheme, host and port. It must not depend on the rest.
+    pub fn get(&self, url: &str, compute: impl FnOnce(&str) -> T) -> T {
+        let start = before_path(url).unwrap_or(url);
+        match &mut *self.0.borrow_mut() {
+            Some((text, result)) if text == start => result.clone(),
+            last => last.insert((start.to_owned(), compute(start))).1.clone(),
+        }
+    }
 }
 
 /// As [`Url::parse`], but everything behind the port may be missing.
 pub fn origin_of(url: &str) -> Result<Rc<Url>, ParseError> {
-    let start = before_path(url).unwrap_or(url);
-    LAST.with_borrow_mut(|last| match last {
-        Some((text, origin)) if text == start => Ok(origin.clone()),
-        _ => Ok(last.insert((start.to_owned(), Url::parse(start)?.into())).1.clone()),
-    })
+    PARSED.with(|last| last.get(url, |start| Url::parse(start).map(Rc::new)))
+}
+
+/// As [`Url::parse`].
+pub fn url_of(url: &str) -> Result<Url, ParseError> {
+    let path = before_path(url).map(|start| &url[start.len() - 1..]);
+    // Anything else behind the slash might be read as another host.
+    let is_plain = |path: &&str| path.as_bytes().get(1).is_none_or(u8::is_ascii_alphanumeric);
+    let Some(path) = path.filter(is_plain) else {
+        return Url::parse(url);
+    };
+    let origin = origin_of(url)?;
+    if &origin[Position::BeforePath..] == "/" {
+        origin.join(path)
+    } else {
+        Url::parse(url)
+    }
 }
 
 /// The text up to the first slash of the path. `None` if the parser might see the end of the host elsewhere.
 fn before_path(url: &str) -> Option<&str> {
     let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"))?;
-    let (_, path) = rest.split_once('/')?;
+    let path = &rest[rest.bytes().position(|byte| byte == b'/')? + 1..];
     let is_plain = rest.starts_with(|first: char| first.is_ascii_alphanumeric());
     is_plain.then(|| &url[..url.len() - path.len()])
 }
@@ -32,18 +62,18 @@ fn before_path(url: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use url::Position;
 
     use super::*;
 
     proptest! {
         #[test]
         fn the_path_changes_nothing(
-            urls in prop::collection::vec(r"https?://[ab/\\\t :@?#{]{0,3}/([ab]|[ -~é\t]{0,12})", 1..40),
+            urls in prop::collection::vec(r"https?://[ab/\\\t :@?#{]{0,3}/([ab]|[a/\\.?#\t ]{0,6}|[ -~é\t]{0,12})", 1..40),
         ) {
             let seen = |url: &Url| (url[..Position::AfterPort].to_owned(), http::Uri::try_from(url.as_str()).is_ok());
             for url in urls {
                 prop_assert_eq!(origin_of(&url).map(|url| seen(&url)), Url::parse(&url).map(|url| seen(&url)), "{}", url);
+                prop_assert_eq!(url_of(&url), Url::parse(&url), "{}", url);
             }
         }
     }

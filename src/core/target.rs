@@ -8,7 +8,11 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use url::Url;
 
-use crate::core::origin::origin_of;
+use crate::core::origin::{LastOrigin, origin_of};
+
+thread_local! {
+    static IN_DEFAULT: LastOrigin<Target> = const { LastOrigin::none() };
+}
 
 /// The first 16 bytes of the SHA-256 of a callback's scheme, host and port.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -23,6 +27,13 @@ pub fn target_of(url: &str) -> Target {
 /// its own, so that the callbacks of one do not wait for those of another. `None`: the namespace `default`.
 /// The API refuses a URL that does not parse; here it gets the default target.
 pub fn target_in(namespace: Option<&str>, url: &str) -> Target {
+    match namespace {
+        None => IN_DEFAULT.with(|last| last.get(url, |origin| digest(None, origin))),
+        Some(_) => digest(namespace, url),
+    }
+}
+
+fn digest(namespace: Option<&str>, url: &str) -> Target {
     let Ok(url) = origin_of(url) else {
         return Target::default();
     };

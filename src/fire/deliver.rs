@@ -15,7 +15,6 @@ use bytes::Bytes;
 use reqwest::header::{CONNECTION, HeaderValue};
 use reqwest::{Body, Method, Request};
 use serde::{Deserialize, Serialize};
-use url::Url;
 
 use self::answer::{failure, is_address_in_doubt, read_and_drop, summary};
 use self::clients::Clients;
@@ -23,6 +22,7 @@ use self::credentials::Credentials;
 use self::headers::callback_headers;
 use self::last_look::{CheckedBody, LastCheck};
 use crate::clock::Clock;
+use crate::core::origin::url_of;
 use crate::core::reason::NoAnswer;
 use crate::core::retry::TargetAnswer;
 use crate::core::target::is_callable;
@@ -337,7 +337,7 @@ async fn send(deliver: HttpDeliver, attempt: Attempt, may_send: MaySend) -> Deli
 
 /// `None` if the URL cannot be called.
 fn request(attempt: Attempt, secret: &ClusterSecret, look: LastCheck) -> Option<Request> {
-    let url = Url::parse(&attempt.url).ok()?;
+    let url = url_of(&attempt.url).ok()?;
     if !is_callable(&url) {
         return None;
     }

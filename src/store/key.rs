@@ -4,7 +4,7 @@
 //! golden tests check them. `core/stored/` defines the values.
 
 use crate::core::apply::{DueEntry, TimerKind};
-use crate::core::facet::{Facet, id_text};
+use crate::core::facet::Facet;
 use crate::core::target::Target;
 use crate::id::{GroupId, TaskId, TaskKey};
 
@@ -121,9 +121,11 @@ fn facet_parts(facet: Facet) -> (u8, u64) {
 /// Stands for the kind of a facet in the rows of the ids.
 const IDS: u8 = 6;
 
-/// Key of a task's id: `group u16 | 6`, and then its text in the order of lists.
+/// Key of a task's id: `group u16 | 6`, and then its text in the order of lists (`core::facet::id_text`).
 pub fn id(group: GroupId, id: &TaskId) -> Vec<u8> {
-    id_start(group, id_text(id.other_namespace(), id.id()).as_bytes())
+    // An id of another namespace is written as its text already.
+    let slash: &[u8] = if id.other_namespace().is_some() { b"" } else { b"/" };
+    [&group.0.to_be_bytes()[..], &[IDS], slash, id.as_str().as_bytes()].concat()
 }
 
 /// The start of the keys of all ids whose text begins like this.

@@ -37,11 +37,7 @@ impl Routes {
     ) -> Self {
         let method = Method::from_bytes(call.method.as_bytes()).ok();
         let method = method.and_then(|method| MethodFilter::try_from(method).ok());
-        let mut route = on(method.expect("a declared method is one of HTTP"), handler);
-        if call.has_problems() {
-            route = route.route_layer(from_fn(move |request, next| known_parameters(call, request, next)));
-        }
-        let route = guarded(call, route);
+        let route = guarded(call, on(method.expect("a declared method is one of HTTP"), handler));
         self.router = self.router.route(path(call.path), route);
         self.calls.push(call);
         self
@@ -55,7 +51,7 @@ impl Routes {
     }
 }
 
-/// Adds the check of the caller to a route. It comes before all others.
+/// Adds the checks of the caller and of the parameters to a route. They come before all others.
 pub(in crate::api) fn guarded<S: Clone + Send + Sync + 'static>(
     call: &'static Call,
     route: MethodRouter<S>,
@@ -94,7 +90,7 @@ async fn admitted(call: &'static Call, mut request: Request, next: Next) -> Resp
     let Some(Context { audit, clock, id, .. }) = request.extensions().get::<Context>().cloned() else {
         // Only tests have no server.
         return match admit(call, &mut request) {
-            Ok(()) => next.run(request).await,
+            Ok(()) => known_parameters(call, request, next).await,
             Err(error) => refused(call, &error, Uuid::nil()),
         };
     };
@@ -107,7 +103,7 @@ async fn admitted(call: &'static Call, mut request: Request, next: Next) -> Resp
     let is_telling = call.method != "GET" || call.needs == Some(Scope::Admin);
     let is_recorded = is_telling && audit.has_writes(call.needs);
     let note = is_recorded.then(|| note(call, &request));
-    let response = next.run(request).await;
+    let response = known_parameters(call, request, next).await;
     if let Some(note) = note {
         audit.record_done(&note, &response, clock.wall_ms());
     }
@@ -161,7 +157,7 @@ async fn known_parameters(call: &'static Call, request: Request, next: Next) -> 
     let query = request.uri().query().unwrap_or_default().as_bytes();
     let mut names = ::url::form_urlencoded::parse(query).map(|(name, _)| name);
     let unknown = names.find(|name| call.query().all(|field| field.name != name));
-    match unknown.map(|name| call.lacks(&name)) {
+    match unknown.filter(|_| call.has_problems()).map(|name| call.lacks(&name)) {
         Some(message) => problem::of(&ApiError::new(Kind::Malformed, message)),
         None => next.run(request).await,
     }

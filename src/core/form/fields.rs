@@ -56,6 +56,7 @@ impl<'a> Fields<'a> {
     }
 
     /// The value as the client wrote it.
+    #[inline]
     pub fn raw(&self, name: &str) -> Option<&'a RawValue> {
         let found = self.members.iter().find(|(known, _)| known == name);
         found.map(|(_, raw)| *raw).filter(|raw| raw.get() != "null")
@@ -67,9 +68,10 @@ impl<'a> Fields<'a> {
     }
 
     /// An object in this one. `path` is its path with a dot at the end.
+    #[inline]
     pub fn object(&self, name: &str, path: &'static str, known: &Form) -> Result<Option<Self>, Invalid> {
         let Some(raw) = self.raw(name) else { return Ok(None) };
-        let members = json::object(raw, &self.path_of(name))?;
+        let members = json::object(raw, format_args!("{}{name}", self.path))?;
         Self::checked(path.into(), members, known).map(Some)
     }
 
@@ -91,9 +93,12 @@ impl<'a> Fields<'a> {
             .map(Some)
     }
 
+    /// Inlined, as [`Self::object`] is: most fields are missing, and the length of a constant name tells that at once.
+    #[inline]
     pub fn text(&self, name: &str) -> Result<Option<Cow<'a, str>>, Invalid> {
         let raw = self.raw(name);
-        raw.map(|raw| json::string(raw, &self.path_of(name))).transpose()
+        raw.map(|raw| json::string(raw, format_args!("{}{name}", self.path)))
+            .transpose()
     }
 
     /// One of these names. `all` has each name with its value.
@@ -143,8 +148,8 @@ impl<'a> Fields<'a> {
         let Some(raw) = self.raw(name) else {
             return Ok(Vec::new());
         };
-        let path = self.path_of(name);
-        let JsonMembers(members) = json::object(raw, &path)?;
+        let path = format_args!("{}{name}", self.path);
+        let JsonMembers(members) = json::object(raw, path)?;
         let mut texts = Vec::new();
         for (member, value) in members {
             if !value.get().starts_with('"') {
@@ -152,7 +157,7 @@ impl<'a> Fields<'a> {
                     "`{path}` must have texts, and the value of {member:?} is no text: write it in quotes"
                 )));
             }
-            let text = json::string(value, &path)?;
+            let text = json::string(value, path)?;
             texts.push((member.into_owned(), text.into_owned()));
         }
         texts.sort();

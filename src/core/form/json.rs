@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::fmt;
+use std::fmt::{self, Display};
 
 use serde::Deserialize;
 use serde::de::{MapAccess, Visitor};
@@ -68,7 +68,7 @@ pub fn request<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Invalid> {
 }
 
 /// The fields of an object inside of a request.
-pub fn object<'a, T: Deserialize<'a>>(raw: &'a RawValue, field: &str) -> Result<T, Invalid> {
+pub fn object<'a, T: Deserialize<'a>>(raw: &'a RawValue, field: impl Display) -> Result<T, Invalid> {
     if !is_object(raw) {
         return Err(wrong_kind(field, "an object", raw));
     }
@@ -85,7 +85,7 @@ pub fn is_object(raw: &RawValue) -> bool {
 }
 
 /// The text of a string field.
-pub fn string<'a>(raw: &'a RawValue, field: &str) -> Result<Cow<'a, str>, Invalid> {
+pub fn string(raw: &RawValue, field: impl Display) -> Result<Cow<'_, str>, Invalid> {
     let json = raw.get();
     let Some(inner) = json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) else {
         return Err(wrong_kind(field, "a string", raw));
@@ -110,7 +110,7 @@ pub fn integer<'a>(raw: &'a RawValue, field: &str, wanted: &str) -> Result<&'a s
 }
 
 /// The error for a field of the wrong JSON type.
-pub fn wrong_kind(field: &str, wanted: &str, raw: &RawValue) -> Invalid {
+pub fn wrong_kind(field: impl Display, wanted: &str, raw: &RawValue) -> Invalid {
     let is = match raw.get().as_bytes().first() {
         Some(b'{') => "an object",
         Some(b'[') => "an array",

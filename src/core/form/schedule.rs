@@ -57,8 +57,10 @@ pub fn read_schedule(task: &Fields<'_>, now_ms: u64) -> Result<(Schedule, Bounds
 /// field, or if there are several.
 fn read_kind(fields: &Fields<'_>, now_ms: u64) -> Result<Option<Schedule>, Invalid> {
     let kinds = ["cron", "at", "after", "every", "any"];
-    let given: Vec<&str> = kinds.into_iter().filter(|name| fields.raw(name).is_some()).collect();
-    let [kind] = given[..] else { return Ok(None) };
+    let mut given = kinds.into_iter().filter(|name| fields.raw(name).is_some());
+    let (Some(kind), None) = (given.next(), given.next()) else {
+        return Ok(None);
+    };
     for (name, owner, hint) in [
         ("timezone", "cron", "; an instant carries its own offset"),
         ("anchor", "every", ""),

@@ -5,13 +5,17 @@ use ::core::net::IpAddr;
 use url::{Host, Url};
 
 use crate::core::address::AddressKind;
-use crate::core::origin::origin_of;
+use crate::core::origin::{LastOrigin, origin_of};
 use crate::core::target::is_callable;
 use crate::limits::URL_BYTES_MAX;
 
 /// Limits of the domain name system: bytes of a name, and of one label in it.
 const HOST_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
+
+thread_local! {
+    static CHECKED: LastOrigin<Result<(), UrlError>> = const { LastOrigin::none() };
+}
 
 /// Why a URL is not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -46,9 +50,15 @@ pub fn check(text: &str) -> Result<(), UrlError> {
     if text.len() > URL_BYTES_MAX {
         return Err(UrlError::Length);
     }
-    if text.chars().any(char::is_control) || text.trim() != text {
+    // Nearly all have only such bytes, and this way to look at them is much faster.
+    let is_plain = text.bytes().fold(true, |all, byte| all & byte.is_ascii_graphic());
+    if !is_plain && (text.chars().any(char::is_control) || text.trim() != text) {
         return Err(UrlError::Character);
     }
+    CHECKED.with(|last| last.get(text, check_origin))
+}
+
+fn check_origin(text: &str) -> Result<(), UrlError> {
     let has_scheme = |scheme: &str| {
         text.get(..scheme.len())
             .is_some_and(|start| start.eq_ignore_ascii_case(scheme))

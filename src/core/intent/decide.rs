@@ -57,13 +57,14 @@ impl<E> From<Rejection> for Undecided<E> {
 pub fn decide<V: View>(request: &Request, view: &V, at: Moment) -> Result<Decision, Undecided<V::Error>> {
     let decider = Decider {
         request,
+        key: request.id.key(),
         view,
         at,
         received_ms: request
             .received_ms
             .clamp(at.now_ms.saturating_sub(RECEIVED_BEFORE_MS_MAX), at.now_ms),
     };
-    let state = view.state(request.id.key()).map_err(Undecided::View)?;
+    let state = view.state(decider.key).map_err(Undecided::View)?;
     match state {
         None => decider.without_task(),
         Some(state) if state.life == Life::Deleted => decider.deleted(),
@@ -110,6 +111,8 @@ fn without_hidden<'d>(definition: &'d Definition, old: Option<&Definition>) -> R
 /// The input of one decision.
 struct Decider<'d, V> {
     request: &'d Request,
+    /// The key of the request's task.
+    key: TaskKey,
     view: &'d V,
     at: Moment,
     /// When the request came. If the accepting node's clock is far from the leader's, the nearest time that the leader accepts.
@@ -145,7 +148,7 @@ impl<V: View> Decider<'_, V> {
         let due_ms = self.first_due(&definition, self.received_ms, 0)?;
         let id = &self.request.id;
         let create = Create {
-            key: id.key(),
+            key: self.key,
             // Every due time is later than the creation, also one that passes while the request is on its way to the leader.
             task: stored::encode_new_task(id, self.received_ms, &definition).into(),
             due_ms,
@@ -181,7 +184,7 @@ impl<V: View> Decider<'_, V> {
             passed => passed?,
         };
         let op = Op::Delete(Delete {
-            key: self.request.id.key(),
+            key: self.key,
             revision: state.revision,
             passed,
             at_ms: self.at.now_ms,
@@ -192,7 +195,7 @@ impl<V: View> Decider<'_, V> {
 
     /// The task, in the revision that `state` has.
     fn task(&self, state: &TaskState) -> Result<Task, Undecided<V::Error>> {
-        let task = self.view.task(self.request.id.key()).map_err(Undecided::View)?;
+        let task = self.view.task(self.key).map_err(Undecided::View)?;
         task.filter(|task| task.revision == state.revision)
             .ok_or(Undecided::Raced)
     }
@@ -231,7 +234,7 @@ impl<V: View> Decider<'_, V> {
     }
 
     fn seed(&self) -> Seed {
-        Seed::of(self.request.id.key())
+        Seed::of(self.key)
     }
 
     fn stamp(&self) -> Stamp {

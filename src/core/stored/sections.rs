@@ -22,17 +22,18 @@ pub(super) struct Sections<'a>(#[serde(borrow)] Vec<Section<'a>>);
 
 impl Sections<'_> {
     /// Adds a section if there is a value. Call it in the order of the numbers, so that equal records have equal bytes.
+    #[inline]
     pub(super) fn put<T: Serialize>(&mut self, number: u8, value: Option<T>) {
-        self.0.extend(value.map(|value| {
-            Section {
-                number,
-                bytes: postcard::to_stdvec(&value)
-                    .expect("plain structs encode into memory")
-                    .into(),
-            }
-        }));
+        if let Some(value) = value {
+            // Most sections fit, so the buffer seldom grows.
+            let bytes = postcard::to_extend(&value, Vec::with_capacity(48));
+            let bytes = bytes.expect("plain structs encode into memory").into();
+            self.0.push(Section { number, bytes });
+        }
     }
 
+    /// Inlined, because most sections are missing.
+    #[inline]
     pub(super) fn get<T: DeserializeOwned>(&self, what: &'static str, number: u8) -> Result<Option<T>, RecordError> {
         let found = self.0.iter().find(|section| section.number == number);
         found.map(|section| whole(what, &section.bytes)).transpose()

@@ -14,7 +14,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 use rustls_platform_verifier::Verifier;
-use url::{Host, Url};
+use url::{Host, Position, Url};
 
 use crate::clock::Clock;
 use crate::core::origin::origin_of;
@@ -113,13 +113,7 @@ impl Clients {
 
     /// A slot for a kept connection to this target, unless all slots are taken.
     pub(super) fn slot(&self, url: &Url) -> Option<Slot> {
-        let port = url.port_or_known_default().unwrap_or_default();
-        self.slots.take(format!(
-            "{}{}://{}:{port}",
-            self.name,
-            url.scheme(),
-            url.host_str().unwrap_or_default()
-        ))
+        self.slots.take([&self.name, &url[..Position::BeforePath]].concat())
     }
 
     pub(super) fn peer_names(&self) -> PeerNames {

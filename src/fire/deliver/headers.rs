@@ -2,6 +2,7 @@
 //!
 //! They are a public interface: a target may rely on each of them.
 
+use bytes::Bytes;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::core::instant::rfc3339_ms;
@@ -23,7 +24,6 @@ const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 /// All headers of this attempt, except those that the client adds itself (host, length, user agent).
 pub(super) fn callback_headers(attempt: &Attempt, secret: &ClusterSecret) -> HeaderMap {
     let fire_id = attempt.fire_id.to_string();
-    let traceparent = traceparent(&fire_id, attempt.attempt);
     // Includes room for those that the HTTP client adds.
     let mut headers = HeaderMap::with_capacity(16 + attempt.headers.len());
     for (name, value) in attempt.headers.iter() {
@@ -41,22 +41,30 @@ pub(super) fn callback_headers(attempt: &Attempt, secret: &ClusterSecret) -> Hea
             .map(|secret| secret.sign(&fire_id, &timestamp, &attempt.body));
         headers.insert(WEBHOOK_SIGNATURE, text(signatures.collect::<Vec<_>>().join(" ")));
     }
-    headers.insert(WEBHOOK_ID, text(fire_id));
-    headers.insert(WEBHOOK_TIMESTAMP, text(timestamp));
-    headers.insert(TASK_ID, text(attempt.task_id.id().to_owned()));
-    headers.insert(NAMESPACE, text(attempt.task_id.namespace().to_owned()));
-    headers.insert(DUE, text(rfc3339_ms(attempt.due_ms)));
+    let (traceparent, due) = (traceparent(&fire_id, attempt.attempt), rfc3339_ms(attempt.due_ms));
+    let texts = [
+        (WEBHOOK_ID, fire_id.as_str()),
+        (WEBHOOK_TIMESTAMP, &timestamp),
+        (TASK_ID, attempt.task_id.id()),
+        (NAMESPACE, attempt.task_id.namespace()),
+        (DUE, &due),
+        (TRACEPARENT, &traceparent),
+    ];
+    // One block of memory for all values.
+    let mut all = Bytes::from(texts.each_ref().map(|(_, value)| *value).concat());
+    for (name, value) in texts {
+        headers.insert(name, text(all.split_to(value.len())));
+    }
     headers.insert(TRIGGER, HeaderValue::from_static(attempt.trigger.name()));
     headers.insert(ATTEMPT, HeaderValue::from(attempt.attempt));
     headers.insert(RUN, HeaderValue::from(attempt.run));
     headers.insert(GENERATION, HeaderValue::from(attempt.generation));
-    headers.insert(TRACEPARENT, text(traceparent));
     headers
 }
 
 /// Text that is not valid in a header becomes empty. This never happens to a task id, which the API has checked.
-fn text(text: String) -> HeaderValue {
-    HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(""))
+fn text(text: impl Into<Bytes>) -> HeaderValue {
+    HeaderValue::from_maybe_shared(text.into()).unwrap_or(HeaderValue::from_static(""))
 }
 
 /// W3C trace context. The fire is the trace, and each attempt is a span of it. So the traces of a target can be found by fire id,
@@ -66,7 +74,7 @@ pub fn traceparent(fire_id: &str, attempt: u16) -> String {
     let low = u64::from_str_radix(low, 16).unwrap_or_default();
     let span = mix(low.wrapping_add(u64::from(attempt)));
     // Flag 01 means "sampled": without it, many targets would not record these requests.
-    format!("00-{fire_id}-{span:016x}-01")
+    ["00-", fire_id, "-", &format!("{span:016x}"), "-01"].concat()
 }
 
 /// Spreads similar values over all 64 bits (the finalizer of splitmix64). Never 0, which is not a valid span id.

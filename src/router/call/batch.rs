@@ -24,7 +24,8 @@ struct Part {
 impl Router {
     pub(super) async fn write_all(&self, requests: &[Request]) -> Vec<CallResult<Written>> {
         let end = self.0.clock.monotonic() + SEARCH;
-        let mut results = vec![Err(unavailable("no node leads the task's group at the moment")); requests.len()];
+        // The first round replaces each of them. An empty text needs no memory.
+        let mut results = vec![Err(unavailable("")); requests.len()];
         let mut parts: BTreeMap<GroupId, Part> = BTreeMap::new();
         for (place, request) in requests.iter().enumerate() {
             parts.entry(self.group_of(&request.id)).or_default().places.push(place);

@@ -6,7 +6,7 @@ use std::io::BufRead;
 
 use axum::body::Body;
 use bytes::Bytes;
-use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use crate::api::bodies::Reservation;
@@ -34,8 +34,22 @@ pub(super) enum Input {
 /// A JSON array.
 pub(super) struct Array {
     whole: WholeBody,
-    /// Where the next item begins.
+    /// Where the item before the next one ends.
     at: usize,
+    /// Of the items that are not taken yet.
+    lengths: std::vec::IntoIter<Length>,
+}
+
+/// The length of a JSON value, in bytes.
+struct Length(u32);
+
+impl<'de> Deserialize<'de> for Length {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let bytes = <&RawValue>::deserialize(deserializer)?.get().len();
+        Ok(Self(
+            u32::try_from(bytes).expect("a request is much shorter than 4 GiB"),
+        ))
+    }
 }
 
 /// Lines of JSON.
@@ -86,30 +100,33 @@ impl Input {
 }
 
 impl Array {
-    pub(super) fn new(whole: WholeBody) -> Result<Self, ApiError> {
+    pub(super) fn new(mut whole: WholeBody) -> Result<Self, ApiError> {
         let malformed = |message| ApiError::new(Kind::Malformed, message);
         let text = std::str::from_utf8(&whole.bytes).map_err(|_| malformed("the request is not UTF-8".to_owned()))?;
-        // Checks the syntax of all items. None is kept.
-        serde_json::from_str::<Vec<IgnoredAny>>(text).map_err(|error| {
+        // Checks the syntax of all items.
+        let lengths = serde_json::from_str::<Vec<Length>>(text).map_err(|error| {
             malformed(format!(
                 "the request is not a JSON array: {error}. Lines of JSON need the header Content-Type: application/x-ndjson"
             ))
         })?;
         let at = text.find('[').map_or(text.len(), |at| at + 1);
-        Ok(Self { whole, at })
+        let reserved = whole.reservation.grow(lengths.capacity() * size_of::<Length>());
+        reserved.map_err(|_| BodyError::NoRoom)?;
+        let lengths = lengths.into_iter();
+        Ok(Self { whole, at, lengths })
     }
 
     fn take(&mut self, namespace: &Namespace, now_ms: u64) -> Option<Items> {
-        let (mut items, begin) = (Vec::new(), self.at);
-        while items.len() < BATCH_ITEMS_AT_ONCE && self.at - begin < BATCH_BYTES_AT_ONCE {
-            let rest = &self.whole.bytes[self.at..];
-            let mut values = serde_json::Deserializer::from_slice(rest).into_iter::<&RawValue>();
-            // The end of the array is no value.
-            let Some(Ok(item)) = values.next() else { break };
-            items.push(read_item(item.get().as_bytes(), namespace, now_ms));
-            let end = values.byte_offset();
-            let comma = rest[end..].iter().position(|byte| !byte.is_ascii_whitespace());
-            self.at += end + comma.map_or(0, |at| at + usize::from(rest[end + at] == b','));
+        let (mut items, begin) = (Vec::with_capacity(self.lengths.len().min(BATCH_ITEMS_AT_ONCE)), self.at);
+        while items.len() < BATCH_ITEMS_AT_ONCE
+            && self.at - begin < BATCH_BYTES_AT_ONCE
+            && let Some(Length(bytes)) = self.lengths.next()
+        {
+            let rest = self.whole.bytes[self.at..].trim_ascii_start();
+            let rest = rest.strip_prefix(b",").unwrap_or(rest).trim_ascii_start();
+            let (item, rest) = rest.split_at(bytes as usize);
+            items.push(read_item(item, namespace, now_ms));
+            self.at = self.whole.bytes.len() - rest.len();
         }
         (!items.is_empty()).then_some(Items {
             items,
@@ -149,7 +166,7 @@ impl Lines {
 
     /// Takes whole lines, as many as may be done together. Empty ones are no items.
     fn take_lines(&mut self, namespace: &Namespace, now_ms: u64) -> Items {
-        let (mut items, mut at) = (Vec::new(), 0);
+        let (mut items, mut at) = (Vec::with_capacity(self.whole.min(BATCH_ITEMS_AT_ONCE)), 0);
         while items.len() < BATCH_ITEMS_AT_ONCE && at < self.tail.min(BATCH_BYTES_AT_ONCE) {
             let mut rest = &self.buffer[at..];
             let bytes = rest.skip_until(b'\n').expect("memory can be read");

@@ -37,7 +37,7 @@ impl<V: View> Decider<'_, V> {
             return Err(self.past().into());
         }
         let op = Op::Pause(Pause {
-            key: self.request.id.key(),
+            key: self.key,
             revision: state.revision,
             until_ms,
             note: note.to_owned(),
@@ -51,7 +51,7 @@ impl<V: View> Decider<'_, V> {
             return Ok(Decision::Already(written(state.revision)));
         }
         let op = Op::Resume(Resume {
-            key: self.request.id.key(),
+            key: self.key,
             revision: state.revision,
             passed: self.passed_of(state)?,
             stamp: self.stamp(),
@@ -66,7 +66,7 @@ impl<V: View> Decider<'_, V> {
             return Err(Rejection::Busy { waiting }.into());
         }
         let op = Op::Run(Run {
-            key: self.request.id.key(),
+            key: self.key,
             revision: state.revision,
             stamp: self.stamp(),
         });
@@ -97,7 +97,7 @@ impl<V: View> Decider<'_, V> {
         let mut nearest = due_ms..=due_ms.saturating_add(state.outcomes.len() as u64);
         let due_ms = nearest.find(|due_ms| !is_taken(*due_ms)).unwrap_or(due_ms);
         let op = Op::Touch(Touch {
-            key: self.request.id.key(),
+            key: self.key,
             revision: state.revision,
             expected_ms,
             due_ms,
@@ -120,7 +120,7 @@ impl<V: View> Decider<'_, V> {
         }
         room_for(dues_ms.len(), state)?;
         let op = Op::Backfill(Backfill {
-            key: self.request.id.key(),
+            key: self.key,
             revision: state.revision,
             dues_ms,
             stamp: self.stamp(),
@@ -129,7 +129,7 @@ impl<V: View> Decider<'_, V> {
     }
 
     fn redrive(&self, fire: FireId, state: &TaskState) -> Decided<V> {
-        let key = self.request.id.key();
+        let key = self.key;
         let mut failed = state.failed.iter();
         let failed = failed.find(|failed| failed.fire.id(key, failed.revision) == fire);
         let failed = failed.ok_or(Rejection::NotFailed)?;
@@ -156,7 +156,7 @@ impl<V: View> Decider<'_, V> {
         let timetable = task.timetable();
         let timetable = timetable.map_err(|error| Rejection::BadSchedule(error.to_string()))?;
         let op = Op::SkipNext(SkipNext {
-            key: self.request.id.key(),
+            key: self.key,
             revision: state.revision,
             passed,
             expected_ms,

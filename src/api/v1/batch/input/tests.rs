@@ -76,7 +76,7 @@ async fn only_so_many_items_are_done_together() {
     let body = format!("[{}]", text.trim_end().replace('\n', " ,\n "));
     let whole = WholeBody {
         bytes: body.into(),
-        reservation: context(0).bodies.begin(),
+        reservation: context(1 << 20).bodies.begin(),
     };
     let array = Input::Array(Array::new(whole).expect("an array"));
     for input in [lines(vec![text.into_bytes()], 10 << 20), array] {
@@ -114,8 +114,17 @@ fn an_array_is_checked_as_a_whole() {
     ] {
         let whole = WholeBody {
             bytes: body.into(),
-            reservation: context(0).bodies.begin(),
+            reservation: context(1 << 20).bodies.begin(),
         };
         assert_eq!(Array::new(whole).is_ok(), is_right, "{body}");
     }
+}
+
+#[test]
+fn the_lengths_of_an_arrays_items_count_as_its_memory() {
+    let whole = WholeBody {
+        bytes: format!("[{}1]", "1,".repeat(1_000)).into(),
+        reservation: context(4_000).bodies.begin(),
+    };
+    assert_eq!(Array::new(whole).err().map(|error| error.kind), Some(Kind::TooMany));
 }
