@@ -170,7 +170,7 @@ settings! {
 settings! {
     /// How the state is stored.
     pub struct Store in "store." {
-        /// Memory for blocks of the state that were read from disk
+        /// Memory for blocks of the state that were read from disk; new rows take up to three times this, 192 MiB at most
         cache_bytes: u64 = 64 << 20, "BYTES", in 1 << 20..=1 << 40;
     }
 }

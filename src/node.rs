@@ -259,11 +259,17 @@ impl Node {
             .await;
         // Requests without an answer by then are cut off. For their clients the result is unknown.
         drop(tokio::time::timeout(REQUESTS_TIMEOUT.min(left().saturating_sub(CLOSE_TIMEOUT)), api).await);
-        if tokio::time::timeout(left().max(CLOSE_TIMEOUT), self.groups.shutdown())
-            .await
-            .is_err()
-        {
-            tracing::warn!("the groups were not closed in time; everything that they acknowledged is on disk");
+        let close = async {
+            self.groups.shutdown().await;
+            let kv = self.groups.kv().clone();
+            self.groups.blocking().run(move || kv.flush()).await
+        };
+        match tokio::time::timeout(left().max(CLOSE_TIMEOUT), close).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::warn!(%error, "the store was not closed; everything acknowledged is in the log"),
+            Err(_) => {
+                tracing::warn!("the groups were not closed in time; everything that they acknowledged is on disk");
+            }
         }
     }
 

@@ -12,7 +12,7 @@ const FIXED: u64 = 48 + CONNECTIONS_LEAVING_MAX as u64;
 /// Maximum number of files of one callback in flight: its connection, a parallel attempt with a second address, and a
 /// name lookup.
 const PER_CALLBACK: u64 = 3;
-/// Files of the store besides tables: journals, segments of the log, compactions, and received snapshots.
+/// Files of the store besides tables: the checkpoint, a journal, segments of the log, compactions, and received snapshots.
 const STORE_FILES: u64 = 96;
 /// Minimum number of open tables of the store. fjall does not accept fewer.
 const TABLES_MIN: u64 = 16;

@@ -1,10 +1,9 @@
 //! The state of this node's groups on disk, on top of a small key-value interface.
 //!
 //! Each batch of entries is written atomically and without fsync. After a crash, the log is replayed from the applied
-//! position. Only `fjall_kv.rs` uses fjall; a simulator replaces it by its own [`Kv`].
+//! position. Only `fjall_kv` uses fjall; a simulator replaces it by its own [`Kv`].
 mod backup;
 mod commits;
-mod creation;
 pub mod departure;
 mod error;
 mod facets;
@@ -13,15 +12,12 @@ pub mod group;
 mod inbox;
 pub mod install;
 mod installing;
-mod journal;
 pub mod key;
 pub mod kv;
-mod merger;
 pub mod overlay;
 mod receiving;
 pub mod snapshot;
 pub mod spool;
-mod write_back;
 
 pub use backup::BackupView;
 pub use commits::GroupMeta;

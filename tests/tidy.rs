@@ -323,7 +323,8 @@ fn a_module_without_a_row_is_found() {
 #[test]
 fn each_limited_crate_is_found_outside_its_place() {
     for (name, identity_store) in [
-        ("fjall", "src/store/a.rs"),
+        ("fjall", "src/store/fjall_kv/a.rs"),
+        ("lsm_tree", "src/store/fjall_kv/a.rs"),
         ("raft_rs", "src/raft/log.rs"),
         ("slog", "src/raft/library.rs"),
         ("chitchat", "src/membership/gossip.rs"),
@@ -359,7 +360,7 @@ fn each_limited_crate_is_found_outside_its_place() {
         }
     }
     breaks("src/raft/library.rs", "use protobuf::Message;", "protobuf may be named");
-    assert_eq!(rules::ONLY.len(), 26, "each row has its sample above");
+    assert_eq!(rules::ONLY.len(), 27, "each row has its sample above");
     breaks(
         "src/api/a.rs",
         "use std::{collections::BTreeMap, fs::File};",

@@ -67,8 +67,7 @@ pub(super) fn watch_disk<P>(world: &World<P>, failure: &Failure, loops: &mut Joi
     loops.spawn(async move {
         let mut reclaim = Reclaim::default();
         loop {
-            let asked = kv.clone();
-            if let Err(error) = blocking.run(move || asked.check()).await {
+            if let Err(error) = kv.check() {
                 return failure.report(error.to_string());
             }
             if reclaim.is_due(kv.removed(), short.is_short()) {

@@ -67,8 +67,12 @@ pub trait Kv: ReadKv + Debug + 'static {
     fn commit(&self, writes: Vec<Write>) -> Result<(), KvError>;
     /// Syncs the store. When it completes, everything that was committed before the call is on disk.
     fn persist(&self) -> Pin<Box<dyn Future<Output = Result<(), KvError>> + Send>>;
+    /// Puts all commits into the files of the tables, where release 0.1.0 looks for them too. Called before a stop. Blocks.
+    fn flush(&self) -> Result<(), KvError> {
+        Ok(())
+    }
     /// Whether the store still accepts writes. This also reports errors of its background work, even if nothing is
-    /// written. Blocks for a short time.
+    /// written.
     fn check(&self) -> Result<(), KvError>;
     /// Number of rows that were removed since the start. Always 0 for a store whose removed rows take no space.
     fn removed(&self) -> u64 {

@@ -435,6 +435,6 @@ async fn repeated_sync_failures_stop_the_node_without_loss() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_sync_of_a_file_stops_the_node_without_loss() {
-    // fsync is used for complete files: tables and the journal of the store, and new segments of the log.
+    // fsync is used for complete files: tables and the checkpoint of the store, and new segments of the log.
     fail_sync("fsync", "1+", 60_000, &["state", "segment-"]).await;
 }

@@ -35,7 +35,9 @@ const CUTS: usize = 5;
 const ACKNOWLEDGED_MAX: u64 = 300;
 const LOG_GROUP: u16 = 1;
 const SEGMENT_BYTES: u64 = 128 << 10;
+/// Every third sync of the store makes new files, and the others only a checkpoint.
 const CACHE_BYTES: u64 = 8 << 20;
+const TABLES: [Table; 3] = [Table::Task, Table::State, Table::Due];
 const TABLES_OPEN_MAX: u32 = 900;
 
 /// Bytes that depend on the number.
@@ -51,12 +53,14 @@ fn entry(number: u64) -> Bytes {
     ))
 }
 
-fn row(number: u64) -> Write {
-    Write {
-        table: Table::State,
+/// The same row in each of [`TABLES`].
+fn rows(number: u64) -> Vec<Write> {
+    let row = |table| Write {
+        table,
         key: number.to_be_bytes().to_vec(),
-        value: Some(content(number, 60_000)),
-    }
+        value: Some(content(number, 6_000)),
+    };
+    TABLES.map(row).into()
 }
 
 fn piece(number: u64, at: u64) -> Vec<u8> {
@@ -99,7 +103,7 @@ fn work(directory: &Path) {
     for number in 1.. {
         durable(|done| log.append(LOG_GROUP, number, vec![entry(number)], done));
         println!("ACK log {number}");
-        kv.commit(vec![row(number)]).expect("there is room");
+        kv.commit(rows(number)).expect("there is room");
         if number % 9 == 0 {
             runtime.block_on(async { kv.persist().await }).expect("there is room");
             println!("ACK state {number}");
@@ -212,9 +216,14 @@ fn expect_all_there(directory: &Path, acknowledged: &Acknowledged) {
         assert!(found == entry(number), "entry {number}");
     }
     let kv = FjallKv::open(&data.state(), CACHE_BYTES, TABLES_OPEN_MAX).expect("undamaged");
-    for number in 1..=last_of(acknowledged, "state") {
-        let found = kv.get(Table::State, &number.to_be_bytes()).expect("readable");
-        assert!(found.map(Vec::from) == row(number).value, "row {number}");
+    for number in 1..=last + 1 {
+        let is_there = |row: &Write| kv.get(row.table, &row.key).expect("readable").map(Vec::from) == row.value;
+        let found = rows(number).into_iter().filter(is_there).count();
+        let may_be_lost = number > last_of(acknowledged, "state");
+        assert!(
+            found == TABLES.len() || found == 0 && may_be_lost,
+            "{found} of the rows {number}"
+        );
     }
     let spools = data.open_spools().expect("free");
     for number in acknowledged.get("spool").into_iter().flatten() {

@@ -90,7 +90,15 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ),
     (
         "api",
-        &["cluster", "core", "events", "networks", "readiness", "recent", "router"],
+        &[
+            "cluster",
+            "core",
+            "events",
+            "networks",
+            "readiness",
+            "recent",
+            "router",
+        ],
     ),
     ("config", &["core", "networks", "open_files", "target_rules"]),
     (
@@ -148,7 +156,11 @@ pub struct Only {
 pub const ONLY: &[Only] = &[
     Only {
         path: "fjall",
-        within: &["src/store/"],
+        within: &["src/store/fjall_kv"],
+    },
+    Only {
+        path: "lsm_tree",
+        within: &["src/store/fjall_kv"],
     },
     Only {
         path: "chitchat",

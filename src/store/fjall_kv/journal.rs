@@ -1,4 +1,6 @@
-//! Checks fjall's journals before fjall opens them, because fjall can lose rows without an error. It ignores the rest
+//! Checks and clears fjall's journals. Only release 0.1.0 has written rows to them.
+//!
+//! They are checked before fjall opens them, because fjall can lose rows without an error. It ignores the rest
 //! of a journal that it cannot read, and continues with the next one. And its checksums do not cover the sequence
 //! number that orders the batches.
 //!
@@ -9,7 +11,7 @@
 //! newer rows or be hidden by older ones.
 //!
 //! Knows the journal format of the pinned fjall release (`N.jnl`): a batch is a start (count, sequence number), items,
-//! and an end with a checksum of the items. Called by `fjall_kv.rs`.
+//! and an end with a checksum of the items. Called by `open.rs`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader};
@@ -63,8 +65,8 @@ enum Next {
     Broken,
 }
 
-/// Checks the journals in `state`, and cuts the last one after its last complete batch.
-pub(super) fn check(state: &Path) -> Result<(), JournalError> {
+/// Checks the journals in `state`, and cuts the last one after its last complete batch. Returns whether they have a batch.
+pub(super) fn check(state: &Path) -> Result<bool, JournalError> {
     let journals = journals(state)?;
     let mut before: Option<u64> = None;
     for (at, (number, path)) in journals.iter().enumerate() {
@@ -101,11 +103,28 @@ pub(super) fn check(state: &Path) -> Result<(), JournalError> {
             }
         }
     }
+    Ok(before.is_some())
+}
+
+/// Leaves one empty journal. Their rows must be in the files of the tables. The oldest goes first, so that a crash leaves no gap.
+pub(super) fn clear(state: &Path) -> Result<(), JournalError> {
+    let journals = journals(state)?;
+    for (at, (_, path)) in journals.iter().enumerate() {
+        let cleared = if at + 1 == journals.len() {
+            File::create(path).and_then(|file| file.sync_all())
+        } else {
+            fs::remove_file(path).and_then(|()| File::open(state)?.sync_all())
+        };
+        cleared.map_err(|error| JournalError::Io {
+            path: path.clone(),
+            error,
+        })?;
+    }
     Ok(())
 }
 
 /// The journals, sorted by number.
-pub(super) fn journals(state: &Path) -> Result<Vec<(u64, PathBuf)>, JournalError> {
+fn journals(state: &Path) -> Result<Vec<(u64, PathBuf)>, JournalError> {
     let failed = |error| JournalError::Io {
         path: state.to_owned(),
         error,
@@ -238,25 +257,22 @@ impl<R: BufRead> Journal<R> {
 mod tests {
     use super::*;
     use crate::store::fjall_kv::FjallKv;
+    use crate::store::fjall_kv::open::open_tables;
     use crate::store::key::Table;
-    use crate::store::kv::{Kv, Write};
 
     const BATCHES: u8 = 20;
 
     /// A store with some batches, and its journal without the reserved space at its end.
     fn written() -> (tempfile::TempDir, PathBuf) {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let kv = FjallKv::open(directory.path(), 8 << 20, 900).expect("an empty store");
-        for batch in 0..BATCHES {
-            let write = |table, key: &[u8]| Write {
-                table,
-                key: key.to_vec(),
-                value: Some(vec![batch; 100]),
-            };
-            kv.commit(vec![write(Table::State, b"same"), write(Table::Due, &[batch])])
-                .expect("there is room");
+        let (database, tables) = open_tables(directory.path(), true, 8 << 20, 900).expect("an empty store");
+        for number in 0..BATCHES {
+            let mut batch = database.batch();
+            batch.insert(&tables[Table::State as usize], b"same", [number; 100]);
+            batch.insert(&tables[Table::Due as usize], [number], [number; 100]);
+            batch.commit().expect("there is room");
         }
-        drop(kv);
+        drop((database, tables));
         let journal = directory.path().join("0.jnl");
         let bytes = fs::read(&journal).expect("fjall's first journal");
         let used = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
@@ -282,7 +298,7 @@ mod tests {
     fn an_undamaged_journal_is_accepted() {
         let (directory, journal) = written();
         let bytes = fs::read(&journal).expect("just written");
-        assert!(check(directory.path()).is_ok());
+        assert!(check(directory.path()).expect("undamaged"));
         assert_eq!(fs::read(&journal).expect("there"), bytes, "the journal is unchanged");
         let (numbers, end) = numbers(&bytes);
         assert!(numbers.len() >= usize::from(BATCHES), "every batch is found");

@@ -2,7 +2,7 @@
 //! incomplete store.
 //!
 //! A mark file beside the directory exists until the creation is finished. Until then nothing from the directory was
-//! acknowledged, so its content can be deleted. Called by `fjall_kv.rs`.
+//! acknowledged, so its content can be deleted. Called by `open.rs`.
 
 use std::fs::{self, File};
 use std::io;

@@ -1,0 +1,295 @@
+//! What the store holds, as its callers and its two threads share it: the open memtable, the layers below it, and how far saving is.
+//!
+//! Owns the locks. None that a reader takes is held during I/O. `flusher.rs` and `merger.rs` do the work on the disk.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use fjall::{Database, Keyspace};
+use parking_lot::{Condvar, Mutex};
+
+use crate::store::fjall_kv::layers::Layers;
+use crate::store::fjall_kv::memtable::{Memtable, RowKey, Value};
+use crate::store::fjall_kv::runs::{Filters, Runs};
+use crate::store::key::Table;
+use crate::store::kv::{BACKLOG_FULL, KvError, ReadKv, Row};
+
+/// Commits wait while the memory holds so many full memtables.
+const MEMTABLES_MAX: usize = 3;
+/// With so many unmerged runs of a table the backlog is full. With some more, nothing is flushed until they are merged.
+pub(super) const UNMERGED_FULL: usize = 32;
+const UNMERGED_MAX: usize = 36;
+/// How often, and how many times, the store's threads look whether readers still hold layers that were replaced.
+const RETIRE_POLL_INTERVAL: Duration = Duration::from_millis(1);
+const RETIRE_POLLS_MAX: u32 = 20;
+
+pub(super) struct Contents {
+    pub(super) path: Arc<Path>,
+    pub(super) database: Database,
+    pub(super) tables: [Keyspace; Table::ALL.len()],
+    /// A memtable is sealed when so many bytes were written to it.
+    pub(super) memtable_bytes: usize,
+    /// Fires often find it locked. The lock of `parking_lot` then yields the processor several times, which on a busy machine takes tens of
+    /// milliseconds.
+    rows: RwLock<Rows>,
+    /// Held from reading the runs of a table until they are in the layers, so that older ones never replace newer ones.
+    reading_runs: Mutex<()>,
+    progress: Mutex<Progress>,
+    progressed: Condvar,
+    /// Every create asks for these two, so they need no lock.
+    held_bytes: AtomicUsize,
+    unmerged: AtomicUsize,
+    failure: OnceLock<KvError>,
+}
+
+struct Rows {
+    open: Memtable,
+    below: Arc<Layers>,
+}
+
+/// Requests to the flusher are numbered from 1.
+#[derive(Default)]
+struct Progress {
+    asked: u64,
+    done: u64,
+    /// One of the open requests wants all rows in the files of the tables.
+    wants_files: bool,
+    is_closed: bool,
+}
+
+/// All requests to the flusher that were open at one moment.
+pub(super) struct Request {
+    number: u64,
+    pub(super) wants_files: bool,
+}
+
+impl Contents {
+    /// `checkpoint` has the rows that are on disk, and may be missing in the tables.
+    pub(super) fn new(
+        path: &Path,
+        (database, tables): (Database, [Keyspace; Table::ALL.len()]),
+        checkpoint: Option<Memtable>,
+        memtable_bytes: usize,
+    ) -> Self {
+        let below = Arc::new(Layers {
+            path: path.into(),
+            sealed: checkpoint.into_iter().map(Arc::new).collect(),
+            runs: tables
+                .each_ref()
+                .map(|table| Arc::new(Runs::of(table, &Filters::new()))),
+        });
+        let open = Memtable::default();
+        let contents = Self {
+            path: path.into(),
+            database,
+            tables,
+            memtable_bytes,
+            rows: RwLock::new(Rows { open, below }),
+            reading_runs: Mutex::default(),
+            progress: Mutex::default(),
+            progressed: Condvar::new(),
+            held_bytes: AtomicUsize::new(0),
+            unmerged: AtomicUsize::new(0),
+            failure: OnceLock::new(),
+        };
+        contents.measure(&contents.read());
+        contents
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, Rows> {
+        self.rows.read().expect("nothing panics under this lock")
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, Rows> {
+        self.rows.write().expect("nothing panics under this lock")
+    }
+
+    pub(super) fn layers(&self) -> Arc<Layers> {
+        self.read().below.clone()
+    }
+
+    /// Makes all of the rows visible at once. Waits while the memory is full.
+    pub(super) fn put(&self, written: Vec<(Table, RowKey, Value)>) -> Result<(), KvError> {
+        let has_room = || self.held_bytes.load(Ordering::Relaxed) < MEMTABLES_MAX * self.memtable_bytes;
+        if !has_room() {
+            self.seal();
+            self.ask(false);
+            self.wait(|_| has_room())?;
+        }
+        self.check()?;
+        let mut rows = self.write();
+        for (table, key, value) in written {
+            rows.open.put(table, key, value);
+        }
+        self.measure(&rows);
+        let is_full = rows.open.written_bytes >= self.memtable_bytes;
+        drop(rows);
+        if is_full {
+            self.seal();
+        }
+        Ok(())
+    }
+
+    /// Moves the open memtable into the layers, from where it is saved. Returns the layers, which now have everything.
+    pub(super) fn seal(&self) -> Arc<Layers> {
+        let mut rows = self.write();
+        let Rows { open, below } = &mut *rows;
+        if open.is_empty() {
+            return below.clone();
+        }
+        Arc::make_mut(below).sealed.insert(0, Arc::new(std::mem::take(open)));
+        let layers = below.clone();
+        drop(rows);
+        self.ask(false);
+        layers
+    }
+
+    /// Waits until everything that was put before is on disk; with `wants_files`, in the files of the tables.
+    pub(super) fn save(&self, wants_files: bool) -> Result<(), KvError> {
+        self.seal();
+        let number = self.ask(wants_files);
+        self.wait(|progress| progress.done >= number)
+    }
+
+    fn ask(&self, wants_files: bool) -> u64 {
+        let mut progress = self.progress.lock();
+        progress.asked += 1;
+        progress.wants_files |= wants_files;
+        self.progressed.notify_all();
+        progress.asked
+    }
+
+    fn wait(&self, is_reached: impl Fn(&Progress) -> bool) -> Result<(), KvError> {
+        let goes_on = |progress: &mut Progress| !is_reached(progress) && self.check().is_ok();
+        self.progressed.wait_while(&mut self.progress.lock(), goes_on);
+        self.check()
+    }
+
+    /// Waits for requests to the flusher. `None` when the store is closed and there is none.
+    pub(super) fn next_request(&self) -> Option<Request> {
+        let mut progress = self.progress.lock();
+        let is_idle = |progress: &mut Progress| progress.asked == progress.done && !progress.is_closed;
+        self.progressed.wait_while(&mut progress, is_idle);
+        (progress.asked > progress.done).then(|| Request {
+            number: progress.asked,
+            wants_files: std::mem::take(&mut progress.wants_files),
+        })
+    }
+
+    pub(super) fn finish(&self, request: &Request) {
+        self.progress.lock().done = request.number;
+        self.progressed.notify_all();
+    }
+
+    /// Waits while the merger is so far behind that another run would make all reads slow.
+    pub(super) fn wait_for_merger(&self) -> Result<(), KvError> {
+        self.wait(|progress| progress.is_closed || self.unmerged.load(Ordering::Relaxed) < UNMERGED_MAX)
+    }
+
+    /// Waits until a table may have something to merge. `false` when the store is closed.
+    pub(super) fn next_merge(&self, is_wanted: impl Fn(&Layers) -> bool) -> bool {
+        let mut progress = self.progress.lock();
+        let is_idle = |progress: &mut Progress| !progress.is_closed && !is_wanted(&self.layers());
+        self.progressed.wait_while(&mut progress, is_idle);
+        !progress.is_closed
+    }
+
+    /// The `count` oldest sealed memtables are saved. `kept` has those of their rows that are not in the files of the tables.
+    pub(super) fn replace_sealed(&self, count: usize, kept: Option<Arc<Memtable>>) {
+        self.change(|layers| {
+            layers.sealed.truncate(layers.sealed.len() - count);
+            layers.sealed.extend(kept);
+        });
+    }
+
+    /// Reads go to the files that the table has now. `filters` are those of new files.
+    pub(super) fn read_runs(&self, table: Table, mut filters: Filters) {
+        let reading = self.reading_runs.lock();
+        let replaced = self.layers().runs[table as usize].clone();
+        filters.extend(replaced.filters());
+        let runs = Arc::new(Runs::of(&self.tables[table as usize], &filters));
+        self.change(|layers| layers.runs[table as usize] = runs);
+        drop(reading);
+        retire(replaced);
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Layers)) {
+        let mut rows = self.write();
+        change(Arc::make_mut(&mut rows.below));
+        self.measure(&rows);
+        drop(rows);
+        let _progress = self.progress.lock();
+        self.progressed.notify_all();
+    }
+
+    fn measure(&self, Rows { open, below }: &Rows) {
+        let sealed: usize = below.sealed.iter().map(|rows| rows.held_bytes).sum();
+        self.held_bytes.store(open.held_bytes + sealed, Ordering::Relaxed);
+        let unmerged = below.runs.iter().map(|runs| runs.unmerged).max();
+        self.unmerged.store(unmerged.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    /// See [`crate::store::Kv::backlog`]. That of the memory rises between two memtables and almost three.
+    pub(super) fn backlog(&self) -> usize {
+        let runs = (BACKLOG_FULL + self.unmerged.load(Ordering::Relaxed)).saturating_sub(UNMERGED_FULL);
+        let above = (self.held_bytes.load(Ordering::Relaxed)).saturating_sub((MEMTABLES_MAX - 1) * self.memtable_bytes);
+        runs.max(above * (BACKLOG_FULL + 1) / self.memtable_bytes)
+            .min(BACKLOG_FULL)
+    }
+
+    /// The threads end: the flusher when all requests are done, the merger after its merge.
+    pub(super) fn close(&self) {
+        self.progress.lock().is_closed = true;
+        self.progressed.notify_all();
+    }
+
+    /// From now on every write gets this error.
+    pub(super) fn fail(&self, error: KvError) {
+        self.failure.get_or_init(|| error);
+        self.close();
+    }
+
+    pub(super) fn check(&self) -> Result<(), KvError> {
+        self.failure.get().cloned().map_or(Ok(()), Err)
+    }
+}
+
+/// Drops this after the readers that hold it at the moment. The last one frees the memory or deletes the files, which takes long.
+pub(super) fn retire<T>(replaced: Arc<T>) {
+    for _ in (0..RETIRE_POLLS_MAX).take_while(|_| Arc::strong_count(&replaced) > 1) {
+        std::thread::sleep(RETIRE_POLL_INTERVAL);
+    }
+    drop(replaced);
+}
+
+impl ReadKv for Contents {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KvError> {
+        let (key, rows) = (RowKey::new(key), self.read());
+        if let Some(value) = rows.open.get(table, &key) {
+            return Ok(value.clone().map(Bytes::from_owner));
+        }
+        let below = rows.below.clone();
+        drop(rows);
+        below.find(table, &key)
+    }
+
+    fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, KvError> {
+        let (from, to, rows) = (RowKey::new(from), RowKey::new(to), self.read());
+        // Nothing hides a row of the open memtable, so the scan ends at the latest with `limit` of them.
+        let (mut open, mut left) = (Vec::new(), limit);
+        for (key, value) in rows.open.rows(table, &from) {
+            if left == 0 || *key >= to {
+                break;
+            }
+            left -= usize::from(value.is_some());
+            open.push((key.clone(), value.clone()));
+        }
+        let below = rows.below.clone();
+        drop(rows);
+        let open = open.iter().map(|(key, value)| (key, value));
+        below.scan_below(open, table, (&from, &to), limit)
+    }
+}

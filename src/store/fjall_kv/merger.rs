@@ -1,0 +1,67 @@
+//! Merges the files of the tables, on a thread of its own, so that no flush waits for a merge. Started by `fjall_kv.rs`.
+
+use std::cmp::Reverse;
+use std::sync::{Arc, Weak};
+
+use fjall::compaction::Leveled;
+use fjall::{AbstractTree, SeqNo};
+
+use crate::store::fjall_kv::contents::Contents;
+use crate::store::fjall_kv::errors::translate;
+use crate::store::fjall_kv::layers::Layers;
+use crate::store::fjall_kv::runs::Runs;
+use crate::store::key::Table;
+use crate::store::kv::KvError;
+
+/// New files of a table are merged when there are this many.
+pub(super) const MERGED_AT_ONCE: u8 = 12;
+/// Size of a merged file, in bytes. The first level has as many as are merged at once. Keys are hashes, so each merge of new files
+/// rewrites that whole level: it must be small.
+const FILE_BYTES: u64 = 16 << 20;
+/// Each further level is so many times as large as the one before.
+const LEVEL_RATIO: f32 = 5.0;
+
+/// Runs until the store is closed.
+pub(super) fn merge(contents: &Contents) -> Result<(), KvError> {
+    let strategy = Leveled::default()
+        .with_l0_threshold(MERGED_AT_ONCE)
+        .with_table_target_size(FILE_BYTES)
+        .with_level_ratio_policy(vec![LEVEL_RATIO]);
+    let strategy = Arc::new(strategy);
+    // A table is looked at again until there is nothing to merge, and then after its next flush.
+    let mut looked_at = Table::ALL.map(|_| Weak::new());
+    while contents.next_merge(|layers| most_urgent(layers, &looked_at).is_some()) {
+        let layers = contents.layers();
+        let Some(table) = most_urgent(&layers, &looked_at) else {
+            continue;
+        };
+        looked_at[table as usize] = Arc::downgrade(&layers.runs[table as usize]);
+        drop(layers);
+        let keyspace = &contents.tables[table as usize];
+        let tree = &keyspace.tree;
+        let before = tree.current_version().id();
+        // No older version of a row is needed: each reader holds its own files.
+        (tree.compact(strategy.clone(), SeqNo::MAX)).map_err(|error| translate(keyspace.path(), error))?;
+        if tree.current_version().id() != before {
+            contents.read_runs(table, Vec::new());
+        }
+    }
+    Ok(())
+}
+
+/// Of the tables that have changed, that with the most unmerged runs.
+fn most_urgent(layers: &Layers, looked_at: &[Weak<Runs>]) -> Option<Table> {
+    let runs = |table: &Table| &layers.runs[*table as usize];
+    let has_changed = |table: &Table| Arc::as_ptr(runs(table)) != looked_at[*table as usize].as_ptr();
+    let changed = Table::ALL.into_iter().filter(has_changed);
+    changed.min_by_key(|table| Reverse(runs(table).unmerged))
+}
+
+/// Rewrites a table as a whole, without its removed rows. Blocks for long.
+pub(super) fn rewrite(contents: &Contents, table: Table) -> Result<(), KvError> {
+    let keyspace = &contents.tables[table as usize];
+    let tree = &keyspace.tree;
+    (tree.major_compact(FILE_BYTES, SeqNo::MAX)).map_err(|error| translate(keyspace.path(), error))?;
+    contents.read_runs(table, Vec::new());
+    Ok(())
+}

@@ -1,0 +1,131 @@
+//! Opens or creates fjall's directory, checks it, and takes over what release 0.1.0 has left in its journals. Called by `fjall_kv.rs`.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use fjall::compaction::Leveled;
+use fjall::config::{BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy};
+use fjall::{AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, SeqNo};
+
+use crate::store::fjall_kv::checkpoint;
+use crate::store::fjall_kv::contents::Contents;
+use crate::store::fjall_kv::creation::Creation;
+use crate::store::fjall_kv::errors::{damaged, refused, translate};
+use crate::store::fjall_kv::journal::{self, JournalError};
+use crate::store::key::Table;
+use crate::store::kv::KvError;
+
+/// Most bytes that are written to one memtable.
+const MEMTABLE_BYTES_MAX: u64 = 64 << 20;
+/// Smallest number of open table files that fjall accepts.
+const TABLES_OPEN_MIN: usize = 10;
+/// One of a hundred reads of a file that lacks the row gets past such a filter.
+const FILTER_BITS_PER_KEY: f32 = 10.0;
+
+pub(super) fn open(path: &Path, cache_bytes: u64, tables_open_max: u32) -> Result<Contents, KvError> {
+    let fail = |error: std::io::Error| refused(path, &error);
+    let creation = Creation::begin(path).map_err(fail)?;
+    let has_batches = journal::check(path).map_err(|error| match error {
+        JournalError::Io { .. } => refused(path, &error),
+        JournalError::OutOfLine { .. } | JournalError::Damaged { .. } | JournalError::Missing { .. } => {
+            damaged(path, &error)
+        }
+    })?;
+    let (database, tables) = open_tables(path, creation.is_some(), cache_bytes, tables_open_max)?;
+    // fjall does not sync the new directories. And a process that was killed may have left names that are not on disk.
+    sync_directories(path).map_err(fail)?;
+    creation.map_or(Ok(()), Creation::finish).map_err(fail)?;
+    let highest = tables.iter().filter_map(|table| table.tree.get_highest_seqno()).max();
+    database.supervisor.seqno.fetch_max(highest.map_or(0, |last| last + 1));
+    if has_batches {
+        // That release has gone on from the tables, without the checkpoint.
+        checkpoint::remove(path).map_err(fail)?;
+        for table in &tables {
+            (table.tree.flush_active_memtable(SeqNo::MAX)).map_err(|error| translate(path, error))?;
+        }
+        journal::clear(path).map_err(|error| refused(path, &error))?;
+    }
+    let memtable_bytes = usize::try_from(cache_bytes.min(MEMTABLE_BYTES_MAX)).expect("the bound fits");
+    let checkpoint = checkpoint::read(path, &tables)?.filter(|rows| !rows.is_empty());
+    Ok(Contents::new(path, (database, tables), checkpoint, memtable_bytes))
+}
+
+pub(super) fn open_tables(
+    path: &Path,
+    is_new: bool,
+    cache_bytes: u64,
+    tables_open_max: u32,
+) -> Result<(Database, [Keyspace; Table::ALL.len()]), KvError> {
+    check_lists(path)?;
+    let fail = |error| translate(path, error);
+    let database = Database::builder(path)
+        .cache_size(cache_bytes)
+        .worker_threads_unchecked(0)
+        .max_cached_files(Some((tables_open_max as usize).max(TABLES_OPEN_MIN)))
+        .open()
+        .map_err(fail)?;
+    let mut stored = database.list_keyspace_names().into_iter();
+    if let Some(other) = stored.find(|name| Table::ALL.iter().all(|table| table.name() != &**name)) {
+        return Err(KvError::OtherRelease {
+            path: path.display().to_string(),
+            table: other.to_string(),
+        });
+    }
+    if let Some(lost) = (Table::ALL.iter()).find(|table| !is_new && !database.keyspace_exists(table.name())) {
+        return Err(damaged(path, &format!("the table `{}` is missing", lost.name())));
+    }
+    let open = |table: Table| database.keyspace(table.name(), || options(table)).map_err(fail);
+    let tables = [
+        open(Table::Task)?,
+        open(Table::State)?,
+        open(Table::Due)?,
+        open(Table::History)?,
+        open(Table::Facet)?,
+    ];
+    Ok((database, tables))
+}
+
+/// Refuses a table without the file that names its list of files. fjall would take it for one that was never finished, and delete it.
+fn check_lists(path: &Path) -> Result<(), KvError> {
+    let tables = std::fs::read_dir(path.join("keyspaces"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let tables = tables.map(|table| table.path()).filter(|table| table.is_dir());
+    let mut lists = tables.map(|table| table.join("current"));
+    let lost = lists.find(|list| matches!(list.try_exists(), Ok(false)));
+    lost.map_or(Ok(()), |lost| Err(damaged(&lost, &"the file is missing")))
+}
+
+/// The settings of a new table. A policy has a value for each level; the last one also stands for all further levels.
+fn options(table: Table) -> KeyspaceCreateOptions {
+    let filter = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(FILTER_BITS_PER_KEY));
+    let options = KeyspaceCreateOptions::default()
+        // New files are soon merged.
+        .data_block_compression_policy(CompressionPolicy::new([CompressionType::None, CompressionType::Lz4]))
+        .filter_policy(FilterPolicy::all(filter))
+        // In the large levels, a read that misses the cache loads a few kilobytes and not a whole filter.
+        .filter_block_partitioning_policy(PartitioningPolicy::new([false, false, true]))
+        .index_block_partitioning_policy(PartitioningPolicy::new([false, false, true]))
+        // Only release 0.1.0 uses these two, after a downgrade.
+        .max_memtable_size(16 << 20)
+        .compaction_strategy(Arc::new(Leveled::default().with_l0_threshold(u8::MAX)));
+    match table {
+        // It is only scanned, and a scan uses no filter.
+        Table::Due => options.filter_policy(FilterPolicy::disabled()),
+        // Only the definitions of tasks with a state are read.
+        Table::Task => options.expect_point_read_hits(true),
+        Table::State | Table::History | Table::Facet => options,
+    }
+}
+
+/// Syncs all directories in `path` and `path` itself, so that the names in them are durable.
+fn sync_directories(path: &Path) -> std::io::Result<()> {
+    for entry in std::fs::read_dir(path)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            sync_directories(&entry.path())?;
+        }
+    }
+    std::fs::File::open(path)?.sync_all()
+}

@@ -1,0 +1,99 @@
+//! The files of one table at one moment, and reads from them.
+//!
+//! fjall's own reads take a lock that it holds during several syncs after each flush and merge. These take none: a file stays
+//! readable as long as somebody holds it. Used by `layers.rs`.
+
+use std::cell::Cell;
+use std::path::Path;
+use std::sync::Arc;
+
+use fjall::{AbstractTree, Keyspace, SeqNo, Slice};
+use lsm_tree::{InternalValue, Table as File, TableId};
+
+use crate::store::fjall_kv::errors::translate;
+use crate::store::fjall_kv::filter::{Filter, KeyHash};
+use crate::store::kv::KvError;
+
+/// Rows in the order of their keys, and the versions of one key from the newest to the oldest.
+pub(super) type Versions<'a> = Box<dyn Iterator<Item = lsm_tree::Result<InternalValue>> + 'a>;
+/// Filters by the number of their file.
+pub(super) type Filters = Vec<(TableId, Arc<Filter>)>;
+
+pub(super) struct Runs {
+    /// The newest comes first.
+    runs: Vec<Run>,
+    /// Number of runs that were flushed and not merged yet.
+    pub(super) unmerged: usize,
+}
+
+struct Run {
+    /// Their keys follow one another.
+    files: Vec<File>,
+    /// Only a single file has one.
+    filter: Option<Arc<Filter>>,
+}
+
+impl Runs {
+    /// Blocks.
+    pub(super) fn of(table: &Keyspace, filters: &Filters) -> Self {
+        let version = table.tree.current_version();
+        let run = |files: &[File]| {
+            let is_its = |(id, _): &&(TableId, _)| matches!(files, [only] if only.id() == *id);
+            Run {
+                files: files.to_vec(),
+                filter: filters.iter().find(is_its).map(|(_, filter)| filter.clone()),
+            }
+        };
+        let runs = version.iter_levels().flat_map(|level| level.iter());
+        Self {
+            runs: runs.map(|files| run(files)).collect(),
+            unmerged: version.l0().run_count(),
+        }
+    }
+
+    pub(super) fn filters(&self) -> impl Iterator<Item = (TableId, Arc<Filter>)> {
+        (self.runs.iter()).filter_map(|run| Some((run.files.first()?.id(), run.filter.clone()?)))
+    }
+
+    pub(super) fn disk_bytes(&self) -> u64 {
+        let files = self.runs.iter().flat_map(|run| &run.files);
+        files.map(|file| file.metadata.file_size).sum()
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Slice>, KvError> {
+        let hash = KeyHash::of(key);
+        let may_have = |run: &&Run| run.filter.as_ref().is_none_or(|filter| filter.may_have(hash));
+        for run in self.runs.iter().filter(may_have) {
+            let file = reaching(&run.files, key).first();
+            if let Some(file) = file.filter(|file| file.metadata.key_range.min().as_slice() <= key)
+                && let Some(found) =
+                    (file.get(key, SeqNo::MAX, hash.0)).map_err(|error| translate(&file.path, error))?
+            {
+                return Ok((!found.is_tombstone()).then_some(found.value));
+            }
+        }
+        Ok(None)
+    }
+
+    /// For each run, its rows with `from <= key < to`. A file that gives an error writes its name to `failed`.
+    pub(super) fn ranges<'a, 'r: 'a>(
+        &'r self,
+        (from, to): (&'a Slice, &'a Slice),
+        failed: &'a Cell<&'r Path>,
+    ) -> impl Iterator<Item = Versions<'a>> {
+        let rows = move |file: &'r File| {
+            let rows = file.range(from.clone()..to.clone());
+            rows.map(move |row| row.inspect_err(|_| failed.set(&file.path)))
+        };
+        self.runs.iter().map(move |run| {
+            let files = reaching(&run.files, from).iter();
+            let files = files.take_while(move |file| file.metadata.key_range.min() < to);
+            Box::new(files.flat_map(rows)) as Versions<'a>
+        })
+    }
+}
+
+/// The files of a run that have this key or a later one.
+fn reaching<'a>(run: &'a [File], key: &[u8]) -> &'a [File] {
+    &run[run.partition_point(|file| file.metadata.key_range.max().as_slice() < key)..]
+}
