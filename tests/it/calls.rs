@@ -1,9 +1,14 @@
 //! The calls of `/v1` that work with the fires of tasks, on three nodes: each call goes to another node than the one before.
 
 use std::cell::Cell;
+use std::net::SocketAddr;
+use std::time::Duration;
 
+use futures_util::future::select_all;
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::eventually;
@@ -57,6 +62,7 @@ async fn every_node_takes_the_calls_on_fires() {
     many_at_once(&api, &sink).await;
     plans(&api, &sink).await;
     results_and_flows(&api, &sink).await;
+    a_repeated_create_and_its_event(&api, &sink).await;
     api.cluster.terminate().await;
 }
 
@@ -208,4 +214,45 @@ async fn results_and_flows(api: &Api, sink: &Sink) {
         .until("/v1/tasks?flow=bank", |page| page["tasks"][0].is_object())
         .await;
     assert_eq!(listed["tasks"][0]["id"], "paid");
+}
+
+/// Sends a request with an idempotency key. Returns the status line, and the rest of the answer.
+async fn send(node: SocketAddr, call: &str, body: &str) -> (String, BufReader<TcpStream>) {
+    let mut stream = BufReader::new(TcpStream::connect(node).await.expect("it listens"));
+    let head = format!("host: {node}\r\nidempotency-key: k\r\ncontent-length: {}", body.len());
+    let request = format!("{call} HTTP/1.1\r\n{head}\r\n\r\n{body}");
+    stream.write_all(request.as_bytes()).await.expect("it reads");
+    let mut status = String::new();
+    stream.read_line(&mut status).await.expect("it answers");
+    (status, stream)
+}
+
+/// `Idempotency-Key` and `GET /v1/events`.
+async fn a_repeated_create_and_its_event(api: &Api, sink: &Sink) {
+    let task = json!({"labels": {"team": "keyed"}, "schedule": {"after": "1d"}, "callback": {"url": sink.url("/ok")}});
+    let mut listeners = Vec::new();
+    for (node, wanted) in api.cluster.apis().into_iter().zip([" 201 ", " 200 ", " 200 "]) {
+        let (status, _) = send(node, "POST /v1/tasks", &task.to_string()).await;
+        assert!(status.contains(wanted), "{status}");
+        let mut lines = send(node, "GET /v1/events?type=fire&label=team=keyed", "")
+            .await
+            .1
+            .lines();
+        listeners.push(Box::pin(async move {
+            loop {
+                let line = lines.next_line().await.expect("readable").expect("it goes on");
+                if let Some(data) = line.strip_prefix("data: ") {
+                    break serde_json::from_str::<Value>(data).expect("JSON");
+                }
+            }
+        }));
+    }
+    let found = api
+        .until("/v1/tasks?label=team=keyed", |page| page["tasks"][0].is_object())
+        .await;
+    let id = found["tasks"][0]["id"].as_str().expect("an id");
+    api.post(&format!("/v1/tasks/{id}/run"), json!({})).await;
+    let told = tokio::time::timeout(Duration::from_mins(2), select_all(listeners)).await;
+    let (event, ..) = told.expect("the leader tells of the fire");
+    assert_eq!(json!([event["task"], event["verdict"]]), json!([id, "delivered"]));
 }

@@ -1,5 +1,6 @@
 //! The fields of a task from end to end: what a client sets is what a target gets, through a cluster of three nodes.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -137,14 +138,23 @@ fn tasks(address: SocketAddr) -> [Value; 6] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_target_gets_what_the_client_has_set() {
+async fn the_fields_of_a_task_hold_on_three_nodes() {
     let cluster = Cluster::start(3).await;
     let (address, all) = target().await;
-    let mut client = cluster.client(0);
+    let [first, second, third] = &mut [0, 1, 2].map(|node| cluster.client(node));
+    tokio::join!(
+        a_target_gets_what_the_client_has_set(first, address, &all),
+        bounds_and_exclusions_choose_the_due_times(second, address, &all),
+        a_due_beside_an_earlier_fire_follows_the_overlap_policy(third, address),
+    );
+    cluster.terminate().await;
+}
+
+async fn a_target_gets_what_the_client_has_set(client: &mut Client, address: SocketAddr, all: &All) {
     for task in tasks(address) {
-        create(&mut client, task).await;
+        create(client, task).await;
     }
-    let put = finished(&mut client, "put").await;
+    let put = finished(client, "put").await;
     assert_eq!(
         put["callback"]["headers"],
         json!({"x-api-key": "***"}),
@@ -163,7 +173,7 @@ async fn a_target_gets_what_the_client_has_set() {
         (received.header("x-api-key"), received.header("content-type")),
         (Some("k"), Some("text/csv"))
     );
-    let get_task = finished(&mut client, "get").await;
+    let get_task = finished(client, "get").await;
     assert_eq!(
         (
             &get_task["counts"]["delivered"],
@@ -176,15 +186,15 @@ async fn a_target_gets_what_the_client_has_set() {
         (received.header("content-type"), received.header("content-length")),
         (None, None)
     );
-    let thrice = finished(&mut client, "thrice").await;
+    let thrice = finished(client, "thrice").await;
     assert_eq!(thrice["counts"]["delivered"], 3, "{thrice}");
     let dues: Vec<_> = of("thrice/")
         .iter()
         .map(|received| received.header("xcron-due").map(str::to_owned))
         .collect();
     assert_eq!(dues.len(), 3, "{dues:?}");
-    let spread = finished(&mut client, "spread").await;
-    let starts: Vec<_> = get(&mut client, "/v1/tasks/spread/fires").await["fires"]
+    let spread = finished(client, "spread").await;
+    let starts: Vec<_> = get(client, "/v1/tasks/spread/fires").await["fires"]
         .as_array()
         .expect("the fires")
         .iter()
@@ -194,49 +204,77 @@ async fn a_target_gets_what_the_client_has_set() {
         starts.len() == 2 && starts.iter().all(|(due_at, started_at)| due_at < started_at),
         "{spread} {starts:?}"
     );
-    let twice = finished(&mut client, "twice").await;
+    let twice = finished(client, "twice").await;
     assert_eq!(
         (&twice["counts"]["failed"], &twice["outcomes"][0]["attempts"]),
         (&json!(1), &json!(2))
     );
-    let fires = get(&mut client, "/v1/tasks/twice/fires").await;
+    let fires = get(client, "/v1/tasks/twice/fires").await;
     let log = fires["fires"][0]["log"].as_array().expect("the attempts").clone();
     let reasons: Vec<_> = log.iter().map(|attempt| &attempt["reason"]).collect();
     assert_eq!(reasons, ["http_503", "http_503"], "{fires}");
-    let last = finished(&mut client, "last").await;
+    let last = finished(client, "last").await;
     assert_eq!(last["counts"]["delivered"], 1, "the target has ended the task: {last}");
-    let found = get(&mut client, "/v1/tasks?label=team=a").await;
+    let found = get(client, "/v1/tasks?label=team=a").await;
     assert_eq!(found["tasks"][0]["id"], "put");
-    cluster.terminate().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_due_beside_an_earlier_fire_follows_the_overlap_policy() {
-    let place = Place::new();
-    let node = place.node().start().await;
-    let (address, _all) = target().await;
-    let mut client = node.client();
+/// Six fields, `~`, a zone, `start_at`, `end_at`, both kinds of exclusions, `body_base64` and `sign_with`.
+async fn bounds_and_exclusions_choose_the_due_times(client: &mut Client, address: SocketAddr, all: &All) {
+    let at = |secs: u64| format!("2040-01-02T03:04:{secs:02}.000Z");
+    let exclude = json!([{"from": at(2), "to": at(4)}, {"cron": "5 * * * * *"}]);
+    let schedule = json!({"cron": "* * * * * *", "start_at": at(1), "end_at": at(7), "exclude": exclude});
+    let callback = json!({"url": format!("http://{address}/bytes/200"), "body_base64": "YWJj", "sign_with": "default"});
+    create(
+        client,
+        json!({"id": "bounded", "schedule": schedule, "callback": callback}),
+    )
+    .await;
+    for (secs, action) in [(1, "skip-next"), (4, "skip-next"), (6, "run")] {
+        assert_eq!(get(client, "/v1/tasks/bounded").await["next_due_at"], at(secs));
+        client.act("bounded", action, "").await.done();
+    }
+    let is_its = |received: &&Received| received.line.contains("bytes/");
+    let received = eventually("the run", async || all.lock().iter().find(is_its).cloned()).await;
+    assert!(
+        received.body == "abc" && received.header("webhook-signature").is_some(),
+        "{received:?}"
+    );
+    client.act("bounded", "skip-next", "").await.done();
+    assert_eq!(finished(client, "bounded").await["counts"]["skipped"], 3);
+    let schedule = json!({"cron": "~ 9 * * *", "timezone": "Asia/Shanghai", "start_at": "2040-01-02T00:00:00Z"});
+    let mut dues = BTreeSet::new();
+    for id in ["a", "b", "c", "d"] {
+        create(client, json!({"id": id, "schedule": schedule, "callback": callback})).await;
+        dues.insert(get(client, &format!("/v1/tasks/{id}")).await["next_due_at"].to_string());
+    }
+    assert!(
+        dues.len() > 1 && dues.iter().all(|due| due.contains("2040-01-02T01:")),
+        "{dues:?}"
+    );
+}
+
+async fn a_due_beside_an_earlier_fire_follows_the_overlap_policy(client: &mut Client, address: SocketAddr) {
     for overlap in ["allow", "skip", "queue_one"] {
         // The only retry comes after several further due times.
         create(
-            &mut client,
+            client,
             json!({"id": overlap, "schedule": {"every": "1s", "max_runs": 2}, "overlap": overlap,
                 "retry": {"max_attempts": 2, "initial_delay": "2500ms", "jitter": "0%"},
                 "callback": {"url": format!("http://{address}/503")}}),
         )
         .await;
     }
-    let allowed = finished(&mut client, "allow").await;
+    let allowed = finished(client, "allow").await;
     assert_eq!(
         (&allowed["counts"]["failed"], &allowed["counts"]["skipped"]),
         (&json!(2), &json!(0))
     );
     for overlap in ["skip", "queue_one"] {
-        let task = finished(&mut client, overlap).await;
+        let task = finished(client, overlap).await;
         let skipped = task["counts"]["skipped"].as_u64();
         assert!(task["counts"]["failed"] == 2 && skipped >= Some(1), "{overlap}: {task}");
     }
-    node.terminate().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
