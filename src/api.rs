@@ -15,6 +15,7 @@ use crate::clock::Clock;
 use crate::cluster::ClusterCalls;
 use crate::entropy::Entropy;
 use crate::events::Events;
+use crate::pace::CreatePace;
 use crate::readiness::Readiness;
 use crate::recent::Recent;
 use crate::router::{DirectoryCalls, Outlook, Tasks};
@@ -93,6 +94,8 @@ pub struct ApiState {
     pub audit: Audit,
     /// Places for the parts of batches.
     pub batches: Arc<BatchPlaces>,
+    /// Makes creates give way to the fires.
+    pub pace: Arc<CreatePace>,
     /// The setting of the same name; 0: no limit.
     pub requests_per_second: u32,
 }

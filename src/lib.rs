@@ -27,6 +27,7 @@ pub mod net;
 pub mod networks;
 pub mod node;
 pub mod open_files;
+pub mod pace;
 pub mod peer;
 pub mod placement;
 pub mod raft;

@@ -307,6 +307,7 @@ impl Node {
             events: self.dispatcher.events().clone(),
             audit,
             batches: Arc::default(),
+            pace: self.dispatcher.pace().clone(),
             requests_per_second: self.config.requests_per_second,
         })
     }

@@ -20,6 +20,7 @@ use crate::core::task::TaskView;
 use crate::entropy::Entropy;
 use crate::id::{Namespace, TaskId};
 use crate::limits::REQUEST_BYTES_MAX;
+use crate::pace::ITEMS_PER_CREATE;
 use crate::router::Consistency;
 
 /// The value of a parameter that is one of some names, or a boolean. `None`: it is not given.
@@ -138,6 +139,16 @@ pub(super) fn random_id(api: &ApiState, namespace: &Namespace) -> TaskId {
     TaskId::generate(api.clock.wall_ms(), random).within(namespace)
 }
 
+/// Waits before so many items of a batch are created, if fires need the processors.
+pub(super) async fn give_way(api: &ApiState, items: usize) {
+    let wait = api.pace.wait(items, api.clock.monotonic());
+    // A timer cannot wait less than a millisecond. The time is not lost: later creates wait for it.
+    if let wait_ms @ 1.. = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX) {
+        api.metrics.give_way_ms.add(wait_ms);
+        tokio::time::sleep(wait).await;
+    }
+}
+
 /// Sends a write to its group. `key` is the client's idempotency key.
 pub(super) async fn write(
     api: &ApiState,
@@ -153,6 +164,9 @@ pub(super) async fn write(
         received_ms: api.clock.wall_ms(),
         intent,
     };
+    if matches!(request.intent, Intent::Create(_)) {
+        give_way(api, ITEMS_PER_CREATE).await;
+    }
     let written = within(limit, api.tasks.write(request)).await;
     let written = written.ok_or_else(|| {
         let what = format!("whether the task was {} is not known", words.done);

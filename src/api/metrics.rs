@@ -19,6 +19,8 @@ declare! {
         in_flight: Gauge = "api_requests_in_flight";
         /// Time for which batches were held back for the store, in milliseconds.
         batch_pause_ms: Counter = "api_batch_pause_ms";
+        /// Time for which creates and batches were held back for late fires, in milliseconds.
+        give_way_ms: Counter = "api_give_way_ms";
         /// Items of batches whose result is a problem.
         batch_failures: Counter = "api_batch_failures";
         /// Requests refused for their token, their origin or a limit, by HTTP status.

@@ -365,6 +365,7 @@ pub(super) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
         events,
         audit: super::Audit::default(),
         batches: Arc::default(),
+        pace: Arc::default(),
         requests_per_second: 0,
     };
     (open(app(state)), readiness)

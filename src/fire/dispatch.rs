@@ -28,6 +28,7 @@ use crate::fire::recorder::Recorder;
 use crate::fire::window::{Ticket, Work};
 use crate::fire::windows::Windows;
 use crate::id::{GroupId, TaskKey};
+use crate::pace::CreatePace;
 use crate::raft::{Group, Groups};
 use crate::trusted_clock::TrustedClock;
 
@@ -122,6 +123,7 @@ struct Inner {
     parts: DispatchParts,
     /// Tells of the fires that end.
     events: Events,
+    pace: Arc<CreatePace>,
     /// When this dispatcher was created, by the monotonic clock.
     started_ms: u64,
     queues: Mutex<Queues<Target, Queued>>,
@@ -155,6 +157,7 @@ impl Dispatcher {
         Self(Arc::new(Inner {
             per_group_max,
             events: Events::default(),
+            pace: Arc::default(),
             parts,
             started_ms,
             queues,
@@ -172,6 +175,11 @@ impl Dispatcher {
     /// What happens on this node.
     pub fn events(&self) -> &Events {
         &self.0.events
+    }
+
+    /// Makes creates give way to the fires.
+    pub fn pace(&self) -> &Arc<CreatePace> {
+        &self.0.pace
     }
 
     /// Queues fires, and starts as many as the limits allow.

@@ -270,10 +270,15 @@ impl GroupFiring {
         let end_ms = if end_ms > now_ms { end_ms } else { u64::MAX };
         let wake_ms = next_due_ms.unwrap_or(u64::MAX).min(end_ms);
         let sleep = Duration::from_millis(wake_ms.saturating_sub(now_ms)).min(self.until_next(SLEEP_MAX));
+        let planned = self.clock.monotonic() + sleep;
         tokio::select! {
             biased;
             () = shared.woken() => {}
             () = tokio::time::sleep(sleep) => {}
+        }
+        if next_due_ms.is_some_and(|due_ms| Duration::from_millis(due_ms.saturating_sub(now_ms)) <= sleep) {
+            let now = self.clock.monotonic();
+            self.dispatcher.pace().note_lag(now.saturating_sub(planned), now);
         }
     }
 }

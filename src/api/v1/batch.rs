@@ -15,7 +15,7 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::api::call::{namespace, random_id, read_up_to, within};
+use crate::api::call::{give_way, namespace, random_id, read_up_to, within};
 use crate::api::context::Context;
 use crate::api::error::{ApiError, Words};
 use crate::api::problem::{self, Problem};
@@ -252,6 +252,7 @@ impl Work {
                 .add(pause.as_millis().try_into().unwrap_or(0));
             tokio::time::sleep(pause).await;
         }
+        give_way(api, items).await;
         Ok(api.batches.to_write(api.tasks.is_firing()).await)
     }
 

@@ -108,6 +108,8 @@ HELP xcron_api_requests_in_flight Requests whose answer has not begun.
 TYPE xcron_api_requests_in_flight gauge
 HELP xcron_api_batch_pause_ms Time for which batches were held back for the store, in milliseconds.
 TYPE xcron_api_batch_pause_ms counter
+HELP xcron_api_give_way_ms Time for which creates and batches were held back for late fires, in milliseconds.
+TYPE xcron_api_give_way_ms counter
 HELP xcron_api_batch_failures Items of batches whose result is a problem.
 TYPE xcron_api_batch_failures counter
 HELP xcron_api_refusals Requests refused for their token, their origin or a limit, by HTTP status.

@@ -1,5 +1,5 @@
 //! More concurrent creates than a group's proposer can hold: some are refused with a time to try again, and no accepted one is
-//! lost.
+//! lost. And creates that give way to fires.
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -23,6 +23,7 @@ fn api_of(node: &Node) -> api::ApiState {
     api::ApiState {
         audit: api::Audit::default(),
         batches: Arc::default(),
+        pace: node.dispatcher.pace().clone(),
         requests_per_second: 0,
         tasks: node.router.clone(),
         directory: node.directory.clone(),
@@ -79,5 +80,41 @@ async fn above_its_limit_a_group_refuses_with_1009_and_retry_after() {
         "{refused} refused"
     );
     assert_eq!(code(&create(last).await), 0, "there is room again");
+    stop(node).await;
+}
+
+#[tokio::test]
+async fn after_a_late_timer_creates_and_batches_give_way_and_deletes_do_not() {
+    let fixture = Fixture::new();
+    let (node, router) = fixture.start().await;
+    let (pace, began) = (node.dispatcher.pace().clone(), node.clock.monotonic());
+    // Asked for the time before the timer, the pace has not relaxed since.
+    let is_slowed = || (0..2).any(|_| !pace.wait(1_000, began).is_zero());
+    for round in (0..100).take_while(|_| !is_slowed()) {
+        create(&router, &format!("due{round}"), fixture.task("due", 200, "ok")).await;
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        // The only thread of the runtime is not free at the due time.
+        std::thread::sleep(Duration::from_millis(300));
+        fixture.wait_for_attempts(round + 1).await;
+    }
+    assert!(is_slowed());
+    // From here on it does not relax at all.
+    let later = began + Duration::from_hours(1);
+    pace.note_lag(Duration::MAX, later);
+    let (app, waited_ms) = (api::open(api::app(api_of(&node))), &node.metrics.api.give_way_ms);
+    let task = r#"{"schedule":{"after":"1d"},"callback":{"url":"http://127.0.0.1:9/"}}"#;
+    for (method, path, body, waits) in [
+        ("POST", "/v1/tasks", task.to_owned(), true),
+        ("POST", "/v1/tasks:batch", format!("[{task}]"), true),
+        ("DELETE", "/v1/tasks/due0", String::new(), false),
+    ] {
+        pace.wait(1, later);
+        let (before, request) = (waited_ms.get(), hyper::Request::builder().method(method).uri(path));
+        let request = request.body(Full::new(Bytes::from(body))).expect("a request");
+        let answer = app.clone().call(request).await.expect("infallible");
+        assert!(answer.status().is_success(), "{path}: {answer:?}");
+        answer.into_body().collect().await.expect("a body");
+        assert_eq!(waited_ms.get() > before, waits, "{path}");
+    }
     stop(node).await;
 }
