@@ -20,8 +20,8 @@ use crate::store::kv::{BACKLOG_FULL, KvError, ReadKv, Row};
 /// Commits wait while the memory holds so many full memtables.
 const MEMTABLES_MAX: usize = 3;
 /// With so many unmerged runs of a table the backlog is full. With some more, nothing is flushed until they are merged.
-pub(super) const UNMERGED_FULL: usize = 32;
-const UNMERGED_MAX: usize = 36;
+pub(super) const UNMERGED_FULL: usize = 48;
+const UNMERGED_MAX: usize = 52;
 /// How often, and how many times, the store's threads look whether readers still hold layers that were replaced.
 const RETIRE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const RETIRE_POLLS_MAX: u32 = 20;

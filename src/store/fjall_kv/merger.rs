@@ -13,20 +13,16 @@ use crate::store::fjall_kv::runs::Runs;
 use crate::store::key::Table;
 use crate::store::kv::KvError;
 
-/// New files of a table are merged when there are this many.
-pub(super) const MERGED_AT_ONCE: u8 = 12;
-/// Size of a merged file, in bytes. The first level has as many as are merged at once. Keys are hashes, so each merge of new files
-/// rewrites that whole level: it must be small.
-const FILE_BYTES: u64 = 16 << 20;
-/// Each further level is so many times as large as the one before.
-const LEVEL_RATIO: f32 = 5.0;
+/// New files of a table are merged when there are this many. Keys are hashes, so each such merge rewrites the whole first level.
+pub(super) const MERGED_AT_ONCE: u8 = 24;
+/// Size of a merged file, in bytes. The first level has as many as are merged at once, and each further one ten times as many.
+const FILE_BYTES: u64 = 32 << 20;
 
 /// Runs until the store is closed.
 pub(super) fn merge(contents: &Contents) -> Result<(), KvError> {
     let strategy = Leveled::default()
         .with_l0_threshold(MERGED_AT_ONCE)
-        .with_table_target_size(FILE_BYTES)
-        .with_level_ratio_policy(vec![LEVEL_RATIO]);
+        .with_table_target_size(FILE_BYTES);
     let strategy = Arc::new(strategy);
     // A table is looked at again until there is nothing to merge, and then after its next flush.
     let mut looked_at = Table::ALL.map(|_| Weak::new());

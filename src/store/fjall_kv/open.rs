@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use fjall::compaction::Leveled;
-use fjall::config::{BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy};
-use fjall::{AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, SeqNo};
+use fjall::config::{BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy};
+use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, SeqNo};
 
 use crate::store::fjall_kv::checkpoint;
 use crate::store::fjall_kv::contents::Contents;
@@ -101,8 +101,6 @@ fn check_lists(path: &Path) -> Result<(), KvError> {
 fn options(table: Table) -> KeyspaceCreateOptions {
     let filter = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(FILTER_BITS_PER_KEY));
     let options = KeyspaceCreateOptions::default()
-        // New files are soon merged.
-        .data_block_compression_policy(CompressionPolicy::new([CompressionType::None, CompressionType::Lz4]))
         .filter_policy(FilterPolicy::all(filter))
         // In the large levels, a read that misses the cache loads a few kilobytes and not a whole filter.
         .filter_block_partitioning_policy(PartitioningPolicy::new([false, false, true]))
