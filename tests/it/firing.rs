@@ -329,12 +329,15 @@ async fn the_metrics_count_calls_and_fires() {
         .await
         .done();
     client.delete("m-deleted").await.done();
-    let page = eventually("four deliveries in the metrics", async || {
+    let outcomes = r#"xcron_outcomes_total{verdict="delivered"}"#;
+    eventually("four deliveries in the metrics", async || {
         let page = client.request(Method::GET, "/metrics", Bytes::new()).await;
-        let page = page.expect("the node answers").text();
-        (count(&page, r#"xcron_outcomes_total{verdict="delivered"}"#) == Some(4)).then_some(page)
+        (count(&page.expect("the node answers").text(), outcomes) == Some(4)).then_some(())
     })
     .await;
+    // A page is no snapshot: the gauges on the one with the fourth delivery may be from before it.
+    let page = client.request(Method::GET, "/metrics", Bytes::new()).await;
+    let page = page.expect("the node answers").text();
     for (series, value) in [
         ("xcron_creates_total", 6),
         ("xcron_deletes_total", 1),
