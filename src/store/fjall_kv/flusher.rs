@@ -14,7 +14,7 @@ use crate::store::fjall_kv::memtable::{Memtable, RowKey, RowRef, newest};
 use crate::store::key::Table;
 use crate::store::kv::KvError;
 
-/// Less than this part of a full memtable stays in memory. A dozen small files would cost as large a merge as a dozen large ones.
+/// Less than this part of a full memtable stays in memory. Merges count files, so small ones would cause them as often as large ones.
 const WORTH_A_FILE: usize = 8;
 
 /// Runs until the store is closed.
