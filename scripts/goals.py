@@ -402,7 +402,9 @@ def lists():
         time.sleep(10)
         soon = time.strftime("%FT%TZ", time.gmtime(time.time() + 30 * 3_600))
         filters = "order=id order=due label=team=rare flow=rare target=http://127.0.0.1:10 failed=true status=paused kind=periodic"
-        for query in f"{filters} status=pending id_prefix=01 id_prefix=none due_after={soon} due_before={soon}".split():
+        # These read every group.
+        without_match = "id_prefix=none label=team=none flow=none target=http://none namespace=none"
+        for query in f"{without_match} {filters} status=pending id_prefix=01 due_after={soon} due_before={soon}".split():
             ms = []
             for _ in range(2):
                 began, page = time.time(), json.loads(get(cluster.apis[0], f"/v1/tasks?{query}"))

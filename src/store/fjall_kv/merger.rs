@@ -15,15 +15,13 @@ use crate::store::kv::KvError;
 
 /// New files of a table are merged when there are this many. Keys are hashes, so each such merge rewrites the whole first level.
 pub(super) const MERGED_AT_ONCE: u8 = 24;
+/// The same for the facets. A list without a match looks into each of their new files once for every group.
+pub(super) const FACETS_MERGED_AT_ONCE: u8 = 8;
 /// Size of a merged file, in bytes. The first level has as many as are merged at once, and each further one ten times as many.
 const FILE_BYTES: u64 = 32 << 20;
 
 /// Runs until the store is closed.
 pub(super) fn merge(contents: &Contents) -> Result<(), KvError> {
-    let strategy = Leveled::default()
-        .with_l0_threshold(MERGED_AT_ONCE)
-        .with_table_target_size(FILE_BYTES);
-    let strategy = Arc::new(strategy);
     // A table is looked at again until there is nothing to merge, and then after its next flush.
     let mut looked_at = Table::ALL.map(|_| Weak::new());
     while contents.next_merge(|layers| most_urgent(layers, &looked_at).is_some()) {
@@ -37,12 +35,21 @@ pub(super) fn merge(contents: &Contents) -> Result<(), KvError> {
         let tree = &keyspace.tree;
         let before = tree.current_version().id();
         // No older version of a row is needed: each reader holds its own files.
-        (tree.compact(strategy.clone(), SeqNo::MAX)).map_err(|error| translate(keyspace.path(), error))?;
+        (tree.compact(strategy(table), SeqNo::MAX)).map_err(|error| translate(keyspace.path(), error))?;
         if tree.current_version().id() != before {
             contents.read_runs(table, Vec::new());
         }
     }
     Ok(())
+}
+
+fn strategy(table: Table) -> Arc<Leveled> {
+    let at_once = match table {
+        Table::Facet => FACETS_MERGED_AT_ONCE,
+        Table::Task | Table::State | Table::Due | Table::History => MERGED_AT_ONCE,
+    };
+    let leveled = Leveled::default().with_l0_threshold(at_once);
+    Arc::new(leveled.with_table_target_size(FILE_BYTES))
 }
 
 /// Of the tables that have changed, that with the most unmerged runs.
