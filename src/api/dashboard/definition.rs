@@ -13,7 +13,7 @@ use crate::api::dashboard::model::Task;
 use crate::api::dashboard::visit::Visit;
 use crate::core::form::json::JsonMembers;
 use crate::core::form::merge::canonical;
-use crate::core::form::task::TASK;
+use crate::core::form::task::DEFINITION;
 
 /// The fields for which `xcron task create` has a flag.
 const FLAGS: [(&str, &str); 16] = [
@@ -51,7 +51,7 @@ pub(super) async fn read(v: &Visit, query: &str) -> Result<(Task, Definition), R
     let whole: Box<RawValue> = v.api.get(&v.task_call(&v.id, query)).await?;
     let task = serde_json::from_str(whole.get()).map_err(Refused::new)?;
     let mut own = members(whole.get()).unwrap_or_default();
-    own.retain(|(name, _)| name != "id" && name != "namespace" && TASK.fields.iter().any(|field| field.name == name));
+    own.retain(|(name, _)| name != "namespace" && DEFINITION.has(name));
     Ok((task, Definition(object(own))))
 }
 

@@ -55,6 +55,7 @@ fn described(field: &FormField, is_patch: bool, schemas: &mut SchemaGenerator) -
 pub(super) fn value(kind: &FieldKind, is_patch: bool, schemas: &mut SchemaGenerator) -> Value {
     match kind {
         FieldKind::Json => json!({}),
+        FieldKind::Null => json!({"type": "null"}),
         FieldKind::Boolean => json!({"type": "boolean"}),
         FieldKind::Text(most) => json!({"type": "string", "maxLength": most}),
         FieldKind::Pattern(pattern) => json!({"type": "string", "pattern": pattern}),

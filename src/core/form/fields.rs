@@ -62,6 +62,11 @@ impl<'a> Fields<'a> {
         found.map(|(_, raw)| *raw).filter(|raw| raw.get() != "null")
     }
 
+    /// Whether the field is given, even as null.
+    pub fn is_named(&self, name: &str) -> bool {
+        self.members.iter().any(|(known, _)| known == name)
+    }
+
     /// Whether no other field is given.
     pub fn is_alone(&self, name: &str) -> bool {
         self.members.iter().all(|(known, _)| known == name)

@@ -37,6 +37,10 @@ pub fn new_task(bytes: &[u8], namespace: &Namespace, now_ms: u64) -> Result<(Opt
 
 fn read_new(fields: &Fields<'_>, namespace: &Namespace, now_ms: u64) -> Result<(Option<TaskId>, Definition), Invalid> {
     check_namespace(fields, namespace.as_str())?;
+    if fields.raw("paused").is_some() {
+        let message = "`paused` must be null: create the task with a `schedule.start_at`, or call POST /v1/tasks/{id}/pause after it";
+        return Err(malformed(message));
+    }
     let id = fields.text("id")?;
     let definition = definition(fields, now_ms)?;
     let id = id.map(|id| parse_id("id", &id, namespace)).transpose()?;
@@ -92,6 +96,12 @@ pub fn whole(bytes: &[u8], namespace: &str, now_ms: u64) -> Result<Definition, I
     check_namespace(&fields, namespace)?;
     if fields.raw("id").is_some() {
         return Err(malformed("`id` stands in the path, not in the body"));
+    }
+    // Even a null is refused: it would look like the end of a pause.
+    if fields.is_named("paused") {
+        return Err(malformed(
+            "`paused` is not changed here: call POST /v1/tasks/{id}/pause or /resume",
+        ));
     }
     definition(&fields, now_ms)
 }

@@ -27,6 +27,7 @@ pub struct FormField {
 #[derive(Clone, Copy, Debug)]
 pub enum FieldKind {
     Json,
+    Null,
     Boolean,
     /// A text of at most so many characters.
     Text(usize),

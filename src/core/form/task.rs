@@ -19,8 +19,8 @@ const STATUS: FieldKind = FieldKind::Any(&[
     FieldKind::Pattern("^([245]xx|[2-5][0-9][0-9])$"),
 ]);
 
-/// The definition of a task, without its id.
-pub const DEFINITION: Form = Form::new("Definition", FIELDS.split_at(1).1);
+/// The definition of a task, without its id and its pause.
+pub const DEFINITION: Form = Form::new("Definition", FIELDS.split_at(2).1);
 /// A new task.
 pub const TASK: Form = Form::new("NewTask", FIELDS);
 
@@ -45,6 +45,11 @@ const FIELDS: &[FormField] = &[
         "id",
         ID,
         "Your id for the task, but not `.` or `..`. Without it the node makes one",
+    ),
+    FormField::new(
+        "paused",
+        FieldKind::Null,
+        "A new task is not paused. Pause it afterwards, or give it a `schedule.start_at`",
     ),
     FormField::new(
         "namespace",

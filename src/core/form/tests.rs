@@ -320,3 +320,12 @@ fn wrong_fields_are_refused_with_their_path() {
         );
     }
 }
+
+#[test]
+fn no_change_of_the_definition_seems_to_end_a_pause() {
+    let task = br#"{"schedule":{"every":"1h"},"callback":{"url":"http://h/"},"paused":null}"#;
+    assert!(new_task(task, &Namespace::default(), NOW).is_ok());
+    let replaced = whole(task, "default", NOW).expect_err("a PUT");
+    let changed = check_patch(task, "default").expect_err("a PATCH");
+    assert_eq!([replaced.field(), changed.field()], [Some("paused"); 2]);
+}

@@ -54,6 +54,7 @@ fn samples(kind: &FieldKind) -> (Vec<Value>, Vec<Value>) {
             (good.collect(), vec![json!(true)])
         }
         FieldKind::Text(_) | FieldKind::Pattern(_) => (Vec::new(), vec![json!(1), json!([])]),
+        FieldKind::Null => (vec![Value::Null], vec![json!(true), json!({"note": "x"})]),
         FieldKind::Json | FieldKind::Boolean | FieldKind::Object(_) => (Vec::new(), Vec::new()),
     }
 }
