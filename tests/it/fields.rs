@@ -1,101 +1,19 @@
 //! The fields of a task from end to end: what a client sets is what a target gets, through a cluster of three nodes.
 
+mod target;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::Method;
-use parking_lot::Mutex;
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use xcron::core::instant::rfc3339_ms;
 
 use crate::harness::client::Client;
 use crate::harness::cluster::Cluster;
-use crate::harness::eventually;
-use crate::harness::node::Place;
-
-/// A request as it has arrived.
-#[derive(Clone, Debug, Default)]
-struct Received {
-    /// Method, path and version.
-    line: String,
-    /// In lower case.
-    headers: Vec<(String, String)>,
-    body: String,
-}
-
-impl Received {
-    fn header(&self, name: &str) -> Option<&str> {
-        let found = self.headers.iter().find(|(known, _)| known == name);
-        found.map(|(_, value)| value.as_str())
-    }
-}
-
-type All = Arc<Mutex<Vec<Received>>>;
-
-/// A target that keeps every request. It answers with the status that the path ends with, and ends the tasks of `/last`.
-async fn target() -> (SocketAddr, All) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let address = listener.local_addr().expect("bound");
-    let all = All::default();
-    let kept = all.clone();
-    tokio::spawn(async move {
-        while let Ok((stream, _)) = listener.accept().await {
-            tokio::spawn(serve(stream, kept.clone()));
-        }
-    });
-    (address, all)
-}
-
-async fn serve(mut stream: TcpStream, all: All) {
-    let mut bytes = Vec::new();
-    loop {
-        let head = bytes.windows(4).position(|end| end == b"\r\n\r\n").map(|at| at + 4);
-        let received = head.map(|end| (end, parse(&String::from_utf8_lossy(&bytes[..end]))));
-        if let Some((end, mut received)) = received {
-            let length = received
-                .header("content-length")
-                .map_or(0, |length| length.parse().expect("a length"));
-            if bytes.len() >= end + length {
-                received.body = String::from_utf8_lossy(&bytes[end..end + length]).into_owned();
-                bytes.drain(..end + length);
-                let path = received.line.split(' ').nth(1).unwrap_or_default();
-                let status = path.rsplit('/').next().unwrap_or_default();
-                let stop = if path.starts_with("/last/") {
-                    "xcron-stop: true\r\n"
-                } else {
-                    ""
-                };
-                let answer = format!("HTTP/1.1 {status} x\r\n{stop}content-length: 0\r\n\r\n");
-                all.lock().push(received);
-                if stream.write_all(answer.as_bytes()).await.is_err() {
-                    return;
-                }
-                continue;
-            }
-        }
-        let mut chunk = [0; 4_096];
-        match stream.read(&mut chunk).await {
-            Ok(read @ 1..) => bytes.extend_from_slice(&chunk[..read]),
-            _ => return,
-        }
-    }
-}
-
-fn parse(head: &str) -> Received {
-    let mut lines = head.trim_end().split("\r\n");
-    let line = lines.next().unwrap_or_default().to_owned();
-    let header = |line: &str| {
-        let (name, value) = line.split_once(':').expect("a header");
-        (name.to_lowercase(), value.trim().to_owned())
-    };
-    Received {
-        line,
-        headers: lines.map(header).collect(),
-        body: String::new(),
-    }
-}
+use crate::harness::{eventually, wall_ms};
+use target::{All, Received, target};
 
 async fn create(client: &mut Client, task: Value) {
     let reply = client
@@ -139,7 +57,7 @@ fn tasks(address: SocketAddr) -> [Value; 6] {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_fields_of_a_task_hold_on_three_nodes() {
-    let cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start(3).await;
     let (address, all) = target().await;
     let [first, second, third] = &mut [0, 1, 2].map(|node| cluster.client(node));
     tokio::join!(
@@ -147,6 +65,12 @@ async fn the_fields_of_a_task_hold_on_three_nodes() {
         bounds_and_exclusions_choose_the_due_times(second, address, &all),
         a_due_beside_an_earlier_fire_follows_the_overlap_policy(third, address),
     );
+    tokio::join!(
+        days_and_anchors_choose_the_due_times(first, address),
+        a_fire_ends_without_a_retry(second, address, &all),
+        history_and_retention_bound_what_is_kept(third, address),
+    );
+    missed_dues_follow_the_misfire_policy(&mut cluster, address).await;
     cluster.terminate().await;
 }
 
@@ -160,6 +84,7 @@ async fn a_target_gets_what_the_client_has_set(client: &mut Client, address: Soc
         json!({"x-api-key": "***"}),
         "a secret is not shown"
     );
+    assert_eq!(put["name"], "a file");
     let of = |path: &str| -> Vec<Received> {
         let is_its = |received: &&Received| received.line.contains(path);
         all.lock().iter().filter(is_its).cloned().collect()
@@ -277,41 +202,109 @@ async fn a_due_beside_an_earlier_fire_follows_the_overlap_policy(client: &mut Cl
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn missed_dues_follow_the_misfire_policy() {
-    let place = Place::new();
-    let node = place.node().start().await;
-    let (address, _all) = target().await;
-    let mut client = node.client();
-    let callback = json!({ "url": format!("http://{address}/200") });
-    for policy in ["latest", "skip", "all"] {
+/// `L`, `W`, `#` and `anchor`.
+async fn days_and_anchors_choose_the_due_times(client: &mut Client, address: SocketAddr) {
+    // September 2040 begins on a Saturday.
+    for (id, mut schedule, dues) in [
+        ("last-day", json!({"cron": "0 0 L * *"}), ["09-30", "10-31"]),
+        ("weekday", json!({"cron": "0 0 15W * *"}), ["09-14", "10-15"]),
+        ("friday", json!({"cron": "0 0 * * FRI#2"}), ["09-14", "10-12"]),
+        (
+            "anchored",
+            json!({"every": "7d", "anchor": "2040-08-01T00:00:00Z"}),
+            ["09-05", "09-12"],
+        ),
+    ] {
+        schedule["start_at"] = json!("2040-09-01T00:00:00Z");
+        let callback = json!({"url": format!("http://{address}/200")});
         create(
-            &mut client,
-            json!({"id": policy, "schedule": {"every": "1s", "max_runs": 3}, "misfire": {"policy": policy}, "callback": callback}),
+            client,
+            json!({"id": id, "schedule": schedule, "callback": callback, "paused": null}),
         )
         .await;
+        for due in dues {
+            let task = get(client, &format!("/v1/tasks/{id}")).await;
+            assert_eq!(task["next_due_at"], format!("2040-{due}T00:00:00.000Z"), "{id}");
+            client.act(id, "skip-next", "").await.done();
+        }
     }
+}
+
+/// 410, `webhook-delivery`, `delivery` and `callback.timeout`. Each of these tasks has retries left.
+async fn a_fire_ends_without_a_retry(client: &mut Client, address: SocketAddr, all: &All) {
+    let cases = [
+        ("gone/410", json!({"every": "1s"}), "at_least_once", "gone"),
+        ("abort/500", json!({"after": "0s"}), "at_least_once", "http_500"),
+        ("once/503", json!({"after": "0s"}), "at_most_once", "http_503"),
+        ("silent/200", json!({"after": "0s"}), "at_most_once", "timeout"),
+    ];
+    for (path, schedule, delivery, reason) in cases {
+        let id = path.replace('/', "-");
+        let timeout = (reason == "timeout").then_some("2s");
+        let callback = json!({"url": format!("http://{address}/{path}"), "timeout": timeout});
+        create(
+            client,
+            json!({"id": id, "schedule": schedule, "delivery": delivery, "callback": callback}),
+        )
+        .await;
+        let task = finished(client, &id).await;
+        let requests = all.lock().iter().filter(|sent| sent.line.contains(path)).count();
+        let failed = task["outcomes"].as_array().expect("a list").iter();
+        let failed: Vec<_> = failed
+            .filter(|fire| fire["verdict"] == "failed")
+            .map(|fire| &fire["reason"])
+            .collect();
+        assert_eq!((json!(failed), requests), (json!([reason]), 1), "{task}");
+    }
+}
+
+async fn history_and_retention_bound_what_is_kept(client: &mut Client, address: SocketAddr) {
+    let callback = json!({"url": format!("http://{address}/200")});
+    let short = json!({"id": "short", "schedule": {"after": "0s"}, "retention": "1s", "callback": callback});
+    create(client, short).await;
+    let schedule = json!({"every": "1s", "max_runs": 3});
     create(
-        &mut client,
-        json!({"id": "grace", "schedule": {"after": "1s"}, "misfire": {"grace": "500ms"}, "callback": callback}),
+        client,
+        json!({"id": "brief", "schedule": schedule, "history": {"max_fires": 1}, "callback": callback}),
     )
     .await;
-    node.terminate().await;
-    tokio::time::sleep(std::time::Duration::from_secs(4)).await;
-    let node = place.node().start().await;
-    let mut client = node.client();
-    let grace = finished(&mut client, "grace").await;
+    assert_eq!(finished(client, "brief").await["counts"]["delivered"], 3);
+    let history = get(client, "/v1/tasks/brief/fires").await;
+    assert_eq!(history["fires"].as_array().map(Vec::len), Some(1), "{history}");
+    eventually("the end of the retention", async || {
+        (get(client, "/v1/tasks/short").await["code"] == "task_not_found").then_some(())
+    })
+    .await;
+}
+
+/// All nodes are down while the first due times pass.
+async fn missed_dues_follow_the_misfire_policy(cluster: &mut Cluster, address: SocketAddr) {
+    let callback = json!({ "url": format!("http://{address}/200") });
+    let first_ms = wall_ms() + 5_000;
+    let schedule = json!({"every": "1s", "start_at": rfc3339_ms(first_ms), "max_runs": 3});
+    for (node, policy) in ["latest", "skip", "all"].into_iter().enumerate() {
+        let id = format!("missed-{policy}");
+        let task = json!({"id": id, "schedule": schedule, "misfire": {"policy": policy}, "callback": callback});
+        create(&mut cluster.client(node), task).await;
+    }
+    let schedule = json!({"at": rfc3339_ms(first_ms)});
+    let task = json!({"id": "grace", "schedule": schedule, "misfire": {"grace": "500ms"}, "callback": callback});
+    create(&mut cluster.client(0), task).await;
+    cluster.kill_all();
+    tokio::time::sleep(Duration::from_millis((first_ms + 3_000).saturating_sub(wall_ms()))).await;
+    cluster.heal().await;
+    let client = &mut cluster.client(1);
+    let grace = finished(client, "grace").await;
     assert_eq!(
         (&grace["counts"]["skipped"], &grace["outcomes"][0]["reason"]),
         (&json!(1), &json!("grace"))
     );
     for (policy, is_skipped) in [("latest", true), ("skip", true), ("all", false)] {
-        let task = finished(&mut client, policy).await;
+        let task = finished(client, &format!("missed-{policy}")).await;
         let counts = &task["counts"];
         assert!(
             counts["delivered"] == 3 && (counts["skipped"] != 0) == is_skipped,
             "{policy}: {task}"
         );
     }
-    node.terminate().await;
 }

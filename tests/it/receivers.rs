@@ -1,4 +1,4 @@
-//! The example receivers of doc/receivers/ take a callback of a real node once, and refuse what comes from a replaced node.
+//! The example receivers of doc/receivers/ take a callback of a cluster of three nodes once, and refuse what comes from a replaced node.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -9,8 +9,9 @@ use serde_json::{Value, json};
 use xcron::clock::{Clock, SystemClock};
 use xcron::signature::SigningSecret;
 
+use crate::harness::cluster::Cluster;
 use crate::harness::eventually;
-use crate::harness::node::{Node, Place};
+use crate::harness::node::Place;
 
 /// A language, and the command that starts its receiver on a free port. `{}` is the folder of the examples.
 const RECEIVERS: &[(&str, &str)] = &[
@@ -64,10 +65,10 @@ impl Drop for Receiver {
 #[tokio::test(flavor = "multi_thread")]
 async fn receivers_take_a_callback_once() {
     let place = Place::new();
-    let node = place.node().start().await;
+    let cluster = Cluster::start(3).await;
     let secret = Command::new(env!("CARGO_BIN_EXE_xcron"))
-        .args(["secret", "billing", "--data"])
-        .arg(place.data())
+        .args(["secret", "billing", "--secret-file"])
+        .arg(cluster.secret_file())
         .output()
         .expect("xcron runs");
     let secret = String::from_utf8(secret.stdout).expect("text").trim().to_owned();
@@ -94,7 +95,7 @@ async fn receivers_take_a_callback_once() {
     assert!(!running.is_empty(), "no language is installed");
     for (tool, mut receiver) in running {
         let url = receiver.line("listening on ");
-        let (fire, generation) = fired(&node, tool, &url).await;
+        let (fire, generation) = fired(&cluster, tool, &url).await;
         assert_eq!(receiver.line("working on "), format!("default/{tool} {{\"n\":1}}"));
         let post = |fire: &str, generation: u64| post(&url, tool, fire, generation, Some((&signer, 0)));
         let forged = |signed| self::post(&url, tool, "forged", generation, signed);
@@ -107,19 +108,20 @@ async fn receivers_take_a_callback_once() {
         assert_eq!(post("another", generation + 1), "accepted 200", "{tool}");
         assert_eq!(post("a third", generation), "outdated 409", "{tool}");
     }
+    cluster.terminate().await;
 }
 
-/// Has the node call the receiver. Returns the id and the generation of the callback.
-async fn fired(node: &Node, id: &str, url: &str) -> (String, u64) {
+/// Has the cluster call the receiver. Returns the id and the generation of the callback.
+async fn fired(cluster: &Cluster, id: &str, url: &str) -> (String, u64) {
     let task = json!({"id": id, "schedule": {"after": "100ms"}, "callback": {"url": url, "body": {"n": 1}, "sign_with": "billing"}});
-    let mut client = node.client();
+    let mut client = cluster.client(0);
     client
         .request(Method::POST, "/v1/tasks", task.to_string())
         .await
         .expect("it answers");
     eventually("a delivered callback", async || {
-        let page = node
-            .client()
+        let page = cluster
+            .client(1)
             .request(Method::GET, &format!("/v1/tasks/{id}/fires"), "")
             .await
             .expect("it answers");

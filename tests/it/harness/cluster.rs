@@ -217,6 +217,11 @@ impl Cluster {
         self.launch(index, &self.secret)
     }
 
+    /// The file with the secret of all nodes.
+    pub fn secret_file(&self) -> &std::path::Path {
+        &self.secret
+    }
+
     /// The data directory of a node.
     pub fn data(&self, index: usize) -> PathBuf {
         self.place.path(&format!("node-{index}"))
