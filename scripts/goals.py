@@ -103,6 +103,11 @@ class Servers:
         lines = (line.split() for process in self.processes.values() for line in open(f"/proc/{process.pid}/status"))
         return max(int(line[1]) for line in lines if line[0] == f"{field}:") // 1024
 
+    def is_idle(self):
+        before = self.cpu()
+        time.sleep(3)
+        return self.cpu() - before < 0.1
+
     def idle(self):
         before = self.cpu()
         time.sleep(20)
@@ -366,8 +371,7 @@ def pending():
         usual = ["-n 100000 --pending -c 64", "-n 4000 --rate 500 --delay 1 --exact"]
         for options in usual + [f"-n {tasks // 5} --pending --batch 1000 -c 24 --spread 86400"] * 5:
             cluster.bench(options)
-        # The store finishes its merges.
-        time.sleep(20)
+        print(f"the merges have ended after {until('the merges end', cluster.is_idle):.0f} s")
         print(cluster.idle(), f"; {cluster.memory_mb('VmRSS')} MB, at most {cluster.memory_mb('VmHWM')}")
         print(int(run("du", "-sB1", cluster.directory).split()[0]) // tasks, "bytes of disk a task")
         cluster.kill(0)

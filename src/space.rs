@@ -18,6 +18,7 @@ use crate::blocking::Blocking;
 pub use metrics::Metrics;
 
 /// The reserve: space for some segments of the log, and for tables that the store writes. On a small disk it is one fifth.
+/// The space for the store's next merges comes on top of it.
 const RESERVE_BYTES: u64 = 512 << 20;
 const RESERVE_PART: u64 = 5;
 /// Minimum reserve. It is enough for a start, deletes and outcomes: the next segment of the log, and all tables of the store.
@@ -78,8 +79,7 @@ enum Level {
 impl Level {
     /// The level for this space. To leave a level, a little more space is needed than to enter it, so that it does not
     /// change all the time.
-    fn of(room: Room, before: Self) -> Self {
-        let reserve_bytes = reserve_bytes(room.total_bytes);
+    fn of(room: Room, reserve_bytes: u64, before: Self) -> Self {
         let low_bytes = LOW_BYTES
             .min(room.total_bytes / 10 * LOW_TENTHS)
             .max(reserve_bytes / 4 * 5);
@@ -124,17 +124,18 @@ impl Space {
         known.unwrap_or(Level::Ample)
     }
 
-    /// Records the current space. Logs when the level changes.
-    pub fn see(&self, room: Room, metrics: &Metrics) {
+    /// Records the current space. Logs when the level changes. `merge_bytes` is what the store's next merges need.
+    pub fn see(&self, room: Room, merge_bytes: u64, metrics: &Metrics) {
         metrics.free.set(room.free_bytes);
         metrics.used.set(room.total_bytes.saturating_sub(room.free_bytes));
         let before = self.level();
-        let level = Level::of(room, before);
+        let reserve_bytes = reserve_bytes(room.total_bytes) + merge_bytes;
+        let level = Level::of(room, reserve_bytes, before);
         self.0.store(level as u8, Ordering::SeqCst);
         if level == before {
             return;
         }
-        let (free_mib, reserve_mib) = (room.free_bytes >> 20, reserve_bytes(room.total_bytes) >> 20);
+        let (free_mib, reserve_mib) = (room.free_bytes >> 20, reserve_bytes >> 20);
         match level {
             Level::Ample => tracing::info!(free_mib, "the disk of the data directory has enough space again"),
             Level::Low => tracing::warn!(
@@ -151,12 +152,18 @@ impl Space {
     }
 
     /// Checks the disk regularly.
-    pub async fn watch(self, disk: Arc<dyn Disk>, blocking: Arc<dyn Blocking>, metrics: Arc<Metrics>) {
+    pub async fn watch(
+        self,
+        disk: Arc<dyn Disk>,
+        merge_bytes: impl Fn() -> u64,
+        blocking: Arc<dyn Blocking>,
+        metrics: Arc<Metrics>,
+    ) {
         let mut is_told = false;
         loop {
             let asked = disk.clone();
             match blocking.run(move || asked.room()).await {
-                Ok(room) => self.see(room, &metrics),
+                Ok(room) => self.see(room, merge_bytes(), &metrics),
                 Err(error) if !is_told => {
                     is_told = true;
                     tracing::warn!(%error, "cannot read the free space on the disk of the data directory");
@@ -180,7 +187,7 @@ mod tests {
             free_bytes,
             total_bytes,
         };
-        space.see(room, &Metrics::default());
+        space.see(room, 0, &Metrics::default());
         space.level()
     }
 
@@ -199,6 +206,23 @@ mod tests {
             assert!(space.takes_more());
             assert_eq!(seen(&space, reserve, total), Level::Reserve);
             assert!(!space.takes_more());
+        }
+    }
+
+    #[test]
+    fn the_space_of_the_next_merges_is_reserved_too() {
+        let room = Room {
+            free_bytes: 5 * GIB,
+            total_bytes: 100 * GIB,
+        };
+        for (merge_bytes, level) in [
+            (3 * GIB, Level::Ample),
+            (4 * GIB, Level::Low),
+            (5 * GIB, Level::Reserve),
+        ] {
+            let space = Space::default();
+            space.see(room, merge_bytes, &Metrics::default());
+            assert_eq!(space.level(), level);
         }
     }
 

@@ -59,10 +59,15 @@ impl Reclaim {
 pub(super) fn watch_disk<P>(world: &World<P>, failure: &Failure, loops: &mut JoinSet<()>) -> Space {
     let space = Space::default();
     if let Ok(room) = world.disk.room() {
-        space.see(room, &world.metrics.space);
+        space.see(room, world.kv.merge_bytes(), &world.metrics.space);
     }
     let (disk, blocking, metrics) = (world.disk.clone(), world.blocking.clone(), world.metrics.space.clone());
-    loops.spawn(space.clone().watch(disk.clone(), blocking.clone(), metrics));
+    let kv = world.kv.clone();
+    loops.spawn(
+        space
+            .clone()
+            .watch(disk.clone(), move || kv.merge_bytes(), blocking.clone(), metrics),
+    );
     let (kv, failure, short) = (world.kv.clone(), failure.clone(), space.clone());
     loops.spawn(async move {
         let mut reclaim = Reclaim::default();

@@ -35,13 +35,21 @@ mod runs;
 /// A table is only rewritten if its files take at most 1/n of the free disk space, where n is this number.
 const REWRITTEN_PART: u64 = 2;
 
+/// From so many open tables on, a part of them is given to a second merge. The files of one merge are in the store's own share.
+const TABLES_OPEN_FOR_TWO_MERGES: u32 = 256;
+/// The open files of a merge: the unmerged ones, one of the next level, the new one, and those of the table's list of files.
+const MERGE_FILES: u32 = 56;
+const _: () = assert!(contents::UNMERGED_MAX + 4 <= MERGE_FILES as usize);
+
 /// The thread that opens the database. Its panics mean damage on disk, and are reported as an error instead.
 pub const OPENING_THREAD: &str = "xcron-open";
 
-/// A fjall database. Dropping it saves all commits, and waits for the merge that is running.
+/// A fjall database. Dropping it saves all commits, and waits for the merges that are running.
 pub struct FjallKv {
     contents: Arc<Contents>,
     threads: Vec<JoinHandle<()>>,
+    /// The tables of each thread that merges.
+    shares: &'static [&'static [Table]],
     /// Number of rows that were removed since the start.
     removed: AtomicU64,
 }
@@ -58,6 +66,11 @@ impl FjallKv {
     /// Opens or creates the database in `path`. At most `tables_open_max` table files are kept open. A memtable is as large as the
     /// cache, up to 64 MiB.
     pub fn open(path: &Path, cache_bytes: u64, tables_open_max: u32) -> Result<Self, KvError> {
+        let (shares, tables_open_max): (&[&[Table]], _) = if tables_open_max >= TABLES_OPEN_FOR_TWO_MERGES {
+            (&merger::SHARES, tables_open_max - MERGE_FILES)
+        } else {
+            (&[&Table::ALL], tables_open_max)
+        };
         // fjall panics on some kinds of damage. On a separate thread, a panic can be turned into an error.
         let owned = path.to_owned();
         let opening = spawn(path, OPENING_THREAD, move || {
@@ -67,15 +80,22 @@ impl FjallKv {
         let mut kv = Self {
             contents: Arc::new(opening.join().map_err(|_| damaged(path, &inconsistent))??),
             threads: Vec::new(),
+            shares,
             removed: AtomicU64::new(0),
         };
         kv.start("xcron-flush", flusher::flush)?;
-        kv.start("xcron-merge", merger::merge)?;
+        for tables in shares {
+            kv.start("xcron-merge", move |contents| merger::merge(contents, tables))?;
+        }
         Ok(kv)
     }
 
     /// Starts work in the background. If it fails, the store does.
-    fn start(&mut self, name: &'static str, work: fn(&Contents) -> Result<(), KvError>) -> Result<(), KvError> {
+    fn start(
+        &mut self,
+        name: &'static str,
+        work: impl FnOnce(&Contents) -> Result<(), KvError> + Send + 'static,
+    ) -> Result<(), KvError> {
         let contents = self.contents.clone();
         let thread = spawn(&self.contents.path, name, move || {
             let panicked = |_| Err(refused(&contents.path, &format!("the thread {name} has panicked")));
@@ -148,6 +168,14 @@ impl Kv for FjallKv {
 
     fn table_bytes(&self) -> u64 {
         self.contents.layers().runs.iter().map(|runs| runs.disk_bytes()).sum()
+    }
+
+    fn merge_bytes(&self) -> u64 {
+        let layers = self.contents.layers();
+        self.shares
+            .iter()
+            .map(|tables| merger::merge_bytes(&layers, tables))
+            .sum()
     }
 
     fn give_back(&self, free_bytes: u64) -> Result<(), KvError> {

@@ -86,6 +86,10 @@ pub trait Kv: ReadKv + Debug + 'static {
     fn table_bytes(&self) -> u64 {
         0
     }
+    /// Bytes that the next merges of the tables may need on the disk for a while. It does no I/O.
+    fn merge_bytes(&self) -> u64 {
+        0
+    }
     /// Frees the disk space of removed rows, as far as this is possible with `free_bytes` of free disk space. Blocks
     /// for a long time.
     fn give_back(&self, _free_bytes: u64) -> Result<(), KvError> {

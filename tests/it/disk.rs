@@ -317,6 +317,34 @@ async fn a_nearly_full_disk_refuses_only_new_tasks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn new_tasks_do_not_take_the_space_of_the_next_merge() {
+    if !may_mount("new_tasks_do_not_take_the_space_of_the_next_merge") {
+        return;
+    }
+    let place = Place::new();
+    let disk = SmallDisk::mount(place.path("disk"), 400);
+    let launch = Launch::new(&disk.0.join("data"), &place.path("node.log"));
+    let node = launch.set("store.cache_bytes", 4 << 20).start().await;
+    let (mut client, body) = (node.client(), format!("\"{}\"", "x".repeat(60_000)));
+    // 12 MB of tables, which a merge writes again.
+    for number in 0..200 {
+        let task = one_shot(&format!("large-{number}"), FAR_SECS, "http://127.0.0.1:9/", &body);
+        client.create(task).await.done();
+    }
+    // 4 MiB more than the reserve of an empty store.
+    leave_free(&disk.0.join("ballast"), 100 << 20);
+    let task = r#"{"schedule":{"after":"1d"},"callback":{"url":"http://127.0.0.1:9/"}}"#;
+    eventually("new tasks are refused", async || {
+        let reply = client.request(Method::POST, "/v1/tasks", task).await;
+        (reply.expect("it answers").status == 507).then_some(())
+    })
+    .await;
+    assert!(free_bytes(&mut client).await > 96 << 20);
+    let ended = node.terminate().await;
+    assert_eq!(ended.status.code(), Some(0), "{ended}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_disk_full_of_log_stops_the_node_without_loss() {
     if !may_mount("a_disk_full_of_log_stops_the_node_without_loss") {
         return;

@@ -1,4 +1,4 @@
-//! What the store holds, as its callers and its two threads share it: the open memtable, the layers below it, and how far saving is.
+//! What the store holds, as its callers and its threads share it: the open memtable, the layers below it, and how far saving is.
 //!
 //! Owns the locks. None that a reader takes is held during I/O. `flusher.rs` and `merger.rs` do the work on the disk.
 
@@ -21,7 +21,9 @@ use crate::store::kv::{BACKLOG_FULL, KvError, ReadKv, Row};
 const MEMTABLES_MAX: usize = 3;
 /// With so many unmerged runs of a table the backlog is full. With some more, nothing is flushed until they are merged.
 pub(super) const UNMERGED_FULL: usize = 48;
-const UNMERGED_MAX: usize = 52;
+pub(super) const UNMERGED_MAX: usize = 52;
+/// From so many on, two merges run at the same time. With fewer, the fires keep that processor.
+pub(super) const UNMERGED_URGENT: usize = 28;
 /// How often, and how many times, the store's threads look whether readers still hold layers that were replaced.
 const RETIRE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const RETIRE_POLLS_MAX: u32 = 20;
@@ -57,6 +59,8 @@ struct Progress {
     done: u64,
     /// One of the open requests wants all rows in the files of the tables.
     wants_files: bool,
+    /// Number of merges that run.
+    merges: usize,
     is_closed: bool,
 }
 
@@ -189,12 +193,23 @@ impl Contents {
         self.wait(|progress| progress.is_closed || self.unmerged.load(Ordering::Relaxed) < UNMERGED_MAX)
     }
 
-    /// Waits until a table may have something to merge. `false` when the store is closed.
-    pub(super) fn next_merge(&self, is_wanted: impl Fn(&Layers) -> bool) -> bool {
+    /// Waits until a merge may begin and `choose` names a table for it. `None` when the store is closed.
+    pub(super) fn begin_merge(&self, choose: impl Fn(&Layers) -> Option<Table>) -> Option<Table> {
         let mut progress = self.progress.lock();
-        let is_idle = |progress: &mut Progress| !progress.is_closed && !is_wanted(&self.layers());
-        self.progressed.wait_while(&mut progress, is_idle);
-        !progress.is_closed
+        while !progress.is_closed {
+            let may_begin = progress.merges == 0 || self.unmerged.load(Ordering::Relaxed) >= UNMERGED_URGENT;
+            if may_begin && let Some(table) = choose(&self.layers()) {
+                progress.merges += 1;
+                return Some(table);
+            }
+            self.progressed.wait(&mut progress);
+        }
+        None
+    }
+
+    pub(super) fn end_merge(&self) {
+        self.progress.lock().merges -= 1;
+        self.progressed.notify_all();
     }
 
     /// The `count` oldest sealed memtables are saved. `kept` has those of their rows that are not in the files of the tables.
@@ -240,7 +255,7 @@ impl Contents {
             .min(BACKLOG_FULL)
     }
 
-    /// The threads end: the flusher when all requests are done, the merger after its merge.
+    /// The threads end: the flusher when all requests are done, the mergers after their merges.
     pub(super) fn close(&self) {
         self.progress.lock().is_closed = true;
         self.progressed.notify_all();

@@ -1,4 +1,4 @@
-//! Merges the files of the tables, on a thread of its own, so that no flush waits for a merge. Started by `fjall_kv.rs`.
+//! Merges the files of the tables, on threads of their own, so that no flush waits for a merge. Started by `fjall_kv.rs`.
 
 use std::cmp::Reverse;
 use std::sync::{Arc, Weak};
@@ -20,17 +20,18 @@ pub(super) const FACETS_MERGED_AT_ONCE: u8 = 8;
 /// Size of a merged file, in bytes. The first level has as many as are merged at once, and each further one ten times as many.
 const FILE_BYTES: u64 = 32 << 20;
 
-/// Runs until the store is closed.
-pub(super) fn merge(contents: &Contents) -> Result<(), KvError> {
+/// The tables of two threads. The shares have about as many bytes, and as many rows.
+pub(super) const SHARES: [&[Table]; 2] = [
+    &[Table::Task, Table::Facet],
+    &[Table::State, Table::Due, Table::History],
+];
+
+/// Merges these tables, one at a time. Runs until the store is closed.
+pub(super) fn merge(contents: &Contents, tables: &[Table]) -> Result<(), KvError> {
     // A table is looked at again until there is nothing to merge, and then after its next flush.
     let mut looked_at = Table::ALL.map(|_| Weak::new());
-    while contents.next_merge(|layers| most_urgent(layers, &looked_at).is_some()) {
-        let layers = contents.layers();
-        let Some(table) = most_urgent(&layers, &looked_at) else {
-            continue;
-        };
-        looked_at[table as usize] = Arc::downgrade(&layers.runs[table as usize]);
-        drop(layers);
+    while let Some(table) = contents.begin_merge(|layers| most_urgent(layers, tables, &looked_at)) {
+        looked_at[table as usize] = Arc::downgrade(&contents.layers().runs[table as usize]);
         let keyspace = &contents.tables[table as usize];
         let tree = &keyspace.tree;
         let before = tree.current_version().id();
@@ -39,8 +40,18 @@ pub(super) fn merge(contents: &Contents) -> Result<(), KvError> {
         if tree.current_version().id() != before {
             contents.read_runs(table, Vec::new());
         }
+        contents.end_merge();
     }
     Ok(())
+}
+
+/// Bytes that the next merge of one of these tables may write before it removes the old files.
+pub(super) fn merge_bytes(layers: &Layers, tables: &[Table]) -> u64 {
+    // The first level grows beyond its size while the merges are behind. A still larger one is merged in parts.
+    let level_bytes_max = 2 * u64::from(MERGED_AT_ONCE) * FILE_BYTES;
+    let runs = tables.iter().map(|table| &layers.runs[*table as usize]);
+    let bytes = runs.map(|runs| runs.unmerged_bytes + runs.first_level_bytes.min(level_bytes_max));
+    bytes.max().unwrap_or(0)
 }
 
 fn strategy(table: Table) -> Arc<Leveled> {
@@ -53,10 +64,10 @@ fn strategy(table: Table) -> Arc<Leveled> {
 }
 
 /// Of the tables that have changed, that with the most unmerged runs.
-fn most_urgent(layers: &Layers, looked_at: &[Weak<Runs>]) -> Option<Table> {
+fn most_urgent(layers: &Layers, tables: &[Table], looked_at: &[Weak<Runs>]) -> Option<Table> {
     let runs = |table: &Table| &layers.runs[*table as usize];
     let has_changed = |table: &Table| Arc::as_ptr(runs(table)) != looked_at[*table as usize].as_ptr();
-    let changed = Table::ALL.into_iter().filter(has_changed);
+    let changed = tables.iter().copied().filter(has_changed);
     changed.min_by_key(|table| Reverse(runs(table).unmerged))
 }
 

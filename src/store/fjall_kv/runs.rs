@@ -24,6 +24,9 @@ pub(super) struct Runs {
     runs: Vec<Run>,
     /// Number of runs that were flushed and not merged yet.
     pub(super) unmerged: usize,
+    pub(super) unmerged_bytes: u64,
+    /// Of the level into which they will be merged.
+    pub(super) first_level_bytes: u64,
 }
 
 struct Run {
@@ -45,9 +48,12 @@ impl Runs {
             }
         };
         let runs = version.iter_levels().flat_map(|level| level.iter());
+        let first_level = version.iter_levels().skip(1).find(|level| !level.is_empty());
         Self {
             runs: runs.map(|files| run(files)).collect(),
             unmerged: version.l0().run_count(),
+            unmerged_bytes: version.l0().size(),
+            first_level_bytes: first_level.map_or(0, |level| level.size()),
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use fjall::{Database, KeyspaceCreateOptions};
 use proptest::prelude::*;
 
-use super::contents::UNMERGED_FULL;
+use super::contents::{UNMERGED_FULL, UNMERGED_URGENT};
 use super::creation::Creation;
 use super::*;
 use crate::store::BACKLOG_FULL;
@@ -36,7 +36,7 @@ fn values(kv: &dyn ReadKv) -> [Option<u8>; Table::ALL.len()] {
 }
 
 fn opened(path: &Path) -> FjallKv {
-    FjallKv::open(path, 1 << 20, 100).expect("it opens")
+    FjallKv::open(path, 1 << 20, TABLES_OPEN_FOR_TWO_MERGES).expect("it opens")
 }
 
 /// A store whose threads are started by the test.
@@ -44,6 +44,7 @@ fn without_threads(path: &Path) -> FjallKv {
     FjallKv {
         contents: Arc::new(open::open(path, 1 << 20, 100).expect("it opens")),
         threads: Vec::new(),
+        shares: &merger::SHARES,
         removed: AtomicU64::new(0),
     }
 }
@@ -293,7 +294,8 @@ fn unmerged_files_are_a_backlog_that_ends_without_further_commits() {
         kv.flush().expect("there is room");
     }
     assert_eq!(kv.backlog(), BACKLOG_FULL);
-    kv.start("merge", merger::merge).expect("a thread");
+    kv.start("merge", |contents| merger::merge(contents, &Table::ALL))
+        .expect("a thread");
     assert!(eventually(|| kv.backlog() == 0));
     let row = kv.get(Table::Task, &ROWS.to_be_bytes()).expect("readable");
     assert_eq!(row.as_deref(), Some(&UNMERGED_FULL.to_be_bytes()[..]));
@@ -314,6 +316,31 @@ fn the_facets_are_merged_before_the_other_tables() {
     assert!(eventually(|| unmerged(Table::Facet) < bound));
     assert!(unmerged(Table::Task) > bound);
     assert_eq!(values(&kv), [Some(files); 5]);
+}
+
+#[test]
+fn a_second_merge_begins_only_when_the_merges_are_behind() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut kv = without_threads(directory.path());
+    kv.start("flush", flusher::flush).expect("a thread");
+    // A merge that never ends.
+    assert_eq!(kv.contents.begin_merge(|_| Some(Table::Task)), Some(Table::Task));
+    kv.start("merge", |contents| merger::merge(contents, &[Table::State]))
+        .expect("a thread");
+    let unmerged = || kv.contents.layers().runs[Table::State as usize].unmerged;
+    for file in 0..UNMERGED_URGENT {
+        assert_eq!(unmerged(), file);
+        kv.commit(everywhere(1)).expect("there is room");
+        kv.flush().expect("there is room");
+    }
+    assert!(eventually(|| unmerged() == 0));
+}
+
+#[test]
+fn each_table_has_one_thread_that_merges_it() {
+    let mut shared = merger::SHARES.concat();
+    shared.sort_unstable();
+    assert_eq!(shared, Table::ALL);
 }
 
 #[test]
