@@ -60,6 +60,7 @@ async fn commands_have_forms_exit_codes_and_profiles() {
     requests(&user);
     stories::all(&cluster, &user).await;
     crontab(&user, &place);
+    paused_import(&user, &place);
     assert_eq!(user.types("task delete clearing").1, "deleted clearing\n");
     // The environment goes before the profile in use, and a flag before both.
     user.variables.push(("XCRON_API", "127.0.0.1:1".to_owned()));
@@ -177,4 +178,30 @@ fn crontab(user: &User, place: &Place) {
     let (_, listed, _) = user.types("task list --prefix backup- -o json");
     assert_eq!(listed.lines().count(), 1, "{listed}");
     assert!(listed.contains(r#""body":{"command":"/bin/backup --all"}"#), "{listed}");
+}
+
+/// A paused task cannot fire at any step of its import, and a second import finishes one that has broken off.
+fn paused_import(user: &User, place: &Place) {
+    let path = place.path("paused.ndjson");
+    let import = |pause: &str| {
+        let task = format!(r#"{{"id":"held","schedule":{{"cron":"* * * * * *"}},"callback":{{"url":"{TARGET}"}}}}"#);
+        let line = format!(r#"{{"v":1,"task":{task},"state":{{"life":"pending","paused":{pause}}}}}"#);
+        std::fs::write(&path, line).expect("the place can be written");
+        let (code, _, error) = user.gives(&["import", path.to_str().expect("temporary paths are UTF-8")]);
+        let shown: serde_json::Value = serde_json::from_str(&user.types("task show held -o json").1).expect(&error);
+        (code, shown)
+    };
+    let (code, broken_off) = import("true");
+    assert!(
+        code == 1 && broken_off["next_due_at"].as_str() > Some("2999"),
+        "{broken_off}"
+    );
+    for _ in 0..2 {
+        let (code, task) = import(r#"{"note":"audit"}"#);
+        assert!(code == 0 && task["name"].is_null(), "{task}");
+        assert!(
+            task["paused"]["note"] == "audit" && task["schedule"]["cron"] == "* * * * * *",
+            "{task}"
+        );
+    }
 }

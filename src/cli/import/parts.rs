@@ -38,8 +38,10 @@ pub(super) struct ImportedTask {
     pub(super) namespace: String,
     /// A body for `POST /v1/tasks`.
     pub(super) definition: Box<str>,
-    /// What must be done to the new task at once: the last part of the path, and the body.
-    pub(super) then: Vec<(&'static str, Box<str>)>,
+    /// The body for its `/pause`, if it is paused.
+    pub(super) pause: Option<Box<str>>,
+    /// The body for its `/touch`, if its next due time was moved.
+    pub(super) touch: Option<Box<str>>,
 }
 
 /// The id of a task, and its namespace.
@@ -90,15 +92,12 @@ impl<R: BufRead> Parts<R> {
             let Named { id, namespace } = serde_json::from_str(line.task.get()).with_context(is_line)?;
             if line.state.life == "pending" {
                 let raw = |raw: &RawValue| raw.get().into();
-                let then = [("touch", line.state.touched), ("pause", line.state.paused)];
                 return Ok(Some(ImportedTask {
                     id,
                     namespace,
                     definition: raw(line.task),
-                    then: then
-                        .into_iter()
-                        .filter_map(|(call, body)| Some((call, raw(body?))))
-                        .collect(),
+                    pause: line.state.paused.map(raw),
+                    touch: line.state.touched.map(raw),
                 }));
             }
         }
@@ -152,8 +151,8 @@ mod tests {
         assert_eq!(sizes.each_ref().map(Vec::len), [TASKS_MAX, 3]);
         let held = &sizes[1][2];
         assert_eq!(
-            held.then,
-            [("touch", r#"{"at":"x"}"#.into()), ("pause", r#"{"note":"n"}"#.into())]
+            (held.touch.as_deref(), held.pause.as_deref()),
+            (Some(r#"{"at":"x"}"#), Some(r#"{"note":"n"}"#))
         );
         let error = parts.next().expect("an error").expect_err("no line").to_string();
         assert!(

@@ -8,9 +8,11 @@ use futures_util::{StreamExt, stream};
 use hyper::header::HeaderMap;
 use hyper::{Method, StatusCode};
 use serde::Deserialize;
+use serde_json::{Value, json};
 
 use crate::cli::import::parts::{ImportedTask, Part};
 use crate::cli::online::Api;
+use crate::core::form::merge::merge;
 
 /// Single tasks of one part that are created at the same time.
 const SINGLE_AT_ONCE: usize = 8;
@@ -51,7 +53,10 @@ type Imported = (String, Result<(), Refused>);
 impl Part {
     /// Creates the tasks. Their results have no particular order.
     pub(super) async fn create(self, api: &Api) -> anyhow::Result<Vec<Imported>> {
-        let (mut plain, single): (Vec<_>, Vec<_>) = self.tasks.into_iter().partition(|task| task.then.is_empty());
+        let (mut plain, single): (Vec<_>, Vec<_>) = self
+            .tasks
+            .into_iter()
+            .partition(|task| task.pause.is_none() && task.touch.is_none());
         // One request takes the tasks of one namespace.
         plain.sort_by(|one, other| one.namespace.cmp(&other.namespace));
         let single = stream::iter(single).map(|task| async move {
@@ -103,28 +108,86 @@ async fn create_batch(api: &Api, tasks: &[ImportedTask]) -> anyhow::Result<Vec<I
     Ok(results)
 }
 
-/// Creates a task that is then touched and paused as in the export. This happens at once, so that no due time passes in between.
+/// Creates a task that is paused or touched.
 async fn create(api: &Api, task: &ImportedTask) -> anyhow::Result<Result<(), Refused>> {
-    let ImportedTask { id, namespace, .. } = task;
-    let status = match post(api, &format!("/v1/tasks?namespace={namespace}"), &task.definition).await? {
-        Ok(status) => status,
-        Err(refused) => return Ok(Err(refused)),
+    let created = match &task.pause {
+        Some(pause) => create_paused(api, task, pause).await?,
+        None => post_task(api, task, "", &task.definition).await?,
     };
-    for (call, body) in task.then.iter().filter(|_| status == StatusCode::CREATED) {
-        let told = post(api, &format!("/v1/tasks/{id}/{call}?namespace={namespace}"), body).await;
-        match told.with_context(|| format!("task {id} is there, but its {call} may be missing"))? {
-            Ok(_) => {}
-            // The exported instant has passed, so there is nothing to set.
-            Err(refused) if refused.code == "past" => {}
-            Err(refused) => bail!("task {id} is there, but its {call} is missing: {}", refused.detail),
-        }
+    if let (Ok(StatusCode::CREATED), Some(touch)) = (&created, &task.touch) {
+        act(api, task, "touch", touch).await?;
     }
-    Ok(Ok(()))
+    Ok(created.map(drop))
 }
 
-async fn post(api: &Api, path: &str, body: &str) -> anyhow::Result<Result<StatusCode, Refused>> {
+/// No call creates a paused task, and a task that is paused later could fire before. So a stand-in that is not due is created and paused,
+/// and then gets the definition. An import that was interrupted in between finds the stand-in again.
+async fn create_paused(api: &Api, task: &ImportedTask, pause: &str) -> anyhow::Result<Result<StatusCode, Refused>> {
+    let is_taken = |refused: &Refused| refused.code == "id_taken";
+    // A task that is refused must not leave a stand-in.
+    match post_task(api, task, "&dry_run=true", &task.definition).await? {
+        Err(refused) if !is_taken(&refused) => return Ok(Err(refused)),
+        _ => {}
+    }
+    match post_task(api, task, "", &stand_in(task)).await? {
+        Ok(_) => act(api, task, "pause", pause).await?,
+        // Tells whether the task that is there is the same.
+        Err(refused) if is_taken(&refused) => return post_task(api, task, "", &task.definition).await,
+        refused => return Ok(refused),
+    }
+    let path = format!("/v1/tasks/{}?namespace={}", task.id, task.namespace);
+    let replaced = send(api, Method::PUT, &path, &merge(&task.definition, r#"{"id":null}"#)).await?;
+    Ok(replaced.map(|_| StatusCode::CREATED))
+}
+
+fn stand_in(task: &ImportedTask) -> String {
+    let definition: Value = serde_json::from_str(&task.definition).unwrap_or_default();
+    let stand_in = json!({
+        "id": task.id,
+        "name": "not wholly imported: run xcron import again",
+        "schedule": {"every": "1d", "start_at": "3000-01-01T00:00:00Z"},
+        "callback": {"url": definition["callback"]["url"]},
+    });
+    stand_in.to_string()
+}
+
+async fn post_task(
+    api: &Api,
+    task: &ImportedTask,
+    query: &str,
+    body: &str,
+) -> anyhow::Result<Result<StatusCode, Refused>> {
+    send(
+        api,
+        Method::POST,
+        &format!("/v1/tasks?namespace={}{query}", task.namespace),
+        body,
+    )
+    .await
+}
+
+/// `call` is the last part of the path.
+async fn act(api: &Api, task: &ImportedTask, call: &str, body: &str) -> anyhow::Result<()> {
+    let ImportedTask { id, namespace, .. } = task;
+    let told = send(
+        api,
+        Method::POST,
+        &format!("/v1/tasks/{id}/{call}?namespace={namespace}"),
+        body,
+    )
+    .await;
+    match told.with_context(|| format!("task {id} is there, but its {call} may be missing"))? {
+        // If the exported instant has passed, there is nothing to set.
+        Err(refused) if refused.code != "past" => {
+            bail!("task {id} is there, but its {call} is missing: {}", refused.detail)
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn send(api: &Api, method: Method, path: &str, body: &str) -> anyhow::Result<Result<StatusCode, Refused>> {
     let (url, body) = (api.url(path), Bytes::copy_from_slice(body.as_bytes()));
-    let asked = api.client().ask(&url, Method::POST, HeaderMap::new(), body).await;
+    let asked = api.client().ask(&url, method, HeaderMap::new(), body).await;
     let (status, _, answer) = asked.context("the outcome is unknown; import again")?;
     if status.is_success() {
         return Ok(Ok(status));
