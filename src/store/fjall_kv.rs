@@ -32,7 +32,7 @@ mod merger;
 mod open;
 mod runs;
 
-/// A table is only rewritten if its files take at most 1/n of the free disk space, where n is this number.
+/// A table is only rewritten if its remaining rows take at most 1/n of the free disk space, where n is this number.
 const REWRITTEN_PART: u64 = 2;
 
 /// From so many open tables on, a part of them is given to a second merge. The files of one merge are in the store's own share.
@@ -50,7 +50,7 @@ pub struct FjallKv {
     threads: Vec<JoinHandle<()>>,
     /// The tables of each thread that merges.
     shares: &'static [&'static [Table]],
-    /// Number of rows that were removed since the start.
+    /// See [`Kv::removed`].
     removed: AtomicU64,
 }
 
@@ -77,11 +77,12 @@ impl FjallKv {
             open::open(&owned, cache_bytes, tables_open_max)
         })?;
         let inconsistent = "the store could not read its files, because they are inconsistent";
+        let contents = Arc::new(opening.join().map_err(|_| damaged(path, &inconsistent))??);
         let mut kv = Self {
-            contents: Arc::new(opening.join().map_err(|_| damaged(path, &inconsistent))??),
+            removed: AtomicU64::new(contents.layers().removals()),
+            contents,
             threads: Vec::new(),
             shares,
-            removed: AtomicU64::new(0),
         };
         kv.start("xcron-flush", flusher::flush)?;
         for tables in shares {
@@ -181,14 +182,9 @@ impl Kv for FjallKv {
     fn give_back(&self, free_bytes: u64) -> Result<(), KvError> {
         // Removed rows take space until their removal is in the files.
         self.flush()?;
-        for table in Table::ALL {
-            // The remaining rows are written to new files before the old files are removed. So there must be space for both.
-            let bytes = self.contents.layers().runs[table as usize].disk_bytes();
-            if (1..=free_bytes / REWRITTEN_PART).contains(&bytes) {
-                merger::rewrite(&self.contents, table)?;
-            }
-        }
-        Ok(())
+        // The remaining rows are written to new files before the old files are removed. So there must be space for both.
+        let rewrite = |table| merger::rewrite(&self.contents, table, free_bytes / REWRITTEN_PART);
+        Table::ALL.into_iter().try_for_each(rewrite)
     }
 
     fn view(&self) -> Arc<dyn ReadKv> {

@@ -74,7 +74,7 @@ pub trait Kv: ReadKv + Debug + 'static {
     /// Whether the store still accepts writes. This also reports errors of its background work, even if nothing is
     /// written.
     fn check(&self) -> Result<(), KvError>;
-    /// Number of rows that were removed since the start. Always 0 for a store whose removed rows take no space.
+    /// Number of rows that were removed since the start, or before it if they may still take space. Always 0 for a store whose removed rows take no space.
     fn removed(&self) -> u64 {
         0
     }

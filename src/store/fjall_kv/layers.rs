@@ -35,6 +35,14 @@ impl Layers {
         Ok(value.map(Bytes::from_owner))
     }
 
+    /// Number of rows that only hide older ones. Reads all memtables.
+    pub(super) fn removals(&self) -> u64 {
+        let first = RowKey::new(&[]);
+        let sealed = (self.sealed.iter()).flat_map(|rows| Table::ALL.map(|table| rows.rows(table, &first)));
+        let in_memory = sealed.flatten().filter(|(_, value)| value.is_none()).count();
+        in_memory as u64 + self.runs.iter().map(|runs| runs.removals()).sum::<u64>()
+    }
+
     /// Up to `limit` rows with `from <= key < to`, as if the sorted rows `above` were the newest layer.
     pub(super) fn scan_below<'a>(
         &'a self,

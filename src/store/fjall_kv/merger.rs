@@ -11,7 +11,7 @@ use crate::store::fjall_kv::errors::translate;
 use crate::store::fjall_kv::layers::Layers;
 use crate::store::fjall_kv::runs::Runs;
 use crate::store::key::Table;
-use crate::store::kv::KvError;
+use crate::store::kv::{KvError, ReadKv};
 
 /// New files of a table are merged when there are this many. Keys are hashes, so each such merge rewrites the whole first level.
 pub(super) const MERGED_AT_ONCE: u8 = 24;
@@ -19,6 +19,13 @@ pub(super) const MERGED_AT_ONCE: u8 = 24;
 pub(super) const FACETS_MERGED_AT_ONCE: u8 = 8;
 /// Size of a merged file, in bytes. The first level has as many as are merged at once, and each further one ten times as many.
 const FILE_BYTES: u64 = 32 << 20;
+
+/// What a row takes in a file besides its key and value, at most, in bytes.
+const FILE_ROW_BYTES: u64 = 32;
+/// Rows that are in memory at the same time while a table is measured.
+const ROWS_AT_ONCE: usize = 256;
+/// No shard and no group has so high a number.
+const ABOVE_ALL_KEYS: [u8; 8] = [0xff; 8];
 
 /// The tables of two threads. The shares have about as many bytes, and as many rows.
 pub(super) const SHARES: [&[Table]; 2] = [
@@ -71,11 +78,33 @@ fn most_urgent(layers: &Layers, tables: &[Table], looked_at: &[Weak<Runs>]) -> O
     changed.min_by_key(|table| Reverse(runs(table).unmerged))
 }
 
-/// Rewrites a table as a whole, without its removed rows. Blocks for long.
-pub(super) fn rewrite(contents: &Contents, table: Table) -> Result<(), KvError> {
+/// Rewrites a table as a whole, without its removed rows, if the new files take at most `bytes_max`. Blocks for long.
+pub(super) fn rewrite(contents: &Contents, table: Table, bytes_max: u64) -> Result<(), KvError> {
+    let layers = contents.layers();
+    let bytes = layers.runs[table as usize].disk_bytes();
+    if bytes == 0 || bytes > bytes_max && !rows_fit(&layers, table, bytes_max)? {
+        return Ok(());
+    }
+    // The old files stay as long as somebody holds them.
+    drop(layers);
     let keyspace = &contents.tables[table as usize];
     let tree = &keyspace.tree;
     (tree.major_compact(FILE_BYTES, SeqNo::MAX)).map_err(|error| translate(keyspace.path(), error))?;
     contents.read_runs(table, Vec::new());
     Ok(())
+}
+
+/// Whether the rows that were not removed take at most `bytes_max` in files. Reads no more of them than that.
+fn rows_fit(layers: &Layers, table: Table, bytes_max: u64) -> Result<bool, KvError> {
+    let (mut from, mut bytes) = (Vec::new(), 0);
+    while bytes <= bytes_max {
+        let rows = layers.scan(table, &from, &ABOVE_ALL_KEYS, ROWS_AT_ONCE)?;
+        let Some((last, _)) = rows.last() else { return Ok(true) };
+        from = [last, &[0][..]].concat();
+        let sizes = rows
+            .iter()
+            .map(|(key, value)| (key.len() + value.len()) as u64 + FILE_ROW_BYTES);
+        bytes += sizes.sum::<u64>();
+    }
+    Ok(false)
 }

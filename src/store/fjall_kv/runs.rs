@@ -21,7 +21,7 @@ pub(super) type Filters = Vec<(TableId, Arc<Filter>)>;
 
 pub(super) struct Runs {
     /// The newest comes first.
-    runs: Vec<Run>,
+    all: Vec<Run>,
     /// Number of runs that were flushed and not merged yet.
     pub(super) unmerged: usize,
     pub(super) unmerged_bytes: u64,
@@ -38,6 +38,10 @@ struct Run {
 
 impl Runs {
     /// Blocks.
+    #[expect(
+        clippy::redundant_closure_for_method_calls,
+        reason = "the type of a level is private"
+    )]
     pub(super) fn of(table: &Keyspace, filters: &Filters) -> Self {
         let version = table.tree.current_version();
         let run = |files: &[File]| {
@@ -50,7 +54,7 @@ impl Runs {
         let runs = version.iter_levels().flat_map(|level| level.iter());
         let first_level = version.iter_levels().skip(1).find(|level| !level.is_empty());
         Self {
-            runs: runs.map(|files| run(files)).collect(),
+            all: runs.map(|files| run(files)).collect(),
             unmerged: version.l0().run_count(),
             unmerged_bytes: version.l0().size(),
             first_level_bytes: first_level.map_or(0, |level| level.size()),
@@ -58,18 +62,24 @@ impl Runs {
     }
 
     pub(super) fn filters(&self) -> impl Iterator<Item = (TableId, Arc<Filter>)> {
-        (self.runs.iter()).filter_map(|run| Some((run.files.first()?.id(), run.filter.clone()?)))
+        (self.all.iter()).filter_map(|run| Some((run.files.first()?.id(), run.filter.clone()?)))
     }
 
     pub(super) fn disk_bytes(&self) -> u64 {
-        let files = self.runs.iter().flat_map(|run| &run.files);
+        let files = self.all.iter().flat_map(|run| &run.files);
         files.map(|file| file.metadata.file_size).sum()
+    }
+
+    /// Number of rows that only hide older ones.
+    pub(super) fn removals(&self) -> u64 {
+        let files = self.all.iter().flat_map(|run| &run.files);
+        files.map(File::tombstone_count).sum()
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Slice>, KvError> {
         let hash = KeyHash::of(key);
         let may_have = |run: &&Run| run.filter.as_ref().is_none_or(|filter| filter.may_have(hash));
-        for run in self.runs.iter().filter(may_have) {
+        for run in self.all.iter().filter(may_have) {
             let file = reaching(&run.files, key).first();
             if let Some(file) = file.filter(|file| file.metadata.key_range.min().as_slice() <= key)
                 && let Some(found) =
@@ -91,7 +101,7 @@ impl Runs {
             let rows = file.range(from.clone()..to.clone());
             rows.map(move |row| row.inspect_err(|_| failed.set(&file.path)))
         };
-        self.runs.iter().map(move |run| {
+        self.all.iter().map(move |run| {
             let files = reaching(&run.files, from).iter();
             let files = files.take_while(move |file| file.metadata.key_range.min() < to);
             Box::new(files.flat_map(rows)) as Versions<'a>

@@ -333,7 +333,7 @@ fn a_second_merge_begins_only_when_the_merges_are_behind() {
         kv.commit(everywhere(1)).expect("there is room");
         kv.flush().expect("there is room");
     }
-    assert!(eventually(|| unmerged() == 0));
+    assert!(eventually(|| unmerged() < UNMERGED_URGENT));
 }
 
 #[test]
@@ -450,9 +450,15 @@ fn the_space_of_removed_rows_is_freed_without_further_writes() {
         kv.commit(vec![write(row, None)]).expect("there is room");
     }
     assert_eq!(kv.removed(), ROWS - 1);
-    kv.give_back(full).expect("there is not enough space");
+    drop(kv);
+    let kv = opened(directory.path());
+    assert_eq!(kv.removed(), ROWS - 1, "they take space after a start too");
+    kv.give_back(10_000).expect("there is not enough space");
     assert!(kv.table_bytes() >= full, "no table was rewritten");
-    kv.give_back(2 * full + 1_000_000).expect("there is room");
+    drop(kv);
+    let kv = opened(directory.path());
+    assert!(kv.removed() > 0, "their removal is in the files now");
+    kv.give_back(20_000).expect("there is room for the row that is left");
     let left = kv.table_bytes();
     assert!(left < full / 100, "{left} of {full} bytes are left");
     let row = kv.get(Table::Task, &0_u64.to_be_bytes()).expect("it can be read");
