@@ -96,7 +96,7 @@ class Servers:
         self.processes.pop(name).wait()
 
     def cpu(self):
-        stats = (open(f"/proc/{process.pid}/stat").read().split() for process in self.processes.values())
+        stats = (open(f"/proc/{process.pid}/stat").read().split() for process in list(self.processes.values()))
         return sum(int(stat[13]) + int(stat[14]) for stat in stats) / os.sysconf("SC_CLK_TCK")
 
     def memory_mb(self, field):
@@ -154,6 +154,9 @@ class Cluster(Servers):
         before, report = self.cpu(), self.report(f"--no-probes {options}", apis)
         creates, callbacks = report["creates"], report["callbacks"]
         line = f"{len(self.apis)} node(s), {options}: {creates['acked']} at {creates['per_s']:.0f}/s, {times(creates['latency_ms'])}"
+        line += "".join(f", {why['count']} refused with {status} ({why['message']})" for status, why in creates["refused"].items())
+        if creates["unknown"]:
+            line += f", {creates['unknown']} unknown ({creates['unknown_example']})"
         if not apis:
             line += f", CPU {(self.cpu() - before) * 1e6 / report['tasks']:.0f} us a task"
         if callbacks:
