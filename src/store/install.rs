@@ -5,6 +5,7 @@
 //! their low-water mark does not change. Called by `raft/`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -19,11 +20,21 @@ use crate::store::spool::{Pieces, Spools};
 
 /// Number of commits in one step of a removal.
 const REMOVALS_AT_ONCE: usize = 8;
+/// How often, and how many times, a step looks whether the store has caught up. Then it goes on, so that clients cannot hold it up for good.
+const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const BACKLOG_POLLS_MAX: u32 = 100;
 
 /// The source of the rows, one chunk at a time.
 enum Feed {
     View(Chunks),
     Spool(Pieces),
+}
+
+/// Installs write faster than the store saves. With a full backlog the node would refuse the creates of the groups that it leads.
+async fn wait_for_store(kv: &dyn Kv) {
+    for _ in (0..BACKLOG_POLLS_MAX).take_while(|_| kv.backlog() > 0) {
+        tokio::time::sleep(BACKLOG_POLL_INTERVAL).await;
+    }
 }
 
 impl GroupStore {
@@ -48,6 +59,7 @@ impl GroupStore {
         for table in Table::ALL {
             let mut from = Some(Vec::new());
             while let Some(next) = from {
+                wait_for_store(self.kv().as_ref()).await;
                 let (store, snapshot) = (self.clone(), snapshot.clone());
                 from = blocking
                     .run(move || {
@@ -62,6 +74,7 @@ impl GroupStore {
             Source::Spool { spools, .. } => Some(Feed::Spool(self.pieces(spools.as_ref())?)),
         };
         while let Some(next) = feed {
+            wait_for_store(self.kv().as_ref()).await;
             let (store, snapshot) = (self.clone(), snapshot.clone());
             feed = blocking
                 .run(move || {

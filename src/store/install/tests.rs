@@ -265,6 +265,8 @@ fn a_spool_is_not_overwritten_while_it_is_installed() {
 struct FailingKv {
     kv: Arc<dyn Kv>,
     left: std::sync::atomic::AtomicUsize,
+    /// It tells of a backlog so many more times.
+    behind: std::sync::atomic::AtomicUsize,
 }
 
 impl ReadKv for FailingKv {
@@ -300,8 +302,34 @@ impl Kv for FailingKv {
         self.kv.check()
     }
 
+    fn backlog(&self) -> usize {
+        use std::sync::atomic::Ordering::SeqCst;
+        usize::from(
+            self.behind
+                .fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1))
+                .is_ok(),
+        )
+    }
+
     fn view(&self) -> Arc<dyn ReadKv> {
         self.kv.view()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_install_waits_for_a_store_that_is_behind_but_not_for_good() {
+    let from = source();
+    for (behind, catches_up) in [(250, true), (usize::MAX, false)] {
+        let to = Node::new();
+        let snapshot = send(&chunks_of(&from, 9), &to).expect("complete");
+        let kv = Arc::new(FailingKv {
+            kv: to.kv.clone(),
+            left: usize::MAX.into(),
+            behind: behind.into(),
+        });
+        let store = Arc::new(GroupStore::unchecked(kv.clone(), groups(), GROUP));
+        store.install(&snapshot, &threads()).await.expect("there is room");
+        assert_eq!((kv.backlog() == 0, to.rows() == from.rows()), (catches_up, true));
     }
 }
 
@@ -316,6 +344,7 @@ async fn an_interrupted_install_is_finished_at_the_next_start() {
         let failing = FailingKv {
             kv: to.kv.clone(),
             left: commits.into(),
+            behind: 0.into(),
         };
         let store = Arc::new(GroupStore::unchecked(Arc::new(failing), groups(), GROUP));
         let is_installed = store.install(&snapshot, &threads()).await.is_ok();
@@ -344,6 +373,7 @@ async fn a_damaged_spool_is_refused_at_the_next_start() {
     let failing = FailingKv {
         kv: to.kv.clone(),
         left: 3.into(),
+        behind: 0.into(),
     };
     let store = Arc::new(GroupStore::unchecked(Arc::new(failing), groups(), GROUP));
     assert!(store.install(&snapshot, &threads()).await.is_err());
