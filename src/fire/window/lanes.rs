@@ -32,14 +32,17 @@ struct Lane {
     mark: Option<DuePosition>,
     /// How many entries may be taken at the same time, as last asked; 0 before that.
     quota: usize,
-    /// The quota is reached. No entry is taken until half of them are back.
-    is_full: bool,
     /// Its current keys in `Lanes::heads` and `Lanes::wanting`.
     head: Option<DuePosition>,
     wants: Option<DuePosition>,
 }
 
 impl Lane {
+    /// One entry that is given back makes room for the next: the others may be away until their requests time out.
+    fn is_full(&self) -> bool {
+        self.quota > 0 && self.taken >= self.quota
+    }
+
     fn is_empty(&self) -> bool {
         self.held == 0 && self.taken == 0 && self.mark.is_none()
     }
@@ -251,18 +254,12 @@ impl Lanes {
             taken: 0,
             mark: None,
             quota: 0,
-            is_full: false,
             head: None,
             wants: None,
         });
         let was_marked = lane.mark.is_some();
         change(lane);
-        if lane.quota > 0 && lane.taken >= lane.quota {
-            lane.is_full = true;
-        } else if lane.taken <= lane.quota / 2 {
-            lane.is_full = false;
-        }
-        let head = first.filter(|_| !lane.is_full);
+        let head = first.filter(|_| !lane.is_full());
         if lane.head != head {
             if target != HOUSEKEEPING {
                 lane.head.map(|at| self.heads.remove(&(at, target)));

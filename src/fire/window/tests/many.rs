@@ -13,6 +13,24 @@ fn numbered(n: usize) -> TaskKey {
     key
 }
 
+#[test]
+fn requests_that_hang_do_not_hold_back_the_free_places_of_their_target() {
+    for quota in [4, 64] {
+        let index: Index = (0..200).map(|n| ((1, numbered(n)), ENTRY)).collect();
+        let mut window = opened(1, &index, 2, 8 * MAX);
+        let mut taken = window.take_due(1, usize::MAX, |_| quota);
+        assert_eq!(taken.len(), quota);
+        // All others hang, and the rest of the lane goes through the last place.
+        for _ in quota..index.len() {
+            let (.., ticket) = taken.pop().expect("one was taken");
+            window.released(&ticket, Next::Nothing);
+            assert!(window.has_work(1));
+            taken = window.take_due(1, usize::MAX, |_| quota);
+            assert_eq!(taken.len(), 1);
+        }
+    }
+}
+
 /// Targets up to this number hang.
 const HUNG: u8 = 100;
 
