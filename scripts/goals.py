@@ -14,6 +14,7 @@ Usage: scripts/goals.py CASE...
   kill       one of three nodes is killed under load; five times
   rate       a flow of 100 callbacks a second on three nodes, each of which is killed once
   join       a fourth node joins a cluster with a million tasks, under load
+  rejoin     one of three nodes was down while a million tasks were created, and starts again under load
   idle       CPU of three idle nodes
   nine       creates and fires on nine nodes
   pending    $PENDING tasks on one node (10 million): memory, disk, idle CPU, restart, cost of creates
@@ -356,6 +357,18 @@ def join():
         fired.result()
 
 
+def rejoin():
+    with Cluster() as cluster, ThreadPoolExecutor() as pool:
+        cluster.found(3)
+        cluster.kill(2)
+        time.sleep(3)
+        cluster.bench("-n 1000000 --pending --batch 1000 -c 6", cluster.apis[:2])
+        fired = pool.submit(cluster.bench, "-n 30000 --rate 500 --delay 2 --exact", cluster.apis[:2])
+        cluster.start(2)
+        print(f"balanced after {cluster.settle():.0f} s")
+        fired.result()
+
+
 def idle():
     with Cluster() as cluster:
         cluster.found(3)
@@ -425,7 +438,7 @@ def lists():
 
 CASES = {
     case.__name__: case
-    for case in (one, three, batch, steady, burst, million, overload, slow, kill, rate, join, idle, nine, pending, lists)
+    for case in (one, three, batch, steady, burst, million, overload, slow, kill, rate, join, rejoin, idle, nine, pending, lists)
 }
 
 if __name__ == "__main__":

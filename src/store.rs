@@ -18,6 +18,8 @@ pub mod overlay;
 mod receiving;
 pub mod snapshot;
 pub mod spool;
+#[cfg(test)]
+pub mod testing;
 
 pub use backup::BackupView;
 pub use commits::GroupMeta;

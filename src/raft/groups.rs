@@ -65,7 +65,11 @@ impl Groups {
         let (hosted, receiver) = mpsc::channel(usize::from(count.get()));
         let slots = Arc::new(Slots::new(count));
         let shared = Arc::new(Shared {
-            applier: Arc::new(Applier::new(parts.applying.clone(), parts.failure.clone())),
+            applier: Arc::new(Applier::new(
+                parts.applying.clone(),
+                parts.kv.clone(),
+                parts.failure.clone(),
+            )),
             parts: Arc::new(parts),
             wake: Arc::default(),
             led_changed: Arc::default(),

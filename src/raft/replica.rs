@@ -27,6 +27,7 @@ use crate::raft::wake::Wake;
 
 mod catch_up;
 mod election;
+mod following;
 mod leader;
 mod membership;
 mod receive;
@@ -54,6 +55,7 @@ pub(super) struct Replica {
     /// Proposals that are in no entry yet.
     queue: VecDeque<Proposal>,
     writes: turn::Writes,
+    following: following::Following,
     /// A snapshot is replacing the data. The log does not change meanwhile.
     is_installing: bool,
 }
@@ -72,6 +74,7 @@ impl Replica {
             raft: library::start(parts.node, log),
             timer: election::Timer::new(parts.clock.monotonic(), parts.entropy.as_ref()),
             writes: turn::Writes::default(),
+            following: following::Following::default(),
             parts,
             wake,
             machine,

@@ -9,6 +9,7 @@ use super::wire::{self, Body, Election, Message, RaftAnswer, RaftRequest};
 use super::{Groups, Standing, TransferMode};
 use crate::id::NodeId;
 
+mod catching_up;
 mod removed;
 
 const SHORT: Duration = Duration::from_millis(50);

@@ -1,62 +1,14 @@
 //! A store that fails in the background, and a disk that fills up and becomes free again.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
-
-use bytes::Bytes;
+use std::sync::atomic::AtomicU64;
 
 use super::*;
 use crate::router::NotDone;
 use crate::space::{Disk, Room};
-use crate::store::key::Table;
-use crate::store::kv::{BACKLOG_FULL, Kv, KvError, ReadKv, Row, Write};
+use crate::store::BACKLOG_FULL;
+use crate::store::testing::Failing;
 
 const GIB: u64 = 1 << 30;
-
-/// A store that may fail or fall behind in the background.
-#[derive(Debug)]
-struct Failing {
-    kv: Arc<dyn Kv>,
-    has_failed: Arc<AtomicBool>,
-    backlog: AtomicUsize,
-}
-
-impl ReadKv for Failing {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KvError> {
-        self.kv.get(table, key)
-    }
-
-    fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, KvError> {
-        self.kv.scan(table, from, to, limit)
-    }
-}
-
-impl Kv for Failing {
-    fn commit(&self, writes: Vec<Write>) -> Result<(), KvError> {
-        self.kv.commit(writes)
-    }
-
-    fn persist(&self) -> std::pin::Pin<Box<dyn Future<Output = Result<(), KvError>> + Send>> {
-        self.kv.persist()
-    }
-
-    fn check(&self) -> Result<(), KvError> {
-        if !self.has_failed.load(Ordering::SeqCst) {
-            return self.kv.check();
-        }
-        Err(KvError::Disk {
-            path: "state".into(),
-            what: "it failed in the background".into(),
-        })
-    }
-
-    fn backlog(&self) -> usize {
-        self.backlog.load(Ordering::SeqCst)
-    }
-
-    fn view(&self) -> Arc<dyn ReadKv> {
-        self.kv.view()
-    }
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_that_fails_in_the_background_ends_an_idle_node() {
@@ -66,17 +18,13 @@ async fn a_store_that_fails_in_the_background_ends_an_idle_node() {
         ..Config::default()
     };
     let mut world = open(&config).await.expect("opens");
-    let has_failed = Arc::<AtomicBool>::default();
-    world.kv = Arc::new(Failing {
-        kv: world.kv.clone(),
-        has_failed: has_failed.clone(),
-        backlog: AtomicUsize::new(0),
-    });
+    let kv = Failing::new(world.kv);
+    world.kv = kv.clone();
     let node = Node::start(config, world).await.expect("starts");
     node.all_led().await;
     let ended = tokio::time::timeout(3 * super::super::room::POLL_INTERVAL, node.failure.wait()).await;
     assert!(ended.is_err(), "the node ended without a fault: {ended:?}");
-    has_failed.store(true, Ordering::SeqCst);
+    kv.has_failed.store(true, Ordering::SeqCst);
     let fault = node.failure.wait().await;
     assert!(fault.contains("in the background"), "{fault}");
 }
@@ -89,11 +37,7 @@ async fn a_store_that_is_behind_takes_only_deletes_and_outcomes() {
         ..Config::default()
     };
     let mut world = open(&config).await.expect("opens");
-    let kv = Arc::new(Failing {
-        kv: world.kv,
-        has_failed: Arc::default(),
-        backlog: AtomicUsize::new(0),
-    });
+    let kv = Failing::new(world.kv);
     world.kv = kv.clone();
     world.deliver = Arc::new(fixture.targets.clone());
     let node = Node::start(config, world).await.expect("starts");

@@ -29,6 +29,7 @@ impl Replica {
                     let backlog = commit
                         .index
                         .saturating_sub(self.machine.applied_index() + COLLECTED_ENTRIES);
+                    self.following.heard(now, backlog);
                     return Ok(Some(Message {
                         group,
                         term,

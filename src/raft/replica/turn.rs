@@ -153,11 +153,9 @@ impl Replica {
         let (target, writes) = (self.machine.target(), &mut self.writes);
         if target > writes.scheduled {
             (writes.scheduled, writes.collected_bytes, writes.collected_beats) = (target, 0, 0);
-            let priority = if self.raft.promotable() {
-                priority
-            } else {
-                Priority::Learner
-            };
+            let is_late =
+                !self.raft.promotable() || priority == Priority::Background && self.following.is_catching_up();
+            let priority = if is_late { Priority::CatchingUp } else { priority };
             turn.to_apply.push((self.machine.clone(), priority));
         }
     }
