@@ -73,6 +73,7 @@ scenarios! {
         "hung targets have more due tasks than memory and connections allow, and delay no other";
     hung_targets_at_the_in_flight_limit(hung_targets_at_the_in_flight_limit::options):
         "hung targets have more due tasks than may be in flight, and delay no other";
+    some_requests_hang(three): "a target hangs for some of its tasks, and its other tasks fire in time";
     all_clocks_jump_together(three): "every wall clock jumps at once, by seconds and hours, and back";
     leader_change_while_idle(three): "the leader of an idle cluster changes long before a task is due";
     callbacks_of_an_earlier_leadership(callbacks_of_an_earlier_leadership::options):

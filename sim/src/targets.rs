@@ -1,7 +1,8 @@
 //! The targets of callbacks. An attempt connects, is recorded when its first byte is sent, and is answered as its host
 //! behaves. Connections are kept alive for a while, as by the product's client, unless an attempt needs a new one.
 //!
-//! URLs are `http://NAME.test/...`. NAME begins with the name of a [`Behaviour`]; otherwise the target is `ok`.
+//! URLs are `http://NAME.test/...`. NAME begins with the name of a [`Behaviour`]; otherwise the target is `ok`. The path `/hang`
+//! hangs on every host.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -85,8 +86,11 @@ impl Behaviour {
     /// The behaviours that loads draw from.
     pub const ALL: &'static [(&'static str, Self)] = Self::NAMES.split_at(11).0;
 
-    /// The behaviour of a URL's host.
+    /// The behaviour of a URL.
     pub fn of(url: &str) -> Self {
+        if url.ends_with("/hang") {
+            return Self::Hang;
+        }
         let host = url.trim_start_matches("http://");
         let found = Self::NAMES.iter().find(|(name, _)| host.starts_with(name));
         found.map_or(Self::Ok, |(_, behaviour)| *behaviour)

@@ -3,10 +3,11 @@
 //! Pure; `fire/dispatch.rs` calls it under a lock. A place is a request in flight. Three rules protect targets from each other
 //! (doc/decisions/018-targets.md). A target may take a further place only while more places are free than it has; before its
 //! first answer, eight times as many must be free. A target that does not answer gets only a few places. Some places are reserved
-//! for targets that have answered, and most are closed to those that are known not to answer.
+//! for targets that have answered, half are closed to those whose requests often hang, and most to those that are known not to answer.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::hash::Hash;
+use std::time::Duration;
 
 use crate::core::activity::{Breaker, FlowActivity};
 
@@ -17,6 +18,11 @@ const SILENCES: u32 = 3;
 /// A target without an answer so far takes a further place only while this many times more places are free than it has. It may
 /// never answer, and more such targets may follow.
 const UNKNOWN_FREE_FACTOR: usize = 8;
+/// So many answers make up for one request that hung. A target with more such requests than that becomes erratic.
+const HUNG_WEIGHT: u32 = 8;
+/// A target is erratic from three such requests on. More than eight are not held against it.
+const HUNG_ERRATIC: u32 = SILENCES * HUNG_WEIGHT;
+const HUNG_MAX: u32 = 8 * HUNG_WEIGHT;
 /// Most idle targets whose health is remembered.
 const REMEMBERED_MAX: usize = 4_096;
 
@@ -33,6 +39,7 @@ impl QueueLimits {
         match health {
             Health::Answers => all,
             Health::Unknown => all - all / 8,
+            Health::Erratic => all.div_ceil(2),
             Health::Silent => (all / 4).max(1).min(all),
         }
     }
@@ -47,6 +54,8 @@ pub enum Reaction {
     TooMuch,
     /// No connection, or no answer in time.
     Silence,
+    /// No answer in time to a request that had failed before.
+    RetryTimeout,
 }
 
 /// What is known of a target, the best first.
@@ -54,17 +63,19 @@ pub enum Reaction {
 enum Health {
     Answers = 0,
     Unknown = 1,
+    /// It answers, but many of its requests hang.
+    Erratic = 2,
     /// Several attempts in a row had no answer.
-    Silent = 2,
+    Silent = 3,
 }
 
 impl Health {
-    const ALL: [Self; 3] = [Self::Answers, Self::Unknown, Self::Silent];
+    const ALL: [Self; 4] = [Self::Answers, Self::Unknown, Self::Erratic, Self::Silent];
 
     /// How many places must be free for each place that such a target has, before it gets a further one.
     fn free_factor(self) -> usize {
         match self {
-            Self::Answers | Self::Silent => 1,
+            Self::Answers | Self::Erratic | Self::Silent => 1,
             Self::Unknown => UNKNOWN_FREE_FACTOR,
         }
     }
@@ -78,7 +89,10 @@ struct TargetQueue<T> {
     allowed: usize,
     /// Consecutive attempts without an answer.
     silences: u32,
-    has_answered: bool,
+    /// Rises with each missing answer that is blamed on its request, and falls with each answer.
+    hung: u32,
+    /// Of the attempts that were answered, when the latest one began.
+    answered_began: Option<Duration>,
     /// When it was last served. Among equal targets the lowest turn is next.
     turn: u64,
     /// Its key in `Queues::idle`.
@@ -89,7 +103,9 @@ impl<T> TargetQueue<T> {
     fn health(&self) -> Health {
         if self.silences >= SILENCES {
             Health::Silent
-        } else if self.has_answered {
+        } else if self.hung >= HUNG_ERRATIC {
+            Health::Erratic
+        } else if self.answered_began.is_some() {
             Health::Answers
         } else {
             Health::Unknown
@@ -106,28 +122,31 @@ impl<T> TargetQueue<T> {
 
     /// There is nothing to remember: no answer and no failure yet.
     fn has_no_history(&self) -> bool {
-        !self.has_answered && self.silences == 0
+        self.answered_began.is_none() && self.silences == 0
+    }
+
+    /// Whether a missing answer tells only about its request. With fewer places, a few such requests would hold all of them.
+    fn blames_request(&self, reaction: Reaction, began: Duration) -> bool {
+        let was_overtaken = self.answered_began >= Some(began);
+        was_overtaken || reaction == Reaction::RetryTimeout && self.answered_began.is_some()
     }
 
     /// Additive increase, multiplicative decrease.
-    fn record_reaction(&mut self, reaction: Reaction, limits: &QueueLimits) {
-        let most = limits.in_flight_per_target_max;
-        match reaction {
-            Reaction::Answer => {
-                self.has_answered = true;
-                self.silences = 0;
-                self.allowed = (self.allowed + 1).min(most);
-            }
-            Reaction::TooMuch => {
-                self.has_answered = true;
-                self.silences = 0;
-                self.allowed = (self.allowed / 2).max(PROBES.min(most));
-            }
-            Reaction::Silence => {
-                self.silences = self.silences.saturating_add(1);
-                self.allowed = (self.allowed / 2).max(PROBES.min(most));
-            }
+    fn record_reaction(&mut self, reaction: Reaction, began: Duration, limits: &QueueLimits) {
+        if matches!(reaction, Reaction::Answer | Reaction::TooMuch) {
+            (self.answered_began, self.silences) = (self.answered_began.max(Some(began)), 0);
+            self.hung = self.hung.saturating_sub(1);
+        } else if self.blames_request(reaction, began) {
+            self.hung = (self.hung + HUNG_WEIGHT).min(HUNG_MAX);
+            return;
+        } else {
+            self.silences = self.silences.saturating_add(1);
         }
+        let most = limits.in_flight_per_target_max;
+        self.allowed = match reaction {
+            Reaction::Answer => (self.allowed + 1).min(most),
+            Reaction::TooMuch | Reaction::Silence | Reaction::RetryTimeout => (self.allowed / 2).max(PROBES.min(most)),
+        };
     }
 }
 
@@ -137,9 +156,9 @@ pub struct Queues<K, T> {
     limits: QueueLimits,
     targets: HashMap<K, TargetQueue<T>>,
     /// Targets with waiting items that are below their own limit, by health. Fewest in flight first, then by turn.
-    ready: [BTreeSet<(usize, u64, K)>; 3],
+    ready: [BTreeSet<(usize, u64, K)>; Health::ALL.len()],
     /// Number of items in flight, by the health of their targets.
-    flying: [usize; 3],
+    flying: [usize; Health::ALL.len()],
     /// Idle targets that are remembered, the oldest first.
     idle: BTreeMap<u64, K>,
     turns: u64,
@@ -163,7 +182,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             limits,
             targets: HashMap::new(),
             ready: Default::default(),
-            flying: [0; 3],
+            flying: Default::default(),
             idle: BTreeMap::new(),
             turns: 0,
             waiting: 0,
@@ -178,7 +197,8 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             in_flight: 0,
             allowed: self.limits.in_flight_per_target_max,
             silences: 0,
-            has_answered: false,
+            hung: 0,
+            answered_began: None,
             turn: self.turns,
             idle: None,
         });
@@ -212,10 +232,10 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         self.change(target, |queue| queue.in_flight = queue.in_flight.saturating_sub(1));
     }
 
-    /// Records the result of an attempt for the health of its target.
-    pub fn record_reaction(&mut self, target: K, reaction: Reaction) {
+    /// Records the result of an attempt for the health of its target. `began` is the monotonic time of its start.
+    pub fn record_reaction(&mut self, target: K, reaction: Reaction, began: Duration) {
         let limits = self.limits;
-        self.change(target, |queue| queue.record_reaction(reaction, &limits));
+        self.change(target, |queue| queue.record_reaction(reaction, began, &limits));
     }
 
     /// Drops the waiting items for which `keep` returns false.

@@ -192,7 +192,7 @@ impl Dispatcher {
                 Delivered::Ended { answer, is_sent } => {
                     let parts = &self.0.parts;
                     let lateness_ms = now_ms.saturating_sub(attempt.since_ms(&task.state, now_ms));
-                    self.count(fire.target, attempt.attempt, lateness_ms, &answer, &task.success);
+                    self.count(fire.target, attempt.attempt, began, lateness_ms, &answer, &task.success);
                     // Not from the wall clock: it may have jumped since.
                     let took = parts.clock.monotonic().saturating_sub(began);
                     let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);

@@ -1,5 +1,7 @@
 //! Counts the end of an attempt: in the metrics, in the node's activity, and for the health of its target. Called by `attempt.rs`.
 
+use std::time::Duration;
+
 use crate::core::reason::{NoAnswer, Reason};
 use crate::core::retry::TargetAnswer;
 use crate::core::target::Target;
@@ -9,11 +11,12 @@ use crate::fire::metrics::AnswerClass;
 use crate::fire::queues::Reaction;
 
 impl Dispatcher {
-    /// `attempt` counts from 1.
+    /// `attempt` counts from 1. `began` is its monotonic time.
     pub(super) fn count(
         &self,
         target: Target,
         attempt: u16,
+        began: Duration,
         lateness_ms: u64,
         answer: &TargetAnswer,
         success: &Success,
@@ -21,8 +24,8 @@ impl Dispatcher {
         let parts = &self.0.parts;
         parts.metrics.attempted(lateness_ms, attempt);
         parts.metrics.answers.inc(class(answer));
-        if let Some(reaction) = reaction(answer) {
-            self.0.queues.lock().record_reaction(target, reaction);
+        if let Some(reaction) = reaction(answer, attempt) {
+            self.0.queues.lock().record_reaction(target, reaction, began);
         }
         let reason = match *answer {
             TargetAnswer::Status { code, .. } => Reason::Http(code),
@@ -36,13 +39,14 @@ impl Dispatcher {
 }
 
 /// What a result tells about the health of the target. A broken connection tells nothing.
-fn reaction(answer: &TargetAnswer) -> Option<Reaction> {
+fn reaction(answer: &TargetAnswer, attempt: u16) -> Option<Reaction> {
     use NoAnswer::{
         BadAnswer, BadUrl, Connect, ConnectTimeout, Dns, NotAllowed, Other, Refused, Reset, Timeout, Tls, Unreachable,
     };
     match answer {
         TargetAnswer::Status { code: 429 | 503, .. } => Some(Reaction::TooMuch),
         TargetAnswer::Status { .. } => Some(Reaction::Answer),
+        TargetAnswer::None { kind: Timeout } if attempt > 1 => Some(Reaction::RetryTimeout),
         TargetAnswer::None {
             kind: Dns | Refused | Unreachable | Tls | ConnectTimeout | Connect | Timeout,
         } => Some(Reaction::Silence),

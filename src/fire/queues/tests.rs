@@ -1,6 +1,7 @@
 //! The rules of the queues, with many targets of which any number does not answer.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use proptest::prelude::*;
 
@@ -11,9 +12,12 @@ const LIMITS: QueueLimits = QueueLimits {
     in_flight_per_target_max: 8,
 };
 
+/// Attempts end in the order in which they began.
 fn end<K: Copy + Ord + Hash, T>(queues: &mut Queues<K, T>, target: K, reaction: Option<Reaction>) {
+    static ENDED: AtomicU64 = AtomicU64::new(0);
     if let Some(reaction) = reaction {
-        queues.record_reaction(target, reaction);
+        let began = Duration::from_millis(ENDED.fetch_add(1, Ordering::SeqCst));
+        queues.record_reaction(target, reaction, began);
     }
     queues.finish(target);
 }
@@ -31,6 +35,53 @@ fn a_hanging_target_leaves_places_for_others() {
         queues.push(other, 0);
         assert_eq!(queues.pop(), Some((other, 0)), "{other} has nothing in flight");
     }
+}
+
+#[test]
+fn a_timeout_counts_against_its_target_only_if_no_later_request_was_answered() {
+    for (hung_at_secs, is_silent, places) in [(4, false, 4), (5, false, 4), (6, true, 2)] {
+        let mut queues = Queues::new(LIMITS);
+        (0..100).for_each(|n| queues.push("shop", n));
+        // The answer that comes last is not that of the latest request.
+        for began_secs in [5, 1] {
+            queues.record_reaction("shop", Reaction::Answer, Duration::from_secs(began_secs));
+        }
+        for _ in 0..SILENCES {
+            queues.record_reaction("shop", Reaction::Silence, Duration::from_secs(hung_at_secs));
+        }
+        assert_eq!(
+            (queues.is_silent("shop"), drain(&mut queues).len()),
+            (is_silent, places)
+        );
+    }
+}
+
+#[test]
+fn the_timeouts_of_retries_count_only_against_a_target_that_has_never_answered() {
+    let mut queues = Queues::new(LIMITS);
+    for target in ["answers", "new"] {
+        queues.push(target, 0);
+    }
+    end(&mut queues, "answers", Some(Reaction::Answer));
+    for target in ["answers", "new"] {
+        (0..SILENCES).for_each(|_| end(&mut queues, target, Some(Reaction::RetryTimeout)));
+        assert_eq!(queues.is_silent(target), target == "new");
+    }
+}
+
+#[test]
+fn targets_whose_requests_often_hang_share_half_of_the_places_until_they_answer_again() {
+    let mut queues = Queues::new(LIMITS);
+    for target in 0..20 {
+        (0..100).for_each(|n| queues.push(target, n));
+        end(&mut queues, target, Some(Reaction::Answer));
+        (0..100).for_each(|_| end(&mut queues, target, Some(Reaction::RetryTimeout)));
+    }
+    assert_eq!(drain(&mut queues).len(), LIMITS.in_flight_max / 2);
+    queues.push(99, 0);
+    assert_eq!(drain(&mut queues), [(99, 0)], "a new target");
+    (0..HUNG_MAX).for_each(|_| end(&mut queues, 19, Some(Reaction::Answer)));
+    assert_eq!(queues.pop(), Some((19, 0)));
 }
 
 #[test]
@@ -175,13 +226,15 @@ struct Seen {
     waiting: VecDeque<usize>,
     flying: usize,
     silences: u32,
+    hung: u32,
     has_answered: bool,
 }
 
 impl Seen {
     fn rank(&self) -> usize {
         match (self.silences >= SILENCES, self.has_answered) {
-            (true, _) => 2,
+            (true, _) => 3,
+            (false, true) if self.hung >= HUNG_ERRATIC => 2,
             (false, true) => 0,
             (false, false) => 1,
         }
@@ -192,14 +245,15 @@ impl Seen {
 enum Step {
     Push(u8),
     Pop,
-    Finish(u8, Option<bool>),
+    Finish(u8, Option<Reaction>),
 }
 
 fn step(targets: u8) -> impl Strategy<Value = Step> {
+    let reactions = proptest::sample::select(vec![Reaction::Answer, Reaction::Silence, Reaction::RetryTimeout]);
     prop_oneof![
         3 => (0..targets).prop_map(Step::Push),
         4 => Just(Step::Pop),
-        2 => (0..targets, proptest::option::of(any::<bool>())).prop_map(|(target, reaction)| Step::Finish(target, reaction)),
+        2 => (0..targets, proptest::option::of(reactions)).prop_map(|(target, reaction)| Step::Finish(target, reaction)),
     ]
 }
 
@@ -229,7 +283,7 @@ proptest! {
                         one.flying += 1;
                     }
                     None => for (name, target) in seen.iter().filter(|(_, target)| !target.waiting.is_empty()) {
-                        let free = [16, 14, 4].into_iter().enumerate().take(target.rank() + 1);
+                        let free = [16, 14, 8, 4].into_iter().enumerate().take(target.rank() + 1);
                         let free = free.map(|(rank, places): (usize, usize)| places.saturating_sub(flying(&seen, rank))).min();
                         // A silent target gets fewer places, but never fewer than its probes.
                         let has = target.flying * if target.rank() == 1 { UNKNOWN_FREE_FACTOR } else { 1 };
@@ -242,10 +296,10 @@ proptest! {
                 Step::Finish(target, reaction) => {
                     let Some(one) = seen.get_mut(&target).filter(|one| one.flying > 0) else { continue };
                     one.flying -= 1;
-                    let reaction = reaction.map(|answers| if answers { Reaction::Answer } else { Reaction::Silence });
                     match reaction {
-                        Some(Reaction::Answer) => (one.silences, one.has_answered) = (0, true),
-                        Some(Reaction::Silence) => one.silences += 1,
+                        Some(Reaction::Answer) => (one.silences, one.hung, one.has_answered) = (0, one.hung.saturating_sub(1), true),
+                        Some(Reaction::RetryTimeout) if one.has_answered => one.hung = (one.hung + HUNG_WEIGHT).min(HUNG_MAX),
+                        Some(Reaction::Silence | Reaction::RetryTimeout) => one.silences += 1,
                         Some(Reaction::TooMuch) | None => {}
                     }
                     end(&mut queues, target, reaction);
