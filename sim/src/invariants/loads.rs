@@ -57,27 +57,43 @@ impl<'a> Loads<'a> {
         let Some(load) = self.0.get(host(url)) else {
             return false;
         };
-        let until = |times: &[u64]| times.partition_point(|at| *at <= promised_us);
-        let in_flight = until(&load.begins) - load.ends.partition_point(|at| *at < promised_us);
-        let is_within = |times: &[u64], from_us| times[..until(times)].last().is_some_and(|at| *at >= from_us);
         // A target that has not answered since the due time may delay the fire, as long as attempts to it are made. Otherwise
         // the fire waits for nothing.
-        let is_silent = is_within(&load.silences, promised_us.saturating_sub(LATELY_US));
         let is_tried = load.is_tried_at(promised_us) && load.is_tried_at(ended_us);
-        let is_quiet = is_silent && is_tried && !is_within(&load.answers, due_us);
-        let is_recent = ended_us.saturating_sub(due_us) < BUSY_US;
-        let is_busy = in_flight >= IN_FLIGHT_MAX || is_silent && in_flight >= PROBES;
-        is_quiet || is_busy && is_recent
+        let is_quiet = load.is_silent_at(promised_us) && is_tried && !has_any(&load.answers, due_us, promised_us);
+        is_quiet || self.keep_busy(url, due_us, promised_us, ended_us)
+    }
+
+    /// Whether the target had no free place at `promised_us`, and that explains a wait from `due_us` to `until_us`.
+    pub fn keep_busy(&self, url: &str, due_us: u64, promised_us: u64, until_us: u64) -> bool {
+        let is_busy = self.0.get(host(url)).is_some_and(|load| load.is_busy_at(promised_us));
+        is_busy && until_us.saturating_sub(due_us) < BUSY_US
     }
 }
 
 impl Load {
+    fn is_silent_at(&self, at_us: u64) -> bool {
+        has_any(&self.silences, at_us.saturating_sub(LATELY_US), at_us)
+    }
+
+    fn is_busy_at(&self, at_us: u64) -> bool {
+        let begun = self.begins.partition_point(|begin| *begin <= at_us);
+        let in_flight = begun - self.ends.partition_point(|end| *end < at_us);
+        in_flight >= IN_FLIGHT_MAX || self.is_silent_at(at_us) && in_flight >= PROBES
+    }
+
     /// Whether an attempt was in flight at `at_us`, or had just ended.
     fn is_tried_at(&self, at_us: u64) -> bool {
         let begun = self.begins.partition_point(|begin| *begin <= at_us);
         let over = self.ends.partition_point(|end| *end + UNTRIED_US < at_us);
         begun > over
     }
+}
+
+/// Whether one of the sorted times is in this range, both ends included.
+fn has_any(times: &[u64], from_us: u64, to_us: u64) -> bool {
+    let until = times.partition_point(|at| *at <= to_us);
+    times[..until].last().is_some_and(|at| *at >= from_us)
 }
 
 fn host(url: &str) -> &str {

@@ -58,7 +58,11 @@ fn lost(run: &Run<'_>, facts: &Facts<'_>, loads: &Loads<'_>) -> Option<String> {
         };
         let attempts = facts.attempts.iter().copied();
         let mut attempts = attempts.filter(|attempt| attempt.body == task.body || is_of_old(attempt));
-        let is_made = |attempt: &&Attempt| attempt.due_ms == due_ms && attempt.decided_us <= promised_us;
+        let is_made = |attempt: &&Attempt| {
+            let is_in_time = attempt.decided_us <= promised_us;
+            attempt.due_ms == due_ms
+                && (is_in_time || loads.keep_busy(&task.url, due_us, promised_us, attempt.decided_us))
+        };
         // A later fire of a periodic task replaces those that were missed, or waited for a busy target until it was due.
         let next_us = dues.get(place + 1).map(|next_ms| true_us(*next_ms));
         let may_wait = |next_us| loads.keep_waiting(&task.url, due_us, next_us, run.history.ended_us);

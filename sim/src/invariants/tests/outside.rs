@@ -8,6 +8,22 @@ use crate::invariants::{
 };
 
 #[test]
+fn a_target_that_hangs_delays_a_fire_only_while_its_places_are_taken_and_not_for_long() {
+    for (in_flight, began_ms, is_loss) in [(4, 64_000, false), (3, 64_000, true), (4, 120_000, true)] {
+        let mut run = super::good();
+        run.history.attempts[3] = attempt(began_ms, &cron("cron"), 60_000, 1, 1, 200);
+        for at_ms in std::iter::repeat_n(54_000, in_flight).chain([40_000]) {
+            run.add(Attempt {
+                ended_us: Some((at_ms + 10_000) * 1_000),
+                answered: Answered::Nothing,
+                ..attempt(at_ms, &once("hangs", at_ms), at_ms, 1, 1, 200)
+            });
+        }
+        assert_eq!(run.breaks().contains(&no_loss::NAME), is_loss, "{in_flight} {began_ms}");
+    }
+}
+
+#[test]
 fn a_loss_is_found() {
     let name = no_loss::NAME;
     Sample::shows("a one-shot never fires", name, |run| {
