@@ -32,7 +32,7 @@ in_sim() { (cd sim && "$@"); }
 tests() {
     cargo test --locked --workspace --no-run || return
     # The pause lets the tests take cargo's lock first. An error of this build is shown by the steps below.
-    (sleep 10 && in_sim nice -n 19 cargo build --locked --jobs 1 --bin xcron-sim) >/dev/null 2>&1 &
+    (sleep 10 && in_sim nice -n 19 cargo build --locked --bin xcron-sim) >/dev/null 2>&1 &
     local result=0
     cargo test --locked --workspace -- --test-threads=$(($(nproc) * 2)) || result=$?
     wait
