@@ -27,6 +27,7 @@ debian() {
     local root=$stage/debian libc
     install -D "$stage/$name/xcron" "$root/usr/bin/xcron"
     install -D -m 644 scripts/deploy/xcron.service "$root/lib/systemd/system/xcron.service"
+    install -m 644 scripts/deploy/xcron-backup.{service,timer} "$root/lib/systemd/system"
     install -D -m 644 scripts/deploy/xcron.toml "$root/etc/xcron/xcron.toml"
     mkdir -p "$root"/{DEBIAN,usr/share/man/man1,usr/share/bash-completion/completions}
     "$program" man "$root/usr/share/man/man1" >/dev/null
@@ -50,7 +51,7 @@ install -d -o xcron -g xcron -m 700 /var/lib/xcron
 END
     cat >"$root/DEBIAN/prerm" <<'END'
 #!/bin/sh -e
-[ "$1" != remove ] || [ ! -d /run/systemd/system ] || systemctl disable --now xcron
+[ "$1" != remove ] || [ ! -d /run/systemd/system ] || systemctl disable --now xcron xcron-backup.timer
 END
     chmod +x "$root"/DEBIAN/{postinst,prerm}
     dpkg-deb --root-owner-group -Zgzip --build "$root" target/dist >/dev/null

@@ -195,7 +195,8 @@ impl Cluster {
             1
         };
         let count = parts.groups.count();
-        let status = status::picture(parts.cluster, count, &view, &plan, &reports, copies, now_ms);
+        let mut status = status::picture(parts.cluster, count, &view, &plan, &reports, copies, now_ms);
+        status.problems.extend(directory.hold_problem());
         // A replica's own list of members counts only while no leader is known, because it may be outdated.
         let unled = parts.groups.iter().filter(|group| group.leader().is_none());
         let members = unled.flat_map(|group| group.members().members.into_keys()).collect();

@@ -120,6 +120,14 @@ groups:
         annotations:
           summary: A node cannot use a changed file
           runbook_url: doc/runbooks/reload-fails.md
+      - alert: XcronBackupOld
+        expr: time() - max by (job) (xcron_last_backup_timestamp_seconds) > 26 * 3600
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: No backup was completed in the last 26 hours
+          runbook_url: doc/runbooks/backup-old.md
       - alert: XcronVersionsDiffer
         expr: count by (job) (count by (job, version) (xcron_build_info)) > 1
         for: 1h

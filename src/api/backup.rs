@@ -1,4 +1,5 @@
-//! `GET /v1/backup`: one group as it was at one position of its log, a part in each answer.
+//! `GET /v1/backup`: one group as it was at one position of its log, a part in each answer. Also the calls that record a finished
+//! backup, and that end the hold on firing after a restore.
 //!
 //! `core/backup.rs` owns the bytes. `xcron backup create` is the client.
 
@@ -8,19 +9,27 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderValue, LINK};
+use schemars::JsonSchema;
+use serde::Serialize;
 
+use crate::api::context::Context;
+use crate::api::edit::edit;
 use crate::api::envelope::respond;
 use crate::api::error::{ApiError, Kind};
+use crate::api::problem::codes;
+use crate::api::reference::routes::Routes;
 use crate::api::reference::{Answer, Call, NEXT_PAGE, Parameter, READS};
 use crate::api::{ApiState, problem};
 use crate::core::access::Scope;
+use crate::core::directory::Edit;
 use crate::core::form::table::FieldKind;
+use crate::core::instant::rfc3339_ms;
 use crate::id::GroupId;
 use crate::router::{BackupCursor, Failed, NotDone};
 
 const BYTES: &str = "application/octet-stream";
 
-pub(super) static BACKUP: Call = Call {
+static BACKUP: Call = Call {
     id: "backup",
     title: "Reads one group for a backup",
     about: "For `xcron backup create`. The header `Link` leads to the group's next part; it works once, within a minute.",
@@ -43,8 +52,72 @@ pub(super) static BACKUP: Call = Call {
     needs: Some(Scope::Admin),
     ..Call::get("/v1/backup")
 };
+static COMPLETE: Call = Call {
+    id: "completeBackup",
+    title: "Records that a backup was completed",
+    about: "`xcron backup create` calls it last. The metric `xcron_last_backup_timestamp_seconds` shows the time.",
+    answers: &[Answer::json::<BackupCompleted>(200, "It is recorded")],
+    problems: &[&[&codes::UNKNOWN]],
+    needs: Some(Scope::Admin),
+    ..Call::post("/v1/backup/complete")
+};
+static RESUME_FIRING: Call = Call {
+    id: "resumeFiring",
+    title: "Ends the hold on firing after a restore or recovery",
+    about: "Overdue tasks then fire as their `misfire` says. Without a hold it changes nothing.",
+    answers: &[Answer::json::<FiringResumed>(200, "Firing is not held")],
+    problems: &[&[&codes::UNKNOWN]],
+    needs: Some(Scope::Operate),
+    ..Call::post("/v1/cluster/resume-firing")
+};
 
-pub(super) async fn part(State(api): State<Arc<ApiState>>, request: Request) -> Response {
+#[derive(Serialize, JsonSchema)]
+struct BackupCompleted {
+    completed_at: String,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct FiringResumed {
+    firing_held: bool,
+}
+
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .on(&BACKUP, part)
+        .on(&COMPLETE, complete)
+        .on(&RESUME_FIRING, resume_firing)
+}
+
+async fn complete(State(api): State<Arc<ApiState>>, request: Request) -> Response {
+    let now_ms = api.clock.wall_ms();
+    let completed_at = rfc3339_ms(now_ms);
+    change(&api, request, Edit::backed_up(now_ms), BackupCompleted { completed_at }).await
+}
+
+async fn resume_firing(State(api): State<Arc<ApiState>>, request: Request) -> Response {
+    change(
+        &api,
+        request,
+        Edit::HoldFiring(None),
+        FiringResumed { firing_held: false },
+    )
+    .await
+}
+
+/// Edits the directory, and responds with `done`.
+async fn change(api: &ApiState, request: Request, wanted: Edit, done: impl Serialize) -> Response {
+    let limit = Context::of(&request, api.entropy.as_ref()).limit;
+    drop(request);
+    match edit(api, limit, wanted, "it was not changed").await {
+        Ok(()) => respond(
+            StatusCode::OK,
+            serde_json::to_vec(&done).expect("plain structs always encode"),
+        ),
+        Err(error) => problem::of(&error),
+    }
+}
+
+async fn part(State(api): State<Arc<ApiState>>, request: Request) -> Response {
     let (start, (head, _)) = (api.clock.monotonic(), request.into_parts());
     let response = read(&api, head.uri.query().unwrap_or_default()).await;
     let response = response.unwrap_or_else(|error| problem::of(&error));

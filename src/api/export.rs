@@ -1,5 +1,5 @@
 //! `GET /v1/export`: the tasks of the whole cluster as lines of JSON, a part of them in each answer. The header `Link` leads
-//! to the next part.
+//! to the next part. `GET /v1/export/limits`: its flows and quotas.
 //!
 //! `core/export.rs` owns the form of a line. `router` reads the tasks.
 
@@ -14,12 +14,14 @@ use hyper::header::{CONTENT_TYPE, HeaderValue, LINK};
 
 use crate::api::call::{timed_out, within};
 use crate::api::context::Context;
+use crate::api::edit::known;
 use crate::api::envelope::respond;
 use crate::api::error::{ApiError, Kind, read_error};
+use crate::api::reference::routes::Routes;
 use crate::api::reference::{Answer, Call, NEXT_PAGE, Parameter, READS};
 use crate::api::{ApiState, problem};
 use crate::core::access::Scope;
-use crate::core::export::{is_exported, line};
+use crate::core::export::{is_exported, limit_lines, text};
 use crate::core::form::table::FieldKind;
 use crate::router::{Consistency, Cursor};
 
@@ -28,7 +30,7 @@ const ANSWER_BYTES: usize = 1 << 20;
 /// After this time the answer is sent with the tasks that it has.
 const ANSWER_TIME: Duration = Duration::from_secs(1);
 
-pub(super) static EXPORT: Call = Call {
+static EXPORT: Call = Call {
     id: "export",
     title: "Lists all tasks, one JSON object on each line",
     about: "An answer has about a megabyte. The header `Link` leads to the rest.",
@@ -47,6 +49,26 @@ pub(super) static EXPORT: Call = Call {
     needs: Some(Scope::Admin),
     ..Call::get("/v1/export")
 };
+static LIMITS: Call = Call {
+    id: "exportLimits",
+    title: "Lists the flows and quotas of all namespaces, one JSON object on each line",
+    about: "`xcron export --all` writes them before the tasks.",
+    answers: &[Answer::text("application/x-ndjson", "Flows and quotas")],
+    needs: Some(Scope::Admin),
+    ..Call::get("/v1/export/limits")
+};
+
+pub(super) fn routes() -> Routes {
+    Routes::default().on(&EXPORT, tasks).on(&LIMITS, limits)
+}
+
+/// `GET /v1/export/limits`.
+async fn limits(State(api): State<Arc<ApiState>>) -> Response {
+    match known(&api) {
+        Ok(directory) => answered(limit_lines(&directory).into_bytes(), None),
+        Err(error) => problem::of(&error),
+    }
+}
 
 /// The parameters of the query string.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -56,7 +78,7 @@ struct Parameters {
 }
 
 /// `GET /v1/export`.
-pub(super) async fn tasks(State(api): State<Arc<ApiState>>, request: Request) -> Response {
+async fn tasks(State(api): State<Arc<ApiState>>, request: Request) -> Response {
     let limit = Context::of(&request, api.entropy.as_ref()).limit;
     let parameters = parameters(request.uri().query().unwrap_or_default());
     drop(request);
@@ -121,15 +143,14 @@ async fn lines(api: &ApiState, parameters: Parameters) -> Result<(Vec<u8>, Optio
                     format!("the headers of task {id} are encrypted; add their key to header_key_file on every node");
                 return Err(ApiError::new(Kind::Unavailable, detail));
             }
-            let written = line(&task.task, &task.state).and_then(|line| serde_json::to_writer(&mut lines, &line));
-            written.map_err(|error| {
+            let line = text(&task.task, &task.state).map_err(|error| {
                 let id = task.task.id.as_str();
                 ApiError::new(
                     Kind::Unavailable,
                     format!("the body of task {id} as it is stored is not JSON: {error}"),
                 )
             })?;
-            lines.push(b'\n');
+            lines.extend_from_slice(line.as_bytes());
         }
         let Some(next) = page.next else {
             return Ok((lines, None));

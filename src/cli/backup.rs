@@ -1,10 +1,13 @@
 //! `xcron backup`: saves a running cluster, checks a backup, and makes a new cluster of one.
 //!
-//! `backup/create.rs` asks the cluster, `backup/location.rs` has the files, and `node/restore.rs` fills a directory.
+//! `backup/create.rs` asks the cluster, `backup/location.rs` has the files, `backup/rotation.rs` removes old backups, and
+//! `node/restore.rs` fills a directory.
 
 mod create;
 mod location;
+mod rotation;
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -13,10 +16,12 @@ use clap::Subcommand;
 use indicatif::ProgressBar;
 
 use crate::cli::backup::location::{Location, Manifest};
-use crate::cli::online::Online;
-use crate::cli::{print, process};
+use crate::cli::online::{Api, Online};
+use crate::cli::{complain, print, process};
+use crate::clock::{Clock, SystemClock};
 use crate::config::{Config, parse_groups};
 use crate::core::backup::{BackupCheck, BackupPart, Inventory};
+use crate::core::instant::instant_ms;
 use crate::id::GroupCount;
 use crate::node::Restoring;
 
@@ -24,6 +29,7 @@ const EXAMPLES: &str = "\
 Examples:
   xcron backup create /backups/monday
   xcron backup create s3://bucket/xcron/monday      with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT
+  xcron backup create /backups --keep 7             into /backups/<time>; removes older backups there
   xcron backup verify /backups/monday
   xcron backup restore /backups/monday --data /var/lib/xcron --groups 128
 
@@ -32,8 +38,9 @@ A backup has neither the cluster's secret nor the keys of headers: keep those fi
 const RESTORED: &str = "\
 The directory has the same digest, and is the only node of a new cluster.
   next: stop the old cluster, or both fire. Start this node with the old secret, and the others with empty directories and --join.
-        What was due since the backup fires then, also if it has fired before.
 ";
+const FIRES: &str = "        What was due since the backup fires then, also if it has fired before.\n";
+const HELD: &str = "        Firing is held until you run 'xcron cluster resume-firing'.\n";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -48,6 +55,9 @@ enum Command {
     Create {
         #[arg(help = "A directory or s3://BUCKET/PATH that has no backup yet")]
         location: String,
+        /// Save under the current time inside LOCATION, verify, and then remove all but the newest N backups of this cluster there
+        #[arg(long, value_name = "N")]
+        keep: Option<NonZeroUsize>,
         #[command(flatten)]
         online: Online,
     },
@@ -62,6 +72,9 @@ enum Command {
         /// Raft groups of the new cluster, if not as many as before
         #[arg(long, value_name = "COUNT", value_parser = parse_groups)]
         groups: Option<GroupCount>,
+        /// Fire nothing until 'xcron cluster resume-firing'
+        #[arg(long)]
+        hold_firing: bool,
     },
 }
 
@@ -70,24 +83,56 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let text = runtime.block_on(async {
         match args.command {
-            Command::Create { location, online } => {
-                Ok(format!("saved {}\n", create::create(&online.api()?, &location).await?))
-            }
+            Command::Create { location, keep, online } => save(&online.api()?, &location, keep).await,
             Command::Verify { location } => {
                 let location = Location::open(&location)?;
                 let manifest = location.manifest().await?;
                 read_all(&location, &manifest, |_| Ok(())).await?;
                 Ok(format!("verified {manifest}\n"))
             }
-            Command::Restore { location, data, groups } => restore(&Location::open(&location)?, data, groups).await,
+            Command::Restore {
+                location,
+                data,
+                groups,
+                hold_firing,
+            } => restore(&Location::open(&location)?, data, groups, hold_firing).await,
         }
     })?;
     print(&text)?;
     Ok(ExitCode::SUCCESS)
 }
 
-async fn restore(location: &Location, data: PathBuf, groups: Option<GroupCount>) -> anyhow::Result<String> {
+async fn save(api: &Api, location: &str, keep: Option<NonZeroUsize>) -> anyhow::Result<String> {
+    let Some(keep) = keep else {
+        let manifest = create::create(api, location).await?;
+        create::record(api).await;
+        return Ok(format!("saved {manifest}\n"));
+    };
+    let now_ms = SystemClock::default().wall_ms();
+    let own = rotation::inside(location, &rotation::name_at(now_ms));
+    Location::refuse_data_directory(location)?;
+    let manifest = create::create(api, &own).await?;
+    // No backup is given up for one that cannot be read back.
+    let written = Location::open(&own)?;
+    read_all(&written, &written.manifest().await?, |_| Ok(())).await?;
+    create::record(api).await;
+    print(&format!("saved {manifest}\nlocation {own}\n"))?;
+    let pruned = rotation::prune(location, now_ms, &manifest.cluster, keep).await;
+    pruned.context("the backup was saved, but old ones could not be removed")
+}
+
+async fn restore(
+    location: &Location,
+    data: PathBuf,
+    groups: Option<GroupCount>,
+    hold_firing: bool,
+) -> anyhow::Result<String> {
     let manifest = location.manifest().await?;
+    if instant_ms(&manifest.began_at) > Some(SystemClock::default().wall_ms()) {
+        complain(
+            "warning: this machine's clock is behind the time of the backup, so receivers may refuse the new generations",
+        );
+    }
     let groups = groups.map_or_else(|| parse_groups(&manifest.groups.to_string()), Ok)?;
     let mut config = Config {
         data,
@@ -96,13 +141,20 @@ async fn restore(location: &Location, data: PathBuf, groups: Option<GroupCount>)
     };
     process::fit(&mut config, process::raise_open_files())?;
     let mut restoring = Restoring::begin(&config)?;
+    if hold_firing {
+        restoring.hold_firing();
+    }
     let unusable = || format!("not restored; empty {} before the next try", config.data.display());
     let read = read_all(location, &manifest, |part| Ok(restoring.add(part)?)).await;
     restoring
         .finish(read.with_context(unusable)?)
         .await
         .with_context(unusable)?;
-    Ok(format!("restored into {} groups: {manifest}\n{RESTORED}", groups.get()))
+    let firing = if hold_firing { HELD } else { FIRES };
+    Ok(format!(
+        "restored into {} groups: {manifest}\n{RESTORED}{firing}",
+        groups.get()
+    ))
 }
 
 /// Checks each part, and passes it to `take`.

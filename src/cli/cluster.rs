@@ -1,6 +1,7 @@
 //! `xcron cluster`: founds a cluster, shows its state, drains a node, and sets the number of replicas. A client of
 //! `/v1/cluster`. Called by `cli.rs`.
 
+mod firing;
 mod init;
 
 use std::collections::BTreeMap;
@@ -76,6 +77,8 @@ enum Command {
         #[arg(value_name = "COUNT")]
         count: String,
     },
+    /// Start firing after a restore or recovery with --hold-firing
+    ResumeFiring,
     /// What groups have yet to move: nodes move them by themselves, this only shows it
     #[command(alias = "rebalance")]
     Moves {
@@ -95,6 +98,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
             Command::Status { groups } => status(&api, show, groups).await?,
             Command::Drain { node, wait } => drain(&api, show, &node, wait).await?,
             Command::Replicas { count } => replicas(&api, show, &count).await?,
+            Command::ResumeFiring => firing::resume(&api, show).await?,
             Command::Moves { .. } if !show.is_for_people() => status(&api, show, false).await?,
             Command::Moves { .. } => print(&moves_table(&read(&api.get("/v1/cluster").await?)?))?,
         }

@@ -1,31 +1,37 @@
-//! `xcron import`: creates the tasks of an export through the public API. It changes no existing task. `import/foreign.rs` does
+//! `xcron import`: creates the tasks, flows and quotas of an export through the public API. It changes no existing task.
+//! `import/foreign.rs` does
 //! the same for the jobs of another scheduler.
 //!
 //! Reads lines of `xcron export` from standard input or a file (`import/parts.rs`). A task that the node refuses, for example
 //! because another task has its id, is reported on standard error, and the exit code is 1. Counts and outcomes are not imported.
 //! Called by `cli.rs`.
 
+use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::future::ready;
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use futures_util::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::cli::online::{Api, Online};
-use crate::cli::print;
+use crate::cli::{complain, print};
 use crate::clock::Clock;
+use crate::core::export::{Loss, Overdue};
+use crate::limits::QUOTAS_MAX;
 
 use foreign::Foreign;
-use parts::Parts;
+use parts::{Part, Parts};
 use requests::Refused;
 
 mod crontab;
 mod dkron;
 mod foreign;
 mod found;
+mod limits;
 mod parts;
 mod requests;
 
@@ -35,10 +41,10 @@ const PARTS_AT_ONCE: usize = 8;
 const EXAMPLES: &str = "\
 Examples:
   xcron import tasks.ndjson
-  xcron export --data old/xcron-data | xcron import
+  xcron export --all --data old/xcron-data | xcron import --overdue fire
   xcron import --from crontab crontab.txt --to http://127.0.0.1:9000/run/{id}
 
-Safe to repeat: a task that is there is left as it is. Dues that passed since the export are not made up for.";
+Safe to repeat: a task that is there is left as it is. Periodic runs that were missed since the export are not made up for.";
 
 /// Arguments of `xcron import`.
 #[derive(Debug, clap::Args)]
@@ -48,6 +54,9 @@ pub(super) struct Args {
     online: Online,
     #[command(flatten)]
     foreign: Foreign,
+    /// What to do with a one-shot whose instant has passed: skip it [default], or fire it now. It may have fired since the export
+    #[arg(long, value_name = "WHAT", value_parser = ["skip", "fire"], conflicts_with = "from")]
+    overdue: Option<String>,
     /// Lines of 'xcron export', or the jobs of another scheduler (--from) [default: standard input]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
@@ -60,6 +69,11 @@ struct Tally {
     taken: u64,
     past: u64,
     refused: u64,
+    /// Flows and quotas that are as exported, and those that are not.
+    limits: u64,
+    limits_refused: u64,
+    /// Number of tasks with each loss, and the name of the first.
+    losses: BTreeMap<Loss, (u64, String)>,
 }
 
 /// Runs the command.
@@ -77,15 +91,37 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
         None => Box::new(io::stdin()),
     };
     let progress = progress();
-    let tally = runtime.block_on(import(&api, BufReader::new(input), &progress));
+    let overdue = match args.overdue.as_deref() {
+        Some("fire") => Overdue::Fire,
+        _ => Overdue::Skip,
+    };
+    let tally = runtime.block_on(import(
+        &api,
+        Parts::new(BufReader::new(input), overdue, clock),
+        &progress,
+    ));
     progress.finish_and_clear();
     let tally = tally?;
+    for (loss, (count, first)) in &tally.losses {
+        complain(&format!(
+            "warning: {} (tasks: {count}, such as {first})",
+            in_words(*loss)
+        ));
+    }
+    if tally.past > 0 {
+        complain(match overdue {
+            Overdue::Skip => "next: import again with --overdue fire to fire the one-shots whose instant is past",
+            Overdue::Fire => "one-shots that are later than their misfire.grace are not fired",
+        });
+    }
     print(&summary(&tally))?;
-    Ok(if tally.taken + tally.past + tally.refused == 0 {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    Ok(
+        if tally.taken + tally.past + tally.refused + tally.limits_refused == 0 {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::FAILURE
+        },
+    )
 }
 
 /// Counts the tasks on a terminal; elsewhere it shows nothing.
@@ -95,25 +131,85 @@ fn progress() -> ProgressBar {
     bar.with_style(style.expect("the template is a valid constant"))
 }
 
-async fn import(api: &Api, input: impl BufRead, progress: &ProgressBar) -> anyhow::Result<Tally> {
-    let mut tally = Tally::default();
-    let parts = stream::iter(Parts::new(input)).map(|part| async {
-        match part {
-            Ok(part) => part.create(api).await,
-            Err(error) => Err(error),
+/// Flows come before the tasks that follow them, so that none of these passes a limit. Quotas come last, because they would refuse
+/// tasks that the old cluster had before its quotas were set.
+async fn import(api: &Api, parts: Parts<'_, impl BufRead>, progress: &ProgressBar) -> anyhow::Result<Tally> {
+    let (mut tally, mut quotas) = (Tally::default(), BTreeMap::new());
+    // stderr may be closed; the counts at the end are enough then.
+    let refuse = |name: &str, why: &str| progress.suspend(|| complain(&format!("not imported: {name}: {why}")));
+    let count_limit = |tally: &mut Tally, name: String, outcome: limits::Outcome| match outcome {
+        Ok(()) => tally.limits += 1,
+        Err(why) => {
+            tally.limits_refused += 1;
+            refuse(&name, &why);
         }
+    };
+    let parts = stream::iter(parts).then(|part| async { with_flows(api, part?).await });
+    // Nothing follows a part whose flows have failed.
+    let parts = parts.scan(false, |has_failed, part| {
+        ready((!std::mem::replace(has_failed, part.is_err())).then_some(part))
+    });
+    let parts = parts.map(|part| async {
+        let (mut part, flows) = part?;
+        let tasks = requests::create_tasks(api, std::mem::take(&mut part.tasks)).await?;
+        anyhow::Ok((part, flows, tasks))
     });
     let mut parts = std::pin::pin!(parts.buffered(PARTS_AT_ONCE));
-    while let Some(results) = parts.next().await {
-        for (id, result) in results? {
+    while let Some(imported) = parts.next().await {
+        let (part, flows, tasks) = imported?;
+        for (flow, outcome) in part.flows.iter().zip(flows) {
+            count_limit(
+                &mut tally,
+                format!("flow {:?} of {}", flow.name, flow.namespace),
+                outcome,
+            );
+        }
+        for (name, result) in tasks {
             if let Some(why) = count(&mut tally, &result) {
-                // stderr may be closed; the counts at the end are enough then.
-                progress.suspend(|| drop(writeln!(io::stderr(), "not imported: {id}: {why}")));
+                refuse(&name, &why);
             }
             progress.inc(1);
         }
+        for (name, loss) in part.losses {
+            tally.losses.entry(loss).or_insert((0, name)).0 += 1;
+        }
+        quotas.extend(part.quotas.into_iter().map(|line| (line.namespace.clone(), line)));
+        ensure!(
+            quotas.len() <= QUOTAS_MAX,
+            "the input has more than {QUOTAS_MAX} quotas, which no cluster can hold"
+        );
+    }
+    for (namespace, line) in quotas {
+        count_limit(
+            &mut tally,
+            format!("the quota of {namespace}"),
+            limits::import_quota(api, &line).await?,
+        );
     }
     Ok(tally)
+}
+
+/// Imports the flows of a part, and waits until every node knows them.
+async fn with_flows(api: &Api, part: Part) -> anyhow::Result<(Part, Vec<limits::Outcome>)> {
+    let mut outcomes = Vec::new();
+    for flow in &part.flows {
+        outcomes.push(limits::import_flow(api, flow).await?);
+    }
+    if !outcomes.is_empty() {
+        tokio::time::sleep(limits::SPREAD).await;
+    }
+    Ok((part, outcomes))
+}
+
+fn in_words(loss: Loss) -> &'static str {
+    match loss {
+        Loss::OpenRuns => "retries and queued runs that were open at the export are not imported",
+        Loss::MissedRun => {
+            "periodic runs that were due before the import are not made up for; 'xcron task backfill' runs them"
+        }
+        Loss::DisplacedRun => "a run that was put off takes the place of the next run of its schedule",
+        Loss::EndedInPause => "paused tasks whose schedule has ended are not imported",
+    }
 }
 
 /// Counts the result of a task. Returns the reason if it was not created.
@@ -136,10 +232,17 @@ fn summary(tally: &Tally) -> String {
         taken,
         past,
         refused,
+        limits,
+        limits_refused,
+        ..
     } = tally;
+    let limits = match limits + limits_refused {
+        0 => String::new(),
+        all => format!("{limits} of {all} flows and quotas are as exported\n"),
+    };
     format!(
         "{created} tasks exist, {taken} were skipped because another task has their id, {past} because their instant is past, \
-         {refused} were refused\n"
+         {refused} were refused\n{limits}"
     )
 }
 
@@ -148,6 +251,12 @@ mod tests {
     use super::*;
 
     const LINE: &str = r#"{"v":1,"task":{"id":"t"},"state":{"life":"pending"}}"#;
+
+    async fn import(input: &[u8]) -> anyhow::Result<Tally> {
+        let clock = crate::clock::SystemClock::default();
+        let parts = Parts::new(input, Overdue::Skip, &clock);
+        super::import(&Api::at("http://127.0.0.1:1"), parts, &ProgressBar::hidden()).await
+    }
 
     #[test]
     fn every_refused_task_has_a_reason() {
@@ -167,13 +276,12 @@ mod tests {
 
     #[tokio::test]
     async fn empty_lines_are_skipped() {
-        let tally = import(&Api::at("http://127.0.0.1:1"), &b"\n  \n"[..], &ProgressBar::hidden()).await;
+        let tally = import(b"\n  \n").await;
         assert_eq!(tally.expect("nothing to do"), Tally::default());
     }
 
     #[tokio::test]
     async fn an_invalid_line_is_refused_with_its_number() {
-        let import = async |input: &[u8]| import(&Api::at("http://127.0.0.1:1"), input, &ProgressBar::hidden()).await;
         let error = import(b"{}\n").await.expect_err("no line");
         assert!(error.to_string().contains("line 1"), "{error:#}");
         let later = LINE.replace("\"v\":1", "\"v\":2");

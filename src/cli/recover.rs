@@ -17,7 +17,7 @@ use crate::node::{Offline, Survey};
 const EXAMPLES: &str = "\
 Examples:
   xcron recover --as-sole-voter --data /var/lib/xcron          says what is there and asks
-  xcron recover --as-sole-voter --data /var/lib/xcron --yes
+  xcron recover --as-sole-voter --data /var/lib/xcron --yes --hold-firing
 
 Only when the other nodes are lost for good. What they acknowledged and this directory has not is lost. Never start one of them
 again with its old data: its tasks would fire beside those of this one.";
@@ -35,6 +35,9 @@ pub(super) struct Args {
     /// Do not ask
     #[arg(long)]
     yes: bool,
+    /// Fire nothing until 'xcron cluster resume-firing', so that missing flows and their pauses can be imported first
+    #[arg(long)]
+    hold_firing: bool,
 }
 
 /// Runs the command.
@@ -45,9 +48,12 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let directory = Offline::open(&config)?;
+        let mut directory = Offline::open(&config)?;
+        if args.hold_firing {
+            directory.hold_firing();
+        }
         let survey = directory.survey().await?;
-        print(&summary(&survey))?;
+        print(&(summary(&survey) + &lacks(&survey, args.hold_firing)))?;
         if !args.yes {
             print("\nTo continue, type the id of the old cluster: ")?;
             let mut typed = String::new();
@@ -58,6 +64,9 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         let cluster = directory.become_sole_voter().await?;
         print(&done(cluster, &survey))?;
+        if args.hold_firing {
+            print("Firing is held until you run 'xcron cluster resume-firing'\n")?;
+        }
         Ok(ExitCode::SUCCESS)
     })
 }
@@ -74,9 +83,9 @@ fn done(cluster: u128, survey: &Survey) -> String {
 
 /// What is there, and what may be lost.
 fn summary(survey: &Survey) -> String {
-    let with_tasks = survey.held.iter().filter(|held| held.group != GroupId::DIRECTORY);
-    let (held, all) = (with_tasks.count(), survey.groups.get());
-    let missing = usize::from(all) - held;
+    let (all, missing) = (survey.groups.get(), survey.missing().len());
+    let held = usize::from(all) - missing;
+    let is_whole = missing == 0 && survey.holds(GroupId::DIRECTORY);
     let learns = survey
         .held
         .iter()
@@ -94,23 +103,17 @@ fn summary(survey: &Survey) -> String {
         (!others.is_empty(), format!("other voters: {}", others.join(", "))),
         (
             !others.is_empty(),
-            "writes that the other voters acknowledged last are lost if this node has not received them".to_owned(),
+            "writes that the other voters acknowledged last are lost if this node has not received them: those to tasks, tokens, \
+             flows, pauses and quotas".to_owned(),
         ),
         (
-            others.is_empty() && missing == 0 && !survey.is_superseded,
+            others.is_empty() && is_whole && !survey.is_superseded,
             "this node is the only voter of all of them: nothing is lost, and it starts without this command"
                 .to_owned(),
         ),
         (
             learns > 0,
             format!("of {learns} groups this node held a copy without a vote: more may be missing there"),
-        ),
-        (
-            missing > 0,
-            format!(
-                "{missing} groups have no copy here: all of their tasks are lost, unless another directory has them (xcron \
-                 export --data)"
-            ),
         ),
         (
             survey.is_superseded,
@@ -122,6 +125,41 @@ fn summary(survey: &Survey) -> String {
         .filter(|(is_so, _)| *is_so)
         .map(|(_, line)| line + "\n");
     lines.collect()
+}
+
+/// What this node has no replica of, and how to bring it from the data directories of the others.
+fn lacks(survey: &Survey, holds_firing: bool) -> String {
+    let (missing, has_directory) = (survey.missing(), survey.holds(GroupId::DIRECTORY));
+    if missing.is_empty() && has_directory {
+        return String::new();
+    }
+    let mut lines = vec![String::new()];
+    if !missing.is_empty() {
+        lines.push(format!(
+            "MISSING: all tasks of {} groups ({missing}). Their generations begin at 1 again.",
+            missing.len()
+        ));
+    }
+    if !has_directory {
+        lines.push(
+            "MISSING: all API tokens, flows with their limits and pauses, quotas, and the number of replicas."
+                .to_owned(),
+        );
+        if !holds_firing {
+            lines.push(
+                "  Tasks of paused flows fire as soon as this node starts, unless you add --hold-firing.".to_owned(),
+            );
+        }
+        lines.push(
+            "  Tokens cannot be imported. To keep them, recover a node that has them instead; otherwise create new ones.".to_owned(),
+        );
+    }
+    let all = if has_directory { "" } else { " --all" };
+    lines.extend([
+        "To bring what is missing, start this node, and run this for each other node's data directory that can still be read:".to_owned(),
+        format!("  xcron export --data DIR --only-groups {missing}{all} | xcron import --overdue fire"),
+    ]);
+    lines.join("\n") + "\n"
 }
 
 #[cfg(test)]

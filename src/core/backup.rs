@@ -13,6 +13,24 @@ use crate::id::{GroupCount, GroupId, TaskKey};
 
 const PART_V1: u8 = 1;
 
+/// The time of a restore is counted in ticks from 2026-01-01. No group has more than one election in a tick, and the count stays
+/// within 31 bits until 2032.
+const TICKS_FROM_MS: u64 = 1_767_225_600_000;
+const TICK_MS: u64 = 100;
+/// Room for the elections since the backup, if the clock gives no higher generation.
+const GENERATIONS_SKIPPED: u64 = 1_000_000;
+
+/// The generation at which a cluster begins that is restored at `now_ms`. Receivers refuse a lower one than they have seen, and they
+/// may have seen those of any earlier restore. So it follows from the time alone, unless the clock is behind the backup's `highest`.
+pub fn restored_generation(highest: u64, now_ms: u64) -> u64 {
+    let ticks = now_ms.saturating_sub(TICKS_FROM_MS) / TICK_MS;
+    if ticks > highest {
+        ticks
+    } else {
+        highest.saturating_add(GENERATIONS_SKIPPED)
+    }
+}
+
 /// A stored record, as `core/stored/` encodes it. Append-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupRow {

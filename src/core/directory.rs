@@ -8,8 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::access::Token;
 use crate::core::flow::{FlowLimits, FlowPause, Pace};
+use crate::core::instant::rfc3339_ms;
 use crate::core::quota::Quota;
+use crate::core::release::{FIRST, SECOND};
 use crate::limits::{FLOWS_MAX, QUOTAS_MAX, TOKENS_MAX};
+
+/// The time of the last backup is stored as the pause of a flow with this key, which no namespace can have. Release 0.1.0 refuses a
+/// directory with a new section, and making a backup must not prevent a downgrade.
+const LAST_BACKUP: &str = "xcron.internal/last-backup";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Directory {
@@ -19,10 +25,12 @@ pub struct Directory {
     pub replicas: Option<u8>,
     /// The tokens of the API, by name.
     pub tokens: BTreeMap<String, Token>,
-    /// The limits of flows, by `core/flow.rs::flow_key`.
+    /// The limits of flows, by `core/flow.rs::flow_key`. To list them, use [`Self::user_flows`].
     pub flows: BTreeMap<String, FlowLimits>,
     /// The quotas of namespaces, by name.
     pub quotas: BTreeMap<String, Quota>,
+    /// Since when no node may begin a callback, in milliseconds since the Unix epoch. Only a restore or a recovery sets it.
+    pub firing_held_ms: Option<u64>,
 }
 
 /// A change of the directory. Logs contain it: append-only.
@@ -40,9 +48,50 @@ pub enum Edit {
     PauseFlow(String, Option<FlowPause>),
     /// Sets the quota of a namespace.
     LimitNamespace(String, Quota),
+    /// Sets [`Directory::firing_held_ms`].
+    HoldFiring(Option<u64>),
+}
+
+impl Edit {
+    /// Records that a backup was completed at this instant.
+    pub fn backed_up(at_ms: u64) -> Self {
+        let note = String::new();
+        Self::PauseFlow(LAST_BACKUP.to_owned(), Some(FlowPause { at_ms, note }))
+    }
+
+    /// The first release that can read this edit, and the directory after it.
+    pub fn needs(&self) -> u16 {
+        match self {
+            Self::Replicas(_)
+            | Self::AddToken(..)
+            | Self::RemoveToken(_)
+            | Self::PaceFlow(..)
+            | Self::PauseFlow(..)
+            | Self::LimitNamespace(..) => FIRST,
+            Self::HoldFiring(_) => SECOND,
+        }
+    }
 }
 
 impl Directory {
+    /// The flows that users have limited, by key.
+    pub fn user_flows(&self) -> impl Iterator<Item = (&String, &FlowLimits)> {
+        self.flows.iter().filter(|(key, _)| *key != LAST_BACKUP)
+    }
+
+    /// When the last backup was completed, in milliseconds since the Unix epoch.
+    pub fn last_backup_ms(&self) -> Option<u64> {
+        Some(self.flows.get(LAST_BACKUP)?.pause.as_ref()?.at_ms)
+    }
+
+    /// The line in the cluster's status while firing is held.
+    pub fn hold_problem(&self) -> Option<String> {
+        let since = rfc3339_ms(self.firing_held_ms?);
+        Some(format!(
+            "firing has been held since {since}: no task fires until you run 'xcron cluster resume-firing'"
+        ))
+    }
+
     /// The directory after an edit. If the edit changes nothing, the revision stays as it is. `None`: there is something else with this
     /// name, or no room for more.
     #[must_use]
@@ -66,6 +115,7 @@ impl Directory {
                 }
             }
             Edit::PauseFlow(key, pause) => next.limit(key, |limits| limits.pause.clone_from(pause))?,
+            Edit::HoldFiring(since_ms) => next.firing_held_ms = *since_ms,
         }
         if next != *self {
             next.revision += 1;
@@ -183,6 +233,18 @@ mod tests {
             assert_eq!(directory.flows.len(), count, "{edit:?}");
         }
         assert_eq!(directory.revision, 4);
+    }
+
+    #[test]
+    fn the_time_of_a_backup_is_no_flow_of_a_user_and_the_first_release_reads_it() {
+        let edit = Edit::backed_up(7);
+        let directory = Directory::default().edited(&edit).expect("there is room");
+        assert_eq!(
+            (directory.last_backup_ms(), directory.user_flows().count()),
+            (Some(7), 0)
+        );
+        assert!(crate::id::Namespace::parse(crate::core::flow::parts_of(LAST_BACKUP).0).is_err());
+        assert_eq!(edit.needs(), FIRST);
     }
 
     #[test]

@@ -2,16 +2,26 @@
 //! `xcron import` reads them.
 //!
 //! A line is `{"v":1,"task":{...},"state":{...}}`; `task` is a body for `POST /v1/tasks`. Lines are kept for years: a new field
-//! comes last and may be missing. Any other change needs a new `v`.
+//! comes last and may be missing. Any other change needs a new `v`. `export/limits.rs` has the lines of flows and quotas, and
+//! `export/plan.rs` decides what an import makes of a task's line.
+
+mod groups;
+mod limits;
+mod plan;
+
+pub use groups::GroupSet;
+pub use limits::{FlowLine, LimitLine, QuotaLine, limit_lines};
+pub use plan::{Loss, Overdue, Plan, PlannedTask, plan};
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::core::form::DefinitionForm;
 use crate::core::instant::rfc3339_ms;
-use crate::core::task::{Life, Schedule, Task, TaskState};
+use crate::core::task::{BodyForm, Life, Task, TaskState, Trigger};
 
 pub const LINE_V1: u32 = 1;
+const LINE_BREAKS: [char; 2] = ['\n', '\r'];
 
 /// One line to write.
 #[derive(Debug, Serialize)]
@@ -19,6 +29,9 @@ pub struct Line<'a> {
     v: u32,
     task: TaskLine<'a>,
     state: StateLine<'a>,
+    /// The exact text of a JSON body with line breaks. In `task`, [`text`] turns them into spaces.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    body: Option<&'a str>,
 }
 
 /// The definition, as the client has set it.
@@ -46,6 +59,15 @@ struct StateLine<'a> {
     paused: Option<PausedLine<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     touched: Option<TouchedLine>,
+    /// The due time that was moved: the schedule goes on after it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    moved_from: Option<String>,
+    /// Runs that have begun or are queued, and have no outcome.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    open_runs: Option<usize>,
+    /// The run of a one-shot is among the open ones.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    retrying: bool,
 }
 
 /// The next due time of a periodic task, if a client has moved it.
@@ -72,6 +94,8 @@ pub struct ReadLine<'a> {
     pub task: &'a RawValue,
     #[serde(borrow)]
     pub state: ReadState<'a>,
+    /// The exact text of a JSON body with line breaks.
+    pub body: Option<String>,
 }
 
 /// The fields of a task's state that an import needs.
@@ -85,6 +109,12 @@ pub struct ReadState<'a> {
     /// The body of `POST /v1/tasks/{id}/touch`, if a client has moved the next due time of a periodic task.
     #[serde(borrow, default)]
     pub touched: Option<&'a RawValue>,
+    pub next_due_at: Option<String>,
+    pub moved_from: Option<String>,
+    #[serde(default)]
+    pub open_runs: usize,
+    #[serde(default)]
+    pub retrying: bool,
 }
 
 /// Whether an export contains tasks in this state: finished ones only if they are asked for, deleted ones never.
@@ -98,18 +128,30 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
         until: pause.until_ms.map(rfc3339_ms),
         note: &pause.note,
     });
-    let mut definition = DefinitionForm::whole(&task.definition)?.going_on(task.created_ms, state.begun);
-    // The last run of a periodic task may wait for a retry.
-    let is_over = task.definition.schedule.is_periodic() && state.next_due_ms.is_none();
-    let life = if is_over { Life::Finished } else { state.life };
-    let mut touched = state.next_due_ms.filter(|_| state.is_touched);
-    if !task.definition.schedule.is_periodic() {
-        let moved = touched.take();
-        let is_relative = matches!(task.definition.schedule, Schedule::After { .. });
-        if let Some(at_ms) = moved.or(state.next_due_ms.filter(|_| is_relative)) {
-            definition = definition.moved_to(at_ms);
-        }
+    let Task {
+        definition: stored,
+        created_ms,
+        ..
+    } = task;
+    let is_periodic = stored.schedule.is_periodic();
+    let rounding_ms = if stored.schedule.is_mixed(&stored.bounds) {
+        created_ms % 1_000
+    } else {
+        0
+    };
+    let mut definition = DefinitionForm::whole(stored)?.going_on(created_ms - rounding_ms, state.begun);
+    // A claimed run may have been sent, and must not be sent again.
+    let mut unclaimed = state.live.iter().filter(|live| !live.is_claimed());
+    let retry = unclaimed.find(|live| !is_periodic && live.fire.trigger == Trigger::Schedule);
+    let due_ms = state.next_due_ms.or(retry.map(|live| live.fire.due_ms));
+    if let Some(at_ms) = due_ms.filter(|_| !is_periodic) {
+        definition = definition.moved_to(at_ms);
     }
+    // A task whose schedule is over may still have open runs.
+    let life = if due_ms.is_some() { state.life } else { Life::Finished };
+    let touched = state.next_due_ms.filter(|_| state.is_touched && is_periodic);
+    let moved_from_ms = touched.and(Some(state.moved_from_ms)).filter(|from_ms| *from_ms > 0);
+    let body = str::from_utf8(&stored.callback.body).ok();
     Ok(Line {
         v: LINE_V1,
         task: TaskLine {
@@ -127,8 +169,25 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
             skipped: state.counts.skipped,
             paused,
             touched: touched.map(|at_ms| TouchedLine { at: rfc3339_ms(at_ms) }),
+            moved_from: moved_from_ms.map(rfc3339_ms),
+            open_runs: Some(state.live.len()).filter(|count| *count > 0),
+            retrying: retry.is_some(),
         },
+        body: body.filter(|body| stored.callback.form == BodyForm::Json && body.contains(LINE_BREAKS)),
     })
+}
+
+/// The [`line()`] of a task as exactly one line of text, with its end.
+pub fn text(task: &Task, state: &TaskState) -> Result<String, serde_json::Error> {
+    let line = line(task, state)?;
+    let text = serde_json::to_string(&line)?;
+    // JSON has line breaks only between its tokens.
+    let text = if line.body.is_some() {
+        text.replace(LINE_BREAKS, " ")
+    } else {
+        text
+    };
+    Ok(text + "\n")
 }
 
 #[cfg(test)]
@@ -136,7 +195,7 @@ mod tests {
     use super::*;
     use crate::core::target::Target;
     use crate::core::task::testing::{once, task};
-    use crate::core::task::{Definition, PauseState};
+    use crate::core::task::{Definition, PauseState, Schedule};
 
     #[test]
     fn a_line_is_frozen() {

@@ -118,6 +118,7 @@ impl<'a> Op<'a> {
 /// so a new kind is proposed only after all nodes have reported, by gossip, that they can read it.
 pub fn needs(op: &Op<'_>) -> u16 {
     let own = match op {
+        Op::Edit(edit) => edit.needs(),
         Op::Lead { .. }
         | Op::Create(_)
         | Op::Replace(_)
@@ -133,7 +134,6 @@ pub fn needs(op: &Op<'_>) -> u16 {
         | Op::Backfill(_)
         | Op::Redrive(_)
         | Op::SkipNext(_)
-        | Op::Edit(_)
         | Op::Amend(_)
         | Op::CreateDelayed(..)
         | Op::ReplaceDelayed(..) => FIRST,

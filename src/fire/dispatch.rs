@@ -135,6 +135,8 @@ struct Inner {
     wanted: Notify,
     /// Whether it is known which targets are limited. Nothing begins before.
     knows_limits: AtomicBool,
+    /// The cluster holds all firing.
+    is_held: AtomicBool,
     /// Number of fires that are being attempted or reported.
     active: watch::Sender<usize>,
     /// Number of callback requests that are on their way.
@@ -166,6 +168,7 @@ impl Dispatcher {
             not_tried: Throttle::default(),
             wanted: Notify::new(),
             knows_limits: AtomicBool::new(false),
+            is_held: AtomicBool::new(false),
             active: watch::Sender::new(0),
             calling: AtomicUsize::new(0),
             is_stopping: AtomicBool::new(false),
@@ -215,6 +218,19 @@ impl Dispatcher {
     pub fn limit(&self, targets: &BTreeSet<Target>) {
         self.0.queues.lock().limit(targets);
         self.0.knows_limits.store(true, Ordering::SeqCst);
+        self.start_allowed();
+    }
+
+    /// Holds all firing, or ends the hold. What came due during a hold counts as missed, as if the cluster had been down.
+    pub fn hold(&self, is_held: bool) {
+        if self.0.is_held.load(Ordering::SeqCst) == is_held {
+            return;
+        }
+        let (parts, now_ms) = (&self.0.parts, self.0.parts.trusted_clock.best_ms());
+        for group in parts.groups.with_tasks() {
+            parts.windows.of(group.id()).with(|window| window.begin_firing(now_ms));
+        }
+        self.0.is_held.store(is_held, Ordering::SeqCst);
         self.start_allowed();
     }
 

@@ -143,10 +143,15 @@ impl Keeper {
         u64::try_from(self.parts.clock.monotonic().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// Takes over the limits in the directory.
+    /// Takes over the limits and the hold in the directory.
     fn learn(&mut self, directory: Option<&Directory>) {
         let Some(directory) = directory else { return };
-        let limits = directory.flows.iter().map(|(key, limits)| {
+        // Before the first limits are set, because these let fires begin.
+        self.parts.dispatcher.hold(directory.firing_held_ms.is_some());
+        let metrics = &self.parts.metrics;
+        metrics.firing_held.set(directory.firing_held_ms.is_some());
+        metrics.last_backup.set(directory.last_backup_ms().unwrap_or(0) / 1_000);
+        let limits = directory.user_flows().map(|(key, limits)| {
             let pace = limits.pause.is_none().then_some(limits.pace);
             (target_of_flow(key), (key, pace))
         });
@@ -159,7 +164,6 @@ impl Keeper {
             return;
         }
         self.is_known = true;
-        let metrics = &self.parts.metrics;
         for (_, gone) in self.flows.extract_if(.., |target, _| !limits.contains_key(target)) {
             metrics.flow_waiting.remove(&gone.name);
             metrics.flow_in_flight.remove(&gone.name);

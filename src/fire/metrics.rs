@@ -36,6 +36,10 @@ declare! {
         flow_in_flight: Gauges = "flow_in_flight", "flow";
         /// Copies whose low-water mark hid dues and was lowered when their leadership began; each is a bug.
         low_water_healed: Counter = "low_water_healed";
+        /// 1 while firing is held after a restore or recovery, else 0.
+        firing_held: Gauge = "firing_held";
+        /// When the last backup of the cluster was completed, in Unix seconds; 0 if none is recorded.
+        last_backup: Gauge = "last_backup_timestamp_seconds";
 
         /// Tasks with a due or a retry ahead.
         tasks_pending: Gauge = "tasks_pending";

@@ -33,7 +33,9 @@ impl OwnActivity for ActivitySources {
                 disk_free_bytes: value(&self.metrics.space.free),
                 disk_used_bytes: value(&self.metrics.space.used),
                 sync_us: value(&self.metrics.wal.latest_sync_us),
-                ..self.dispatcher.activity(now_ms, directory.flows.keys())
+                ..self
+                    .dispatcher
+                    .activity(now_ms, directory.user_flows().map(|(key, _)| key))
             };
             let led: Vec<Group> = self
                 .groups

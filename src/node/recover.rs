@@ -8,20 +8,24 @@ use std::sync::Arc;
 
 use tokio::sync::OnceCell;
 
-use crate::clock::SystemClock;
+use crate::clock::{Clock, SystemClock};
 use crate::config::Config;
+use crate::core::apply::View;
+use crate::core::directory::{Directory, Edit};
+use crate::core::export::GroupSet;
 use crate::core::stored;
 use crate::core::task::{Task, TaskState};
 use crate::entropy::{Entropy, SystemEntropy};
 use crate::header_keys::HeaderKeys;
-use crate::id::{GroupCount, NodeId};
+use crate::id::{GroupCount, GroupId, NodeId};
 use crate::identity::{DataDirectory, Identity, IdentityError, IdentityStore, Stage};
 use crate::node::error::NodeError;
+use crate::raft::StartError;
 use crate::raft::recover::{self, FoundGroup};
 use crate::store::fjall_kv::FjallKv;
 use crate::store::key::{self, Table};
 use crate::store::overlay::Overlay;
-use crate::store::{Kv, KvError};
+use crate::store::{GroupStore, Kv, KvError, StoreError};
 use crate::wal::{self, OwnThread, RunWriter, Wal};
 
 /// Tasks that are read from the disk at once.
@@ -55,6 +59,7 @@ pub struct Offline {
     /// Opened at its first use, and only once: its own thread releases its lock some time after the last handle was dropped.
     /// Commands that only read the state do not need it.
     log: OnceCell<Wal>,
+    holds_firing: bool,
 }
 
 /// The content of a directory.
@@ -70,6 +75,18 @@ pub struct Survey {
     pub held: Vec<FoundGroup>,
     /// All other nodes that vote in one of these groups.
     pub others: BTreeSet<NodeId>,
+}
+
+impl Survey {
+    pub fn holds(&self, group: GroupId) -> bool {
+        self.held.iter().any(|held| held.group == group)
+    }
+
+    /// The groups of tasks without a replica here.
+    pub fn missing(&self) -> GroupSet {
+        let all = (0..self.groups.get()).map(GroupId);
+        all.filter(|group| !self.holds(*group)).collect()
+    }
 }
 
 impl Offline {
@@ -95,6 +112,7 @@ impl Offline {
             kv: Arc::new(kv),
             header_keys: super::secret::header_keys(config)?,
             log: OnceCell::new(),
+            holds_firing: false,
         })
     }
 
@@ -113,6 +131,25 @@ impl Offline {
 
     pub async fn survey(&self) -> Result<Survey, NodeError> {
         self.survey_in(self.log().await?)
+    }
+
+    /// Tokens, flows and quotas; empty if this node has no replica of them.
+    pub fn directory(&self) -> Result<Directory, NodeError> {
+        let read = || -> Result<Directory, StoreError> {
+            GroupStore::open(self.kv.clone(), self.identity.groups, GroupId::DIRECTORY)?
+                .0
+                .directory()
+        };
+        Ok(read().map_err(StartError::from)?)
+    }
+
+    pub fn groups(&self) -> GroupCount {
+        self.identity.groups
+    }
+
+    /// Makes the cluster of [`Self::become_sole_voter`] start with firing held.
+    pub fn hold_firing(&mut self) {
+        self.holds_firing = true;
     }
 
     fn survey_in(&self, wal: &Wal) -> Result<Survey, NodeError> {
@@ -144,6 +181,10 @@ impl Offline {
         })?;
         self.data.keep_peers(Vec::new()).await?;
         recover::make_sole_voter(wal, &survey.held, survey.node).await?;
+        if self.holds_firing {
+            let hold = Edit::HoldFiring(Some(SystemClock::default().wall_ms()));
+            recover::edit_directory(wal, &survey.held, survey.node, hold).await?;
+        }
         self.data.note_sound()?;
         Ok(fresh.cluster)
     }

@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use crate::clock::{Clock, SystemClock};
 use crate::config::Config;
-use crate::core::backup::{BackupCheck, BackupPart, BackupRow, BrokenBackup, Inventory};
+use crate::core::backup::{BackupCheck, BackupPart, BackupRow, BrokenBackup, Inventory, restored_generation};
+use crate::core::directory::Edit;
 use crate::entropy::SystemEntropy;
 use crate::id::GroupId;
 use crate::identity::{DataDirectory, Identity, IdentityError, IdentityStore, SECRET_FILE, Stage};
@@ -16,9 +18,6 @@ use crate::node::recover::open_log;
 use crate::raft::{StartError, recover};
 use crate::store::fjall_kv::FjallKv;
 use crate::store::{GroupMeta, GroupStore, Kv, KvError, StoreError};
-
-/// The old cluster may have had elections after the backup, and receivers refuse a lower generation than they have seen.
-const GENERATIONS_SKIPPED: u64 = 1_000_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
@@ -48,6 +47,7 @@ pub struct Restoring {
     groups: BTreeMap<GroupId, (GroupStore, GroupMeta)>,
     /// The highest one in the backup.
     generation: u64,
+    holds_firing: bool,
 }
 
 impl Restoring {
@@ -75,7 +75,13 @@ impl Restoring {
             data,
             kv,
             generation: 0,
+            holds_firing: false,
         })
+    }
+
+    /// Makes the new cluster start with firing held.
+    pub fn hold_firing(&mut self) {
+        self.holds_firing = true;
     }
 
     pub fn add(&mut self, part: BackupPart) -> Result<(), RestoreError> {
@@ -100,9 +106,10 @@ impl Restoring {
     /// Reads everything again, and makes the directory that of a node if it has what is `wanted`.
     pub async fn finish(mut self, wanted: Inventory) -> Result<(), RestoreError> {
         let (wal, mut check) = (open_log(&self.data)?, BackupCheck::default());
+        let now_ms = SystemClock::default().wall_ms();
         for (group, (store, meta)) in &mut self.groups {
             meta.applied = recover::found_restored(&wal, *group, self.identity.node).await?;
-            meta.state.generation = self.generation.saturating_add(GENERATIONS_SKIPPED);
+            meta.state.generation = restored_generation(self.generation, now_ms);
             store.restore(meta, Vec::new())?;
             let (view, mut next) = (store.backup_view(0, meta.state), Some(Vec::new()));
             while let Some(from) = next {
@@ -114,6 +121,9 @@ impl Restoring {
         if check.finish()? != wanted {
             return Err(RestoreError::Differs);
         }
+        // This also ends a hold that the backup has.
+        let (store, meta) = self.groups.get_mut(&GroupId::DIRECTORY).expect("all groups are open");
+        store.edit_restored(meta, Edit::HoldFiring(self.holds_firing.then_some(now_ms)))?;
         self.kv.persist().await?;
         self.identity.stage = Stage::Settled;
         self.data.save(&self.identity)?;

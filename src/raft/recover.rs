@@ -9,11 +9,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::core::apply::{Changes, GroupState};
+use crate::core::directory::Edit;
+use crate::core::op::{self, EncodedOps, Op};
 use crate::id::{GroupCount, GroupId, NodeId};
 use crate::raft::error::StartError;
 use crate::raft::log::Log;
 use crate::raft::machine::{AppliedHook, Machine};
-use crate::raft::records::{self, AppliedPosition, LogId};
+use crate::raft::records::{self, AppliedPosition, Content, EntryRecord, LogId};
 use crate::store::{GroupStore, Kv};
 use crate::wal::Wal;
 
@@ -105,6 +107,22 @@ pub async fn make_sole_voter(wal: &Wal, held: &[FoundGroup], node: NodeId) -> Re
         log.found(node).await?;
     }
     Ok(())
+}
+
+/// Adds an edit to the log of the directory, after [`make_sole_voter`]. As an entry, it reaches every replica at the same position.
+pub async fn edit_directory(wal: &Wal, held: &[FoundGroup], node: NodeId, edit: Edit) -> Result<(), StartError> {
+    let found = held.iter().find(|held| held.group == GroupId::DIRECTORY);
+    let position = found.map(|found| found.position.clone()).unwrap_or_default();
+    let mut log = Log::open(wal, GroupId::DIRECTORY, &position)?;
+    // The first time gives a missing directory its voter; the second commits the edit.
+    log.found(node).await?;
+    let operations = op::join(std::iter::once(&EncodedOps::one(&Op::Edit(edit))));
+    let entry = records::encode(&EntryRecord {
+        term: log.last.term,
+        content: Content::Operations(&operations),
+    });
+    log.append(log.last.index + 1, vec![entry], Box::new(drop));
+    log.found(node).await
 }
 
 /// Begins the log of a group whose rows come from a backup, and returns their position. They count as a snapshot before the log:

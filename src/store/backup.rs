@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use crate::core::apply::{Batch, GroupState};
 use crate::core::backup::{BackupHead, BackupPart, BackupRow};
+use crate::core::directory::Edit;
+use crate::core::op::Op;
 use crate::core::stored;
 use crate::id::GroupId;
 use crate::store::commits::GroupMeta;
@@ -111,6 +113,15 @@ impl GroupStore {
         }
         let (state, mut changes) = batch.finish();
         (meta.state, changes.tasks, changes.pages) = (state, tasks, pages);
+        self.commit(meta, &mut changes)
+    }
+
+    /// Edits a restored directory before its log begins, so that every replica gets the edit with the rows. Blocks.
+    pub fn edit_restored(&self, meta: &mut GroupMeta, edit: Edit) -> Result<(), StoreError> {
+        let mut batch = Batch::new(self, meta.state);
+        batch.apply(&Op::Edit(edit))?;
+        let (state, mut changes) = batch.finish();
+        meta.state = state;
         self.commit(meta, &mut changes)
     }
 }

@@ -1,5 +1,9 @@
 //! Backups of real nodes, and clusters that are made of them.
 
+mod export;
+mod recover;
+mod restore;
+
 use std::fs;
 
 use hyper::Method;

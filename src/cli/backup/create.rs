@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use hyper::Method;
 use indicatif::ProgressBar;
 
 use crate::cli::backup::location::{FORMAT, Location, Manifest};
@@ -62,6 +63,16 @@ pub(super) async fn create(api: &Api, location: &str) -> anyhow::Result<Manifest
     };
     location.finish(&manifest).await?;
     Ok(manifest)
+}
+
+/// Notifies the cluster of a finished backup, for its metric. The backup is good without that, so a failure is only a warning.
+pub(super) async fn record(api: &Api) {
+    let url = api.url("/v1/backup/complete");
+    if let Err(error) = api.client().send(&url, Method::POST, bytes::Bytes::new()).await {
+        complain(&format!(
+            "warning: the backup is complete, but the cluster has not recorded its time: {error:#}"
+        ));
+    }
 }
 
 /// Returns the check with this group, and the names of its parts.

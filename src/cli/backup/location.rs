@@ -107,13 +107,18 @@ impl Location {
         })
     }
 
-    /// A location for a new backup.
-    pub(super) async fn create(text: &str) -> anyhow::Result<Self> {
+    pub(super) fn refuse_data_directory(text: &str) -> anyhow::Result<()> {
         if DataDirectory::is_in(text.as_ref()) {
             return Err(usage(format!(
                 "{text} is the data directory of a node: keep backups elsewhere"
             )));
         }
+        Ok(())
+    }
+
+    /// A location for a new backup.
+    pub(super) async fn create(text: &str) -> anyhow::Result<Self> {
+        Self::refuse_data_directory(text)?;
         if !text.contains("://") && !text.starts_with("s3:") {
             std::fs::create_dir_all(text).with_context(|| format!("cannot make {text}"))?;
         }
@@ -172,6 +177,34 @@ impl Location {
             &file,
             PEER_MESSAGE_BYTES_MAX,
         )?)?)
+    }
+
+    /// The names of the directories in this location.
+    pub(super) async fn children(&self) -> anyhow::Result<Vec<String>> {
+        let listed = self.store.list_with_delimiter(None).await;
+        let children = listed.map_err(|error| self.failed(&error))?.common_prefixes;
+        Ok(children
+            .iter()
+            .filter_map(|path| path.filename().map(str::to_owned))
+            .collect())
+    }
+
+    /// Removes the files of a backup, and no others. The manifest goes first, so that what an interruption leaves is no backup.
+    pub(super) async fn remove(&self) -> anyhow::Result<()> {
+        let listed = self.store.list_with_delimiter(Some(&"parts".into())).await;
+        let parts = listed.map_err(|error| self.failed(&error))?.objects;
+        for file in std::iter::once(MANIFEST.into()).chain(parts.into_iter().map(|part| part.location)) {
+            match self.store.delete(&file).await {
+                Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
+                Err(error) => return Err(self.failed(&error)),
+            }
+        }
+        if !self.text.contains("://") {
+            // A directory with somebody else's files stays.
+            let _ = std::fs::remove_dir(format!("{}/parts", self.text));
+            let _ = std::fs::remove_dir(&self.text);
+        }
+        Ok(())
     }
 
     async fn read(&self, name: &str) -> anyhow::Result<Option<bytes::Bytes>> {

@@ -3,21 +3,22 @@
 use std::io::{BufRead, Read};
 
 use anyhow::{Context, bail};
-use serde::Deserialize;
-use serde_json::value::RawValue;
 
-use crate::core::export::{LINE_V1, ReadLine};
-use crate::id::Namespace;
+use crate::clock::Clock;
+use crate::core::export::{FlowLine, LINE_V1, LimitLine, Loss, Overdue, PlannedTask, QuotaLine, ReadLine, plan};
 
-/// Longest line in bytes: a task with the largest body.
-const LINE_BYTES_MAX: u64 = 128 << 10;
-/// Most tasks and bytes of one part.
-const TASKS_MAX: usize = 1_000;
+/// Longest line in bytes: a task whose body has the largest size and is all escapes.
+const LINE_BYTES_MAX: usize = 1 << 20;
+/// Most lines and bytes of one part.
+const LINES_MAX: usize = 1_000;
 const BYTES_MAX: usize = 1 << 20;
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// The parts of the input. After an invalid line nothing follows.
-pub(super) struct Parts<R> {
+pub(super) struct Parts<'a, R> {
     input: R,
+    overdue: Overdue,
+    clock: &'a dyn Clock,
     /// Number of the last line that was read.
     line: u64,
     /// The error behind the part that was returned last.
@@ -25,104 +26,108 @@ pub(super) struct Parts<R> {
     is_over: bool,
 }
 
-/// Tasks that are created together.
+/// What is imported together.
 #[derive(Debug, Default)]
 pub(super) struct Part {
-    pub(super) tasks: Vec<ImportedTask>,
+    pub(super) flows: Vec<FlowLine>,
+    pub(super) quotas: Vec<QuotaLine>,
+    /// Each with its name for messages.
+    pub(super) tasks: Vec<(String, PlannedTask)>,
+    pub(super) losses: Vec<(String, Loss)>,
+    lines: usize,
     bytes: usize,
 }
 
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct ImportedTask {
-    pub(super) id: String,
-    pub(super) namespace: String,
-    /// A body for `POST /v1/tasks`.
-    pub(super) definition: Box<str>,
-    /// The body for its `/pause`, if it is paused.
-    pub(super) pause: Option<Box<str>>,
-    /// The body for its `/touch`, if its next due time was moved.
-    pub(super) touch: Option<Box<str>>,
-}
-
-/// The id of a task, and its namespace.
-#[derive(Deserialize)]
-struct Named {
-    id: String,
-    #[serde(default = "default_namespace")]
-    namespace: String,
-}
-
-/// A line has the namespace only if it is another one.
-fn default_namespace() -> String {
-    Namespace::default().to_string()
-}
-
-impl<R: BufRead> Parts<R> {
-    pub(super) fn new(input: R) -> Self {
+impl<'a, R: BufRead> Parts<'a, R> {
+    pub(super) fn new(input: R, overdue: Overdue, clock: &'a dyn Clock) -> Self {
         Self {
             input,
+            overdue,
+            clock,
             line: 0,
             error: None,
             is_over: false,
         }
     }
 
-    /// The next pending task; `None` at the end of the input.
-    fn task(&mut self) -> anyhow::Result<Option<ImportedTask>> {
-        loop {
-            self.line += 1;
-            let number = self.line;
-            let mut text = Vec::new();
-            let mut input = self.input.by_ref().take(LINE_BYTES_MAX + 1);
-            let read = input.read_until(b'\n', &mut text)?;
-            if read == 0 {
-                return Ok(None);
+    /// Adds the next line to `text`. `false` at the end of the input.
+    fn read_line(&mut self, text: &mut Vec<u8>) -> anyhow::Result<bool> {
+        self.line += 1;
+        let mut input = self.input.by_ref().take((LINE_BYTES_MAX + 1 - text.len()) as u64);
+        let read = input.read_until(b'\n', text)?;
+        if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
+            bail!("the input is UTF-16: save it as UTF-8");
+        }
+        if text.len() > LINE_BYTES_MAX {
+            bail!(
+                "line {} is longer than {LINE_BYTES_MAX} bytes: is it an export?",
+                self.line
+            );
+        }
+        if text.starts_with(BYTE_ORDER_MARK) {
+            text.drain(..BYTE_ORDER_MARK.len());
+        }
+        Ok(read > 0)
+    }
+
+    /// Adds the next line to the part. `false` at the end of the input.
+    fn add_line(&mut self, part: &mut Part) -> anyhow::Result<bool> {
+        let mut text = Vec::new();
+        while text.trim_ascii().is_empty() {
+            text.clear();
+            if !self.read_line(&mut text)? {
+                return Ok(false);
             }
-            if read as u64 > LINE_BYTES_MAX {
-                bail!("line {number} is longer than {LINE_BYTES_MAX} bytes: is it an export?");
-            }
-            if text.trim_ascii().is_empty() {
-                continue;
-            }
-            let is_line = || format!("line {number} is no line of xcron export; those before it are imported");
+        }
+        let number = self.line;
+        let is_line = || format!("line {number} is no line of xcron export; those before it are imported");
+        let head = self.complete(&mut text)?.with_context(is_line)?;
+        if head.v != LINE_V1 {
+            bail!("line {number} has version {}: this release reads {LINE_V1}", head.v);
+        }
+        if head.flow.is_none() && head.quota.is_none() {
             let line: ReadLine<'_> = serde_json::from_slice(&text).with_context(is_line)?;
-            if line.v != LINE_V1 {
-                bail!("line {number} has version {}: this release reads {LINE_V1}", line.v);
-            }
-            let Named { id, namespace } = serde_json::from_str(line.task.get()).with_context(is_line)?;
-            if line.state.life == "pending" {
-                let raw = |raw: &RawValue| raw.get().into();
-                return Ok(Some(ImportedTask {
-                    id,
-                    namespace,
-                    definition: raw(line.task),
-                    pause: line.state.paused.map(raw),
-                    touch: line.state.touched.map(raw),
-                }));
+            let plan = plan(&line, self.overdue, self.clock.wall_ms()).with_context(is_line)?;
+            part.losses
+                .extend(plan.losses.iter().map(|loss| (plan.name.clone(), *loss)));
+            part.tasks.extend(plan.task.map(|task| (plan.name, task)));
+        }
+        part.flows.extend(head.flow);
+        part.quotas.extend(head.quota);
+        (part.lines, part.bytes) = (part.lines + 1, part.bytes + text.len());
+        Ok(true)
+    }
+
+    /// Reads on until `text` is a whole object: release 0.1.0 has written the line breaks of a body as they are.
+    fn complete(&mut self, text: &mut Vec<u8>) -> anyhow::Result<serde_json::Result<LimitLine>> {
+        loop {
+            match serde_json::from_slice(text) {
+                Err(error) if error.is_eof() => loop {
+                    if !self.read_line(text)? {
+                        return Ok(Err(error));
+                    }
+                    if text.trim_ascii_end().ends_with(b"}}") {
+                        break;
+                    }
+                },
+                read => return Ok(read),
             }
         }
     }
 }
 
-impl<R: BufRead> Iterator for Parts<R> {
+impl<R: BufRead> Iterator for Parts<'_, R> {
     type Item = anyhow::Result<Part>;
 
     fn next(&mut self) -> Option<anyhow::Result<Part>> {
-        if let Some(error) = self.error.take() {
-            return Some(Err(error));
-        }
         let mut part = Part::default();
-        while !self.is_over && part.tasks.len() < TASKS_MAX && part.bytes < BYTES_MAX {
-            match self.task() {
-                Ok(Some(task)) => {
-                    part.bytes += task.definition.len();
-                    part.tasks.push(task);
-                }
-                Ok(None) => self.is_over = true,
+        while !self.is_over && part.lines < LINES_MAX && part.bytes < BYTES_MAX {
+            match self.add_line(&mut part) {
+                Ok(has_more) => self.is_over = !has_more,
                 Err(error) => (self.is_over, self.error) = (true, Some(error)),
             }
         }
-        if part.tasks.is_empty() {
+        if part.lines == 0 {
             return self.error.take().map(Err);
         }
         Some(Ok(part))
@@ -132,33 +137,60 @@ impl<R: BufRead> Iterator for Parts<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clock::SystemClock;
 
     fn line(id: &str, state: &str) -> String {
         format!("{{\"v\":1,\"task\":{{\"id\":\"{id}\"}},\"state\":{{\"life\":{state}}}}}\n")
     }
 
+    fn parts(text: &[u8]) -> Vec<anyhow::Result<Part>> {
+        Parts::new(text, Overdue::Skip, &SystemClock::default()).collect()
+    }
+
     #[test]
     fn the_parts_have_every_pending_task_before_an_invalid_line() {
-        let mut text: String = (0..TASKS_MAX + 2)
+        let mut text: String = (0..LINES_MAX + 2)
             .map(|n| line(&n.to_string(), r#""pending""#))
             .collect();
         text += &line("over", r#""finished""#);
-        text += &line("held", r#""pending","paused":{"note":"n"},"touched":{"at":"x"}"#);
+        text += &line(
+            "held",
+            r#""pending","paused":{"note":"n"},"touched":{"at":"1970-01-01T00:00:01Z"}"#,
+        );
         text += "{\n";
         text += &line("behind", r#""pending""#);
-        let mut parts = Parts::new(text.as_bytes());
+        let mut parts = parts(text.as_bytes()).into_iter();
         let sizes = [(); 2].map(|()| parts.next().expect("a part").expect("valid").tasks);
-        assert_eq!(sizes.each_ref().map(Vec::len), [TASKS_MAX, 3]);
-        let held = &sizes[1][2];
+        assert_eq!(sizes.each_ref().map(Vec::len), [LINES_MAX, 3]);
+        let (_, held) = &sizes[1][2];
         assert_eq!(
-            (held.touch.as_deref(), held.pause.as_deref()),
-            (Some(r#"{"at":"x"}"#), Some(r#"{"note":"n"}"#))
+            (&held.touches[..], held.pause.as_deref()),
+            (&[1_000][..], Some(r#"{"note":"n"}"#))
         );
         let error = parts.next().expect("an error").expect_err("no line").to_string();
         assert!(
-            error.starts_with(&format!("line {} is no line", TASKS_MAX + 5)),
+            error.starts_with(&format!("line {} is no line", LINES_MAX + 5)),
             "{error}"
         );
         assert!(parts.next().is_none());
+    }
+
+    #[test]
+    fn a_body_with_line_breaks_is_read_from_an_export_of_the_first_release() {
+        let task = "{\"id\":\"a\",\"callback\":{\"body\":{\n \"a\": {\"b\":{}}\n\n}}}";
+        let text = line("a", r#""pending""#).replace(r#"{"id":"a"}"#, task) + &line("b", r#""pending""#);
+        let tasks = parts(text.as_bytes()).remove(0).expect("valid").tasks;
+        assert_eq!((tasks.len(), tasks[0].1.definition.as_str()), (2, task));
+    }
+
+    #[test]
+    fn a_file_that_was_saved_on_windows_is_read_or_named() {
+        let clean = line("a", r#""pending""#) + &line("b", r#""pending""#);
+        let tasks = |text: &str| parts(text.as_bytes()).remove(0).expect("valid").tasks;
+        let saved = format!("\u{feff}{}", clean.replace('\n', "\r\n\r\n").trim_end());
+        assert_eq!(tasks(&saved), tasks(&clean));
+        let wide: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let error = parts(&wide).remove(0).expect_err("refused").to_string();
+        assert!(error.contains("UTF-16"), "{error}");
     }
 }

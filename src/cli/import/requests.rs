@@ -5,14 +5,18 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use hyper::Method;
 use hyper::header::HeaderMap;
-use hyper::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::cli::import::parts::{ImportedTask, Part};
 use crate::cli::online::Api;
+use crate::core::export::PlannedTask;
+use crate::core::form::json::JsonMembers;
 use crate::core::form::merge::merge;
+use crate::core::instant::rfc3339_ms;
+use crate::core::quota::Quota;
+use crate::limits::BATCH_ITEM_BYTES_MAX;
 
 /// Single tasks of one part that are created at the same time.
 const SINGLE_AT_ONCE: usize = 8;
@@ -20,6 +24,8 @@ const SINGLE_AT_ONCE: usize = 8;
 /// longer than the restart of a node.
 const TRIES_MAX: usize = 40;
 const PAUSE: Duration = Duration::from_millis(500);
+/// The name of a stand-in, and the note of the pause that holds a task until its import is complete.
+const UNFINISHED: &str = "not wholly imported: run xcron import again";
 
 /// The error answer of a node.
 #[derive(Clone, Debug, Deserialize)]
@@ -32,9 +38,23 @@ pub(super) struct Refused {
 }
 
 impl Refused {
+    fn is_taken(&self) -> bool {
+        self.code == "id_taken"
+    }
+
     fn may_succeed_later(&self) -> bool {
         matches!(self.retry.as_str(), "same_request" | "after")
     }
+}
+
+/// What an import reads of a task, a flow or a namespace. The body of a callback is not among it: a `Value` cannot hold every one.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Found {
+    pub(super) paused: Value,
+    pub(super) rate: Option<String>,
+    pub(super) concurrency: Option<u32>,
+    pub(super) quota: Quota,
 }
 
 #[derive(Deserialize)]
@@ -47,56 +67,65 @@ struct ItemResult {
     problem: Option<Refused>,
 }
 
-/// The id of a task, and whether it is there now.
+/// The name of a task, and whether it is there now.
 type Imported = (String, Result<(), Refused>);
 
-impl Part {
-    /// Creates the tasks. Their results have no particular order.
-    pub(super) async fn create(self, api: &Api) -> anyhow::Result<Vec<Imported>> {
-        let (mut plain, single): (Vec<_>, Vec<_>) = self
-            .tasks
-            .into_iter()
-            .partition(|task| task.pause.is_none() && task.touch.is_none());
-        // One request takes the tasks of one namespace.
-        plain.sort_by(|one, other| one.namespace.cmp(&other.namespace));
-        let single = stream::iter(single).map(|task| async move {
-            let result = create(api, &task).await?;
-            anyhow::Ok((task.id, result))
-        });
-        let single = single.buffer_unordered(SINGLE_AT_ONCE).collect::<Vec<_>>().await;
-        let mut imported = single.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
-        for tries in 1.. {
-            let results = create_all(api, &plain).await?;
-            let mut left = Vec::new();
-            for (task, result) in plain.into_iter().zip(results) {
-                match result.problem {
-                    Some(refused) if refused.may_succeed_later() && tries < TRIES_MAX => left.push(task),
-                    Some(refused) => imported.push((task.id, Err(refused))),
-                    None => imported.push((task.id, Ok(()))),
+/// Creates the tasks. Their results have no particular order.
+pub(super) async fn create_tasks(api: &Api, tasks: Vec<(String, PlannedTask)>) -> anyhow::Result<Vec<Imported>> {
+    let (mut plain, single): (Vec<_>, Vec<_>) = tasks
+        .into_iter()
+        .partition(|(_, task)| !is_staged(task) && task.definition.len() < BATCH_ITEM_BYTES_MAX);
+    // One request takes the tasks of one namespace.
+    plain.sort_by(|(_, one), (_, other)| one.namespace.cmp(&other.namespace));
+    let single = stream::iter(single).map(|(name, task)| async move { anyhow::Ok((name, create(api, task).await?)) });
+    let single = single.buffer_unordered(SINGLE_AT_ONCE).collect::<Vec<_>>().await;
+    let mut imported = single.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
+    for tries in 1.. {
+        let results = create_all(api, &plain).await?;
+        let (mut left, mut must_wait) = (Vec::new(), false);
+        for ((name, mut task), result) in plain.into_iter().zip(results) {
+            match result.problem {
+                Some(refused) if refused.may_succeed_later() && tries < TRIES_MAX => {
+                    must_wait = true;
+                    left.push((name, task));
                 }
+                Some(refused) if make_due_now(&mut task, &refused) => left.push((name, task)),
+                refused => imported.push((name, refused.map_or(Ok(()), Err))),
             }
-            if left.is_empty() {
-                break;
-            }
-            plain = left;
+        }
+        if left.is_empty() {
+            break;
+        }
+        plain = left;
+        if must_wait {
             tokio::time::sleep(PAUSE).await;
         }
-        Ok(imported)
     }
+    Ok(imported)
 }
 
-async fn create_all(api: &Api, tasks: &[ImportedTask]) -> anyhow::Result<Vec<ItemResult>> {
+fn is_staged(task: &PlannedTask) -> bool {
+    task.pause.is_some() || !task.touches.is_empty()
+}
+
+/// Gives a task that was refused as overdue its other definition. `false` if there is nothing else to try.
+fn make_due_now(task: &mut PlannedTask, refused: &Refused) -> bool {
+    let other = task.when_past.take_if(|_| refused.code == "past");
+    other.map(|other| task.definition = other).is_some()
+}
+
+async fn create_all(api: &Api, tasks: &[(String, PlannedTask)]) -> anyhow::Result<Vec<ItemResult>> {
     let mut results = Vec::with_capacity(tasks.len());
-    for alike in tasks.chunk_by(|one, next| one.namespace == next.namespace) {
+    for alike in tasks.chunk_by(|(_, one), (_, next)| one.namespace == next.namespace) {
         results.extend(create_batch(api, alike).await?);
     }
     Ok(results)
 }
 
 /// Creates tasks of one namespace.
-async fn create_batch(api: &Api, tasks: &[ImportedTask]) -> anyhow::Result<Vec<ItemResult>> {
-    let definitions: Vec<&str> = tasks.iter().map(|task| &*task.definition).collect();
-    let url = api.url(&format!("/v1/tasks:batch?namespace={}", tasks[0].namespace));
+async fn create_batch(api: &Api, tasks: &[(String, PlannedTask)]) -> anyhow::Result<Vec<ItemResult>> {
+    let definitions: Vec<&str> = tasks.iter().map(|(_, task)| &*task.definition).collect();
+    let url = api.url(&format!("/v1/tasks:batch?namespace={}", tasks[0].1.namespace));
     let body = format!("[{}]", definitions.join(","));
     let answer = api.client().send(&url, Method::POST, body.into()).await;
     let answer = answer.context("the outcome is unknown; import again")?;
@@ -108,55 +137,78 @@ async fn create_batch(api: &Api, tasks: &[ImportedTask]) -> anyhow::Result<Vec<I
     Ok(results)
 }
 
-/// Creates a task that is paused or touched.
-async fn create(api: &Api, task: &ImportedTask) -> anyhow::Result<Result<(), Refused>> {
-    let created = match &task.pause {
-        Some(pause) => create_paused(api, task, pause).await?,
-        None => post_task(api, task, "", &task.definition).await?,
-    };
-    if let (Ok(StatusCode::CREATED), Some(touch)) = (&created, &task.touch) {
-        act(api, task, "touch", touch).await?;
+/// Creates a task that does not fit into a batch.
+async fn create(api: &Api, mut task: PlannedTask) -> anyhow::Result<Result<(), Refused>> {
+    // A task that is refused must not leave a stand-in.
+    let query = if is_staged(&task) { "&dry_run=true" } else { "" };
+    let mut created = post_task(api, &task, query, &task.definition).await?;
+    if created.as_ref().is_err_and(|refused| make_due_now(&mut task, refused)) {
+        created = post_task(api, &task, query, &task.definition).await?;
+    }
+    if is_staged(&task) && created.as_ref().err().is_none_or(Refused::is_taken) {
+        return create_staged(api, &task).await;
     }
     Ok(created.map(drop))
 }
 
-/// No call creates a paused task, and a task that is paused later could fire before. So a stand-in that is not due is created and paused,
-/// and then gets the definition. An import that was interrupted in between finds the stand-in again.
-async fn create_paused(api: &Api, task: &ImportedTask, pause: &str) -> anyhow::Result<Result<StatusCode, Refused>> {
-    let is_taken = |refused: &Refused| refused.code == "id_taken";
-    // A task that is refused must not leave a stand-in.
-    match post_task(api, task, "&dry_run=true", &task.definition).await? {
-        Err(refused) if !is_taken(&refused) => return Ok(Err(refused)),
-        _ => {}
-    }
-    match post_task(api, task, "", &stand_in(task)).await? {
-        Ok(_) => act(api, task, "pause", pause).await?,
-        // Tells whether the task that is there is the same.
-        Err(refused) if is_taken(&refused) => return post_task(api, task, "", &task.definition).await,
-        refused => return Ok(refused),
-    }
+/// No call creates a paused or touched task, and the task could fire before a second call. So a stand-in that is not due is created and
+/// paused, gets the definition and the touches, and last its own pause or none. The next import goes on where one was interrupted.
+async fn create_staged(api: &Api, task: &PlannedTask) -> anyhow::Result<Result<(), Refused>> {
     let path = format!("/v1/tasks/{}?namespace={}", task.id, task.namespace);
-    let replaced = send(api, Method::PUT, &path, &merge(&task.definition, r#"{"id":null}"#)).await?;
-    Ok(replaced.map(|_| StatusCode::CREATED))
+    match post_task(api, task, "", &stand_in(task)).await? {
+        Ok(_) => {
+            let unfinished = json!({"note": UNFINISHED}).to_string();
+            let own = task.pause.as_ref().filter(|_| task.touches.is_empty());
+            act(api, task, "pause", own.unwrap_or(&unfinished)).await?;
+            if let Err(refused) = send(api, Method::PUT, &path, &merge(&task.definition, r#"{"id":null}"#)).await? {
+                return Ok(Err(refused));
+            }
+            if own.is_some() {
+                return Ok(Ok(()));
+            }
+        }
+        Err(refused) if refused.is_taken() => {
+            // Tells whether the task that is there is the same.
+            let found = match post_task(api, task, "", &task.definition).await? {
+                Ok(_) => send(api, Method::GET, &path, "").await?,
+                refused => refused,
+            };
+            if !found.as_ref().is_ok_and(|found| found.paused["note"] == UNFINISHED) {
+                return Ok(found.map(drop));
+            }
+        }
+        Err(refused) => return Ok(Err(refused)),
+    }
+    for at_ms in &task.touches {
+        act(api, task, "touch", &json!({"at": rfc3339_ms(*at_ms)}).to_string()).await?;
+    }
+    match &task.pause {
+        Some(pause) if act(api, task, "pause", pause).await? => {}
+        _ => drop(act(api, task, "resume", "").await?),
+    }
+    Ok(Ok(()))
 }
 
-fn stand_in(task: &ImportedTask) -> String {
-    let definition: Value = serde_json::from_str(&task.definition).unwrap_or_default();
+fn stand_in(task: &PlannedTask) -> String {
+    let callback = member(&task.definition, "callback");
+    let url: Value = serde_json::from_str(member(callback, "url")).unwrap_or_default();
     let stand_in = json!({
         "id": task.id,
-        "name": "not wholly imported: run xcron import again",
+        "name": UNFINISHED,
         "schedule": {"every": "1d", "start_at": "3000-01-01T00:00:00Z"},
-        "callback": {"url": definition["callback"]["url"]},
+        "callback": {"url": url},
     });
     stand_in.to_string()
 }
 
-async fn post_task(
-    api: &Api,
-    task: &ImportedTask,
-    query: &str,
-    body: &str,
-) -> anyhow::Result<Result<StatusCode, Refused>> {
+/// The text of a member of a JSON object; empty if there is none.
+fn member<'a>(object: &'a str, name: &str) -> &'a str {
+    let JsonMembers(members) = serde_json::from_str(object).unwrap_or_default();
+    let found = members.into_iter().find(|(known, _)| known == name);
+    found.map_or("", |(_, raw)| raw.get())
+}
+
+async fn post_task(api: &Api, task: &PlannedTask, query: &str, body: &str) -> anyhow::Result<Result<Found, Refused>> {
     send(
         api,
         Method::POST,
@@ -166,9 +218,9 @@ async fn post_task(
     .await
 }
 
-/// `call` is the last part of the path.
-async fn act(api: &Api, task: &ImportedTask, call: &str, body: &str) -> anyhow::Result<()> {
-    let ImportedTask { id, namespace, .. } = task;
+/// `call` is the last part of the path. `false` if the exported instant has passed, so that there was nothing to set.
+async fn act(api: &Api, task: &PlannedTask, call: &str, body: &str) -> anyhow::Result<bool> {
+    let PlannedTask { id, namespace, .. } = task;
     let told = send(
         api,
         Method::POST,
@@ -177,22 +229,32 @@ async fn act(api: &Api, task: &ImportedTask, call: &str, body: &str) -> anyhow::
     )
     .await;
     match told.with_context(|| format!("task {id} is there, but its {call} may be missing"))? {
-        // If the exported instant has passed, there is nothing to set.
         Err(refused) if refused.code != "past" => {
             bail!("task {id} is there, but its {call} is missing: {}", refused.detail)
         }
-        _ => Ok(()),
+        told => Ok(told.is_ok()),
     }
 }
 
-async fn send(api: &Api, method: Method, path: &str, body: &str) -> anyhow::Result<Result<StatusCode, Refused>> {
+/// Sends a request that is safe to repeat, and repeats it while the cluster cannot take it.
+pub(super) async fn send(api: &Api, method: Method, path: &str, body: &str) -> anyhow::Result<Result<Found, Refused>> {
     let (url, body) = (api.url(path), Bytes::copy_from_slice(body.as_bytes()));
-    let asked = api.client().ask(&url, method, HeaderMap::new(), body).await;
-    let (status, _, answer) = asked.context("the outcome is unknown; import again")?;
-    if status.is_success() {
-        return Ok(Ok(status));
+    let mut tries = 1;
+    loop {
+        let asked = api
+            .client()
+            .ask(&url, method.clone(), HeaderMap::new(), body.clone())
+            .await;
+        let (status, _, answer) = asked.context("the outcome is unknown; import again")?;
+        let is_node = || format!("{url} answered {status}: is that the API of a node?");
+        if status.is_success() {
+            return Ok(Ok(serde_json::from_slice(&answer).with_context(is_node)?));
+        }
+        let refused: Refused = serde_json::from_slice(&answer).with_context(is_node)?;
+        if !refused.may_succeed_later() || tries == TRIES_MAX {
+            return Ok(Err(refused));
+        }
+        tries += 1;
+        tokio::time::sleep(PAUSE).await;
     }
-    let refused = serde_json::from_slice(&answer);
-    let refused = refused.with_context(|| format!("{url} answered {status}: is that the API of a node?"))?;
-    Ok(Err(refused))
 }

@@ -90,3 +90,19 @@ fn the_bytes_are_frozen() {
     assert_eq!(part.encode(), bytes);
     assert_eq!(BackupPart::decode(&bytes), Ok(part));
 }
+
+#[test]
+fn each_restore_begins_above_all_earlier_ones() {
+    const NOW_MS: u64 = 1_798_000_000_000;
+    // Each cluster has three elections in the second that it lives. Its own backup or the first one is restored next.
+    let (first, mut seen) = (7, 7);
+    for (second, takes_first) in (0..).zip([true, true, false, false, true, false]) {
+        let begins = restored_generation(if takes_first { first } else { seen }, NOW_MS + second * 1_000);
+        assert!(begins > seen, "restore {second}: {begins} after {seen}");
+        seen = begins + 3;
+    }
+    assert!(
+        restored_generation(seen, 0) > seen + 1_000,
+        "with a clock that is behind"
+    );
+}

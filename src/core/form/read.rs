@@ -261,7 +261,8 @@ fn read_misfire(fields: &Fields<'_>, is_periodic: bool) -> Result<Misfire, Inval
         return Ok(Misfire::default());
     };
     let policy = misfire.choice("policy", &MisfirePolicy::ALL)?;
-    if policy.is_some() && !is_periodic {
+    // Responses and exports show the default policy beside a grace, so it is accepted.
+    if policy.is_some_and(|policy| policy != MisfirePolicy::default()) && !is_periodic {
         return Err(malformed(
             "`misfire.policy` is for periodic tasks: a one-shot knows `misfire.grace` only",
         ));

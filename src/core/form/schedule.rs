@@ -44,10 +44,9 @@ pub fn read_schedule(task: &Fields<'_>, now_ms: u64) -> Result<(Schedule, Bounds
     {
         return Err(bad("`schedule.end_at` must be after `schedule.start_at`"));
     }
-    let is_mixed = !bounds.exclude.is_empty() || matches!(schedule, Schedule::Any(_));
-    if is_mixed && !is_in_seconds(&schedule) {
+    if schedule.is_mixed(&bounds) && !is_in_seconds(&schedule) {
         return Err(bad(
-            "with `schedule.any` or `schedule.exclude`, `every`, `anchor` and `at` must be whole seconds",
+            "with `schedule.any` or `schedule.exclude`, `every` and `at` must be whole seconds",
         ));
     }
     Ok((schedule, bounds))
@@ -142,7 +141,8 @@ fn is_in_seconds(schedule: &Schedule) -> bool {
     let is_whole = |ms: &u64| ms.is_multiple_of(1_000);
     match schedule {
         Schedule::Once { at_ms } => is_whole(at_ms),
-        Schedule::Every { interval_ms, anchor_ms } => is_whole(interval_ms) && anchor_ms.as_ref().is_none_or(is_whole),
+        // An anchor is rounded down.
+        Schedule::Every { interval_ms, .. } => is_whole(interval_ms),
         Schedule::Any(list) => list.iter().all(is_in_seconds),
         Schedule::Cron { .. } | Schedule::After { .. } => true,
     }

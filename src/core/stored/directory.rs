@@ -16,7 +16,8 @@ const REPLICAS: u8 = 1;
 const TOKENS: u8 = 2;
 const FLOWS: u8 = 3;
 const QUOTAS: u8 = 4;
-const SECTIONS: [u8; 4] = [REPLICAS, TOKENS, FLOWS, QUOTAS];
+const FIRING_HELD: u8 = 5;
+const SECTIONS: [u8; 5] = [REPLICAS, TOKENS, FLOWS, QUOTAS, FIRING_HELD];
 
 #[derive(Serialize, Deserialize)]
 struct DirectoryV1<'a> {
@@ -31,6 +32,7 @@ pub fn encode_directory(directory: &Directory) -> Vec<u8> {
     sections.put(TOKENS, unless_empty(&directory.tokens));
     sections.put(FLOWS, unless_empty(&directory.flows));
     sections.put(QUOTAS, unless_empty(&directory.quotas));
+    sections.put(FIRING_HELD, directory.firing_held_ms);
     let record = DirectoryV1 {
         revision: directory.revision,
         sections,
@@ -52,5 +54,6 @@ pub fn decode_directory(bytes: &[u8]) -> Result<Directory, RecordError> {
         tokens: record.sections.get(WHAT, TOKENS)?.unwrap_or_default(),
         flows: record.sections.get(WHAT, FLOWS)?.unwrap_or_default(),
         quotas: record.sections.get(WHAT, QUOTAS)?.unwrap_or_default(),
+        firing_held_ms: record.sections.get(WHAT, FIRING_HELD)?,
     })
 }

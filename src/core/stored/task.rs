@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use crate::core::facet;
-use crate::core::release::FIRST;
+use crate::core::release::{FIRST, SECOND};
 use crate::core::retry::RetryPolicy;
 use crate::core::stored::schedule::{ExclusionV1, ScheduleV1, joined, others};
 use crate::core::stored::sections::Sections;
@@ -365,5 +365,15 @@ pub fn task_since(bytes: &[u8]) -> u16 {
             .find(|(known, _)| *known == number)
             .map(|(_, since)| *since)
     };
-    sections.numbers().filter_map(since).max().unwrap_or(FIRST)
+    // The first release does not round an anchor, so it would compute other due times.
+    let is_rounded = decode_task(bytes).is_ok_and(|Task { definition, .. }| {
+        definition.schedule.is_mixed(&definition.bounds) && definition.schedule.has_fractional_anchor()
+    });
+    let rounding = is_rounded.then_some(SECOND);
+    sections
+        .numbers()
+        .filter_map(since)
+        .chain(rounding)
+        .max()
+        .unwrap_or(FIRST)
 }

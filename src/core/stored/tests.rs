@@ -406,6 +406,7 @@ fn tokens_flows_and_quotas_in_the_directory_are_frozen() {
         tokens: [("t".to_owned(), token)].into(),
         flows: [("n/f".to_owned(), limits)].into(),
         quotas: [("n".to_owned(), quota)].into(),
+        ..Directory::default()
     };
     let bytes = encode_directory(&directory);
     let hex = bytes.iter().fold(String::new(), |text, b| text + &format!("{b:02x}"));
@@ -429,4 +430,19 @@ fn the_directory_is_frozen() {
         decode_directory(&[1, 1, 1, 9, 1, 5]).is_err(),
         "an unknown setting is refused, not dropped"
     );
+}
+
+#[test]
+fn a_hold_is_frozen_and_leaves_no_trace_that_the_first_release_cannot_read() {
+    let hold = Edit::HoldFiring(Some(3));
+    let held = Directory::default().edited(&hold).expect("always possible");
+    assert_eq!(postcard::to_stdvec(&hold).expect("it encodes"), [6, 1, 3]);
+    assert_eq!(
+        crate::core::op::needs(&crate::core::op::Op::Edit(hold)),
+        crate::core::release::SECOND
+    );
+    assert_eq!(encode_directory(&held), [1, 1, 1, 5, 1, 3]);
+    let resumed = held.edited(&Edit::HoldFiring(None)).expect("always possible");
+    assert_eq!(encode_directory(&resumed), [1, 2, 0]);
+    assert_eq!(decode_directory(&[1, 1, 1, 5, 1, 3]), Ok(held));
 }

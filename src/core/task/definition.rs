@@ -81,6 +81,20 @@ impl Schedule {
         !matches!(self, Self::Once { .. } | Self::After { .. })
     }
 
+    /// Whether due times are united or excluded. They are then whole seconds, and anchors are rounded down.
+    pub fn is_mixed(&self, bounds: &Bounds) -> bool {
+        !bounds.exclude.is_empty() || matches!(self, Self::Any(_))
+    }
+
+    /// Whether an interval is anchored between two seconds.
+    pub fn has_fractional_anchor(&self) -> bool {
+        match self {
+            Self::Every { anchor_ms, .. } => anchor_ms.is_some_and(|anchor_ms| !anchor_ms.is_multiple_of(1_000)),
+            Self::Any(list) => list.iter().any(Self::has_fractional_anchor),
+            Self::Once { .. } | Self::Cron { .. } | Self::After { .. } => false,
+        }
+    }
+
     /// The due times of a periodic task with this seed that was created at this instant. `None` for a one-shot.
     pub fn timetable(&self, bounds: &Bounds, seed: Seed, created_ms: u64) -> Result<Option<Timetable>, CronError> {
         if !self.is_periodic() {
@@ -88,14 +102,13 @@ impl Schedule {
         }
         let excluded = bounds.exclude.iter().map(|exclusion| exclusion.covers(seed));
         let excluded = excluded.collect::<Result<Vec<_>, _>>()?;
-        let is_mixed = !excluded.is_empty() || matches!(self, Self::Any(_));
-        // Due times that are united or excluded are whole seconds.
-        let created_ms = if is_mixed {
-            created_ms / 1_000 * 1_000
-        } else {
-            created_ms
-        };
+        let is_mixed = self.is_mixed(bounds);
         let mut series = self.series(seed, created_ms)?;
+        for one in series.iter_mut().filter(|_| is_mixed) {
+            if let Series::Every { anchor_ms, .. } = one {
+                *anchor_ms -= *anchor_ms % 1_000;
+            }
+        }
         let rhythm = match series.pop() {
             None => return Ok(None),
             Some(only) if !is_mixed => Rhythm::Single(only),

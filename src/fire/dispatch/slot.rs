@@ -32,7 +32,7 @@ impl Dispatcher {
     }
 
     fn begin(&self) -> Option<Begun> {
-        while self.0.knows_limits.load(Ordering::SeqCst) {
+        while self.0.knows_limits.load(Ordering::SeqCst) && !self.0.is_held.load(Ordering::SeqCst) {
             let (target, fire) = self.0.queues.lock().pop()?;
             let (window, ticket) = (self.0.parts.windows.of(fire.group), fire.ticket());
             if window.with(|window| window.begin(&ticket)) == Some(true)

@@ -66,6 +66,10 @@ HELP xcron_fires_queued Fires held back by the limits per target or in all.
 TYPE xcron_fires_queued gauge
 HELP xcron_low_water_healed Copies whose low-water mark hid dues and was lowered when their leadership began; each is a bug.
 TYPE xcron_low_water_healed counter
+HELP xcron_firing_held 1 while firing is held after a restore or recovery, else 0.
+TYPE xcron_firing_held gauge
+HELP xcron_last_backup_timestamp_seconds When the last backup of the cluster was completed, in Unix seconds; 0 if none is recorded.
+TYPE xcron_last_backup_timestamp_seconds gauge
 HELP xcron_tasks_pending Tasks with a due or a retry ahead.
 TYPE xcron_tasks_pending gauge
 HELP xcron_creates Tasks created.

@@ -1,0 +1,67 @@
+//! `xcron backup create --keep N`: names backups by their time, and removes old ones.
+//!
+//! Only what has such a name is ever removed. Backups of another cluster stay: after a disaster, the timer of a new and empty cluster
+//! must not rotate out the backups that are needed.
+
+use std::fmt::Write;
+use std::num::NonZeroUsize;
+
+use crate::cli::backup::location::Location;
+use crate::cli::complain;
+use crate::cli::exit::Exit;
+use crate::core::instant::{instant_ms, rfc3339_ms};
+
+/// An unfinished backup of this age was abandoned, in milliseconds. A younger one may still be running.
+const ABANDONED_MS: u64 = 24 * 60 * 60 * 1_000;
+
+/// The name of a backup that begins at this instant. It has no colons, which some file systems refuse.
+pub(super) fn name_at(at_ms: u64) -> String {
+    rfc3339_ms(at_ms).replace(':', "-")
+}
+
+/// The reverse of [`name_at`]; `None` for any other name.
+fn time_of(name: &str) -> Option<u64> {
+    let (day, time) = name.split_once('T')?;
+    instant_ms(&format!("{day}T{}", time.replace('-', ":"))).filter(|at_ms| name_at(*at_ms) == name)
+}
+
+pub(super) fn inside(location: &str, name: &str) -> String {
+    format!("{}/{name}", location.strip_suffix('/').unwrap_or(location))
+}
+
+/// Keeps the backup that began at `own_ms` and the newest others of `cluster`, `keep` in all. Returns a line for each removed one.
+pub(super) async fn prune(location: &str, own_ms: u64, cluster: &str, keep: NonZeroUsize) -> anyhow::Result<String> {
+    let children = Location::open(location)?.children().await?;
+    let mut times: Vec<u64> = children.iter().filter_map(|name| time_of(name)).collect();
+    times.retain(|at_ms| *at_ms != own_ms);
+    times.sort_unstable();
+    let (mut kept, mut removed) = (1, String::new());
+    for at_ms in times.into_iter().rev() {
+        let path = inside(location, &name_at(at_ms));
+        let backup = Location::open(&path)?;
+        let is_surplus = match backup.manifest().await {
+            Ok(manifest) if manifest.cluster == cluster => {
+                kept += 1;
+                kept > keep.get()
+            }
+            Ok(manifest) => {
+                complain(&format!(
+                    "{path} is kept: it is a backup of another cluster, {}",
+                    manifest.cluster
+                ));
+                false
+            }
+            Err(error) if Exit::of_error(&error) == Exit::NotFound => at_ms + ABANDONED_MS < own_ms,
+            Err(error) => {
+                complain(&format!("warning: {path} is kept, and not counted: {error:#}"));
+                false
+            }
+        };
+        if is_surplus {
+            backup.remove().await?;
+            // Writing to a `String` cannot fail.
+            let _ = writeln!(removed, "removed {path}");
+        }
+    }
+    Ok(removed)
+}

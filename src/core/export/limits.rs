@@ -1,0 +1,65 @@
+//! The lines of flows and quotas in an export: `{"v":1,"flow":{...}}` and `{"v":1,"quota":{...}}`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::directory::Directory;
+use crate::core::export::LINE_V1;
+use crate::core::flow::parts_of;
+use crate::core::quota::Quota;
+
+/// One line. It has a flow or a quota.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct LimitLine {
+    pub v: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub flow: Option<FlowLine>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quota: Option<QuotaLine>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct FlowLine {
+    pub namespace: String,
+    pub name: String,
+    pub rate: Option<String>,
+    pub concurrency: Option<u32>,
+    pub paused: Option<FlowPauseLine>,
+}
+
+/// The body of `POST /v1/flows/{name}/pause`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct FlowPauseLine {
+    note: String,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct QuotaLine {
+    pub namespace: String,
+    #[serde(flatten)]
+    pub quota: Quota,
+}
+
+/// The lines of all flows and quotas, each with its end.
+pub fn limit_lines(directory: &Directory) -> String {
+    let v = LINE_V1;
+    let flows = directory.user_flows().map(|(key, limits)| {
+        let (namespace, name) = parts_of(key);
+        let flow = Some(FlowLine {
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            rate: limits.pace.rate.map(|rate| rate.to_string()),
+            concurrency: limits.pace.concurrency,
+            paused: limits.pause.clone().map(|pause| FlowPauseLine { note: pause.note }),
+        });
+        LimitLine { v, flow, quota: None }
+    });
+    let quotas = directory.quotas.iter().map(|(namespace, quota)| {
+        let quota = Some(QuotaLine {
+            namespace: namespace.clone(),
+            quota: *quota,
+        });
+        LimitLine { v, flow: None, quota }
+    });
+    let text = |line| serde_json::to_string(&line).expect("plain structs always encode") + "\n";
+    flows.chain(quotas).map(text).collect()
+}

@@ -1,0 +1,232 @@
+//! Decides which requests give an imported task the same future as the exported one, and what they cannot carry over.
+//!
+//! Pure: the caller passes the time. `cli/import/requests.rs` sends the requests.
+
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::core::export::{LINE_BREAKS, ReadLine, ReadState};
+use crate::core::form::merge::merge;
+use crate::core::form::read;
+use crate::core::instant::{duration_ms, instant_ms, rfc3339_ms};
+use crate::core::schedule::{Seed, Timetable};
+use crate::id::Namespace;
+
+/// What happens to a one-shot whose instant has passed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Overdue {
+    /// It is not imported.
+    #[default]
+    Skip,
+    /// It is due at once.
+    Fire,
+}
+
+/// What the imported task will not do, although the exported one would have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Loss {
+    /// Retries, manual runs and calls to `on_result` that were open.
+    OpenRuns,
+    /// The next due time of a periodic task has passed.
+    MissedRun,
+    /// A run was put off beyond its own due time, which has passed. The API can only move the following run there.
+    DisplacedRun,
+    /// The schedule ended while the task was paused.
+    EndedInPause,
+}
+
+#[derive(Debug)]
+pub struct Plan {
+    /// The id, after its namespace unless that is the default.
+    pub name: String,
+    /// `None`: the task has no run left.
+    pub task: Option<PlannedTask>,
+    pub losses: Vec<Loss>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlannedTask {
+    pub id: String,
+    pub namespace: String,
+    /// A body for `POST /v1/tasks`.
+    pub definition: String,
+    /// The body to send if `definition` is refused because its instant has passed. It does not depend on the time, so a repeated import
+    /// finds the same task.
+    pub when_past: Option<String>,
+    /// The instants for `/touch`, in this order.
+    pub touches: Vec<u64>,
+    /// The body for its `/pause`, if it is paused.
+    pub pause: Option<String>,
+}
+
+/// The fields of a definition that a plan needs. The node checks all of them.
+#[derive(Deserialize)]
+struct Outline {
+    id: String,
+    namespace: Option<String>,
+    #[serde(default)]
+    schedule: ScheduleOutline,
+    misfire: Option<MisfireOutline>,
+}
+
+#[derive(Default, Deserialize)]
+struct ScheduleOutline {
+    at: Option<String>,
+    after: Option<String>,
+    jitter: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct MisfireOutline {
+    grace: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct PauseOutline {
+    until: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct TouchOutline {
+    at: String,
+}
+
+/// Plans the import of one line at `now_ms`.
+pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Plan, serde_json::Error> {
+    let (outline, state): (Outline, _) = (serde_json::from_str(line.task.get())?, &line.state);
+    let mut plan = Plan {
+        name: match &outline.namespace {
+            Some(namespace) => format!("{namespace}/{}", outline.id),
+            None => outline.id.clone(),
+        },
+        task: None,
+        losses: Vec::new(),
+    };
+    if state.open_runs > usize::from(state.retrying) {
+        plan.losses.push(Loss::OpenRuns);
+    }
+    if state.life != "pending" {
+        return Ok(plan);
+    }
+    let mut task = PlannedTask {
+        id: outline.id.clone(),
+        namespace: (outline.namespace.clone()).unwrap_or_else(|| Namespace::default().to_string()),
+        definition: definition(line),
+        when_past: None,
+        touches: Vec::new(),
+        pause: pause(state, now_ms),
+    };
+    if outline.schedule.at.is_some() || outline.schedule.after.is_some() {
+        plan_once(&mut task, &outline, state, overdue, now_ms);
+    } else {
+        let loss = plan_periodic(&mut task, &outline, state, now_ms)?;
+        plan.losses.extend(loss);
+    }
+    plan.task = Some(task).filter(|_| !plan.losses.contains(&Loss::EndedInPause));
+    Ok(plan)
+}
+
+/// The definition, with the line breaks of its body.
+fn definition(line: &ReadLine<'_>) -> String {
+    let Some(body) = &line.body else {
+        return line.task.get().to_owned();
+    };
+    let exact = format!("\"body\":{body}");
+    line.task.get().replacen(&exact.replace(LINE_BREAKS, " "), &exact, 1)
+}
+
+/// The pause, unless it is over.
+fn pause(state: &ReadState<'_>, now_ms: u64) -> Option<String> {
+    let body = state.paused?.get();
+    let until = serde_json::from_str(body).ok().and_then(|PauseOutline { until }| until);
+    let is_over = instant(until.as_ref()).is_some_and(|until_ms| until_ms <= now_ms);
+    (!is_over).then(|| body.to_owned())
+}
+
+fn instant(text: Option<&String>) -> Option<u64> {
+    instant_ms(text?)
+}
+
+/// A paused one-shot is taken in any case: it fires only when somebody resumes it, as it would have.
+fn plan_once(task: &mut PlannedTask, outline: &Outline, state: &ReadState<'_>, overdue: Overdue, now_ms: u64) {
+    if overdue == Overdue::Skip && task.pause.is_none() {
+        return;
+    }
+    let now = || with_schedule(&task.definition, outline, "after", "0s");
+    let Some(at_ms) = instant(outline.schedule.at.as_ref()) else {
+        // Release 0.1.0 has written the countdown of a one-shot whose run had begun.
+        if overdue == Overdue::Fire && state.next_due_at.is_none() {
+            task.definition = now();
+        }
+        return;
+    };
+    let duration = |text: &Option<String>| duration_ms(text.as_ref()?);
+    let grace_ms = outline.misfire.as_ref().and_then(|misfire| duration(&misfire.grace));
+    let latest_start_ms = at_ms + duration(&outline.schedule.jitter).unwrap_or(0);
+    let is_too_late = !state.retrying && grace_ms.is_some_and(|grace_ms| now_ms > latest_start_ms + grace_ms);
+    task.when_past = (!is_too_late).then(now);
+}
+
+/// A new task is due at the first due time of its schedule. A touch moves that one, and the schedule goes on after both.
+fn plan_periodic(
+    task: &mut PlannedTask,
+    outline: &Outline,
+    state: &ReadState<'_>,
+    now_ms: u64,
+) -> Result<Option<Loss>, serde_json::Error> {
+    let touched: Option<TouchOutline> = state.touched.map(|raw| serde_json::from_str(raw.get())).transpose()?;
+    let touched_ms = touched.and_then(|touched| instant_ms(&touched.at));
+    let (Some(timetable), Some(next_ms)) = (
+        timetable(task, now_ms),
+        touched_ms.or(instant(state.next_due_at.as_ref())),
+    ) else {
+        // The node says what is wrong with the definition, or it knows more than this release.
+        task.touches.extend(touched_ms);
+        return Ok(None);
+    };
+    let (first_ms, moved_from_ms) = (timetable.next_after(now_ms), instant(state.moved_from.as_ref()));
+    if next_ms <= now_ms {
+        if state.paused.is_some() {
+            return Ok(first_ms.is_none().then_some(Loss::EndedInPause));
+        }
+        let following_ms = moved_from_ms.and_then(|from_ms| timetable.next_after(from_ms));
+        task.touches.extend(following_ms.filter(|_| following_ms > first_ms));
+        return Ok(Some(Loss::MissedRun));
+    }
+    let Some(first_ms) = first_ms else {
+        // The last run was moved beyond the end of the schedule.
+        task.definition = with_schedule(&task.definition, outline, "at", &rfc3339_ms(next_ms));
+        return Ok(None);
+    };
+    if touched_ms.is_none() {
+        // It is later than the first if a run was brought forward. One that is not in the schedule comes from other zone rules.
+        let is_later = next_ms > first_ms && timetable.next_after(next_ms - 1) == Some(next_ms);
+        task.touches.extend(is_later.then_some(next_ms));
+        return Ok(None);
+    }
+    task.touches
+        .extend(moved_from_ms.filter(|from_ms| *from_ms > next_ms.max(first_ms)));
+    if next_ms != first_ms || !task.touches.is_empty() {
+        task.touches.push(next_ms);
+    }
+    let is_displaced = moved_from_ms.is_some_and(|from_ms| from_ms.max(next_ms) < first_ms);
+    Ok(is_displaced.then_some(Loss::DisplacedRun))
+}
+
+fn timetable(task: &PlannedTask, now_ms: u64) -> Option<Timetable> {
+    let namespace = Namespace::parse(&task.namespace).ok()?;
+    let (id, definition) = read::new_task(task.definition.as_bytes(), &namespace, now_ms).ok()?;
+    definition.timetable(Seed::of(id?.key()), now_ms).ok()?
+}
+
+/// The same task as a one-shot. `kind` is `at` or `after`.
+fn with_schedule(definition: &str, outline: &Outline, kind: &str, value: &str) -> String {
+    let mut patch = json!({"schedule": {kind: value, "jitter": outline.schedule.jitter}});
+    if outline.misfire.is_some() {
+        patch["misfire"] = json!({"policy": null});
+    }
+    merge(&merge(definition, r#"{"schedule":null}"#), &patch.to_string())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,378 @@
+//! The law of export and import: for every kind of task, the copy has the same definition and the same runs ahead.
+
+use proptest::prelude::*;
+use proptest::sample::select;
+use proptest::test_runner::RngSeed;
+
+use super::*;
+use crate::core::apply::{Batch, GroupState, View};
+use crate::core::due::{Rules, due_attempts};
+use crate::core::export::text;
+use crate::core::intent::{Intent, Rejection, Request, When, rehearse};
+use crate::core::op::{AttemptResult, FireRef, Op, Settle};
+use crate::core::reason::Reason;
+use crate::core::stored;
+use crate::core::task::{Definition, Task, TaskState, TaskView, Trigger};
+use crate::id::{TaskId, TaskKey};
+
+/// 2027-01-01T00:00:00Z.
+const START_MS: u64 = 1_798_761_600_000;
+const MINUTE: u64 = 60_000;
+/// After the start. An interval that counts from then stays further than the jitter from each whole minute.
+const CREATED_MS: std::ops::Range<u64> = 25_000..35_000;
+const RUNS_COMPARED: usize = 8;
+
+/// One task in a cluster of its own, changed by the decisions and operations of a real one.
+#[derive(Clone, Debug)]
+struct Alone(TaskView);
+
+impl View for Alone {
+    type Error = std::convert::Infallible;
+
+    fn state(&self, _: TaskKey) -> Result<Option<TaskState>, Self::Error> {
+        Ok(Some(self.0.state.clone()))
+    }
+
+    fn task(&self, _: TaskKey) -> Result<Option<Task>, Self::Error> {
+        Ok(Some(self.0.task.clone()))
+    }
+}
+
+fn write(id: TaskId, stored: Option<TaskView>, intent: Intent, now_ms: u64) -> Result<Alone, Rejection> {
+    let answered = stored.iter().flat_map(|view| &view.state.answered);
+    let request = Request {
+        id,
+        key: answered.map(|done| done.request).max().unwrap_or(0) + 1,
+        received_ms: now_ms,
+        intent,
+    };
+    Ok(Alone(rehearse(&request, stored, now_ms)?.expect("nothing is deleted")))
+}
+
+impl Alone {
+    fn create(json: &str, namespace: &str, now_ms: u64) -> Result<Self, Rejection> {
+        let namespace = Namespace::parse(namespace).expect("valid");
+        let (id, definition) = read::new_task(json.as_bytes(), &namespace, now_ms).map_err(Rejection::Invalid)?;
+        write(id.expect("an id"), None, Intent::Create(definition), now_ms)
+    }
+
+    fn act(&mut self, intent: Intent, now_ms: u64) -> Result<(), Rejection> {
+        *self = write(self.0.task.id.clone(), Some(self.0.clone()), intent, now_ms)?;
+        Ok(())
+    }
+
+    fn pause(&mut self, now_ms: u64) -> Result<(), Rejection> {
+        let (until_ms, note) = (None, "why".to_owned());
+        self.act(Intent::Pause { until_ms, note }, now_ms)
+    }
+
+    /// Makes the schedule's next run with this result, if it starts by `until_ms`. Returns when it starts.
+    fn fire(&mut self, result: AttemptResult, until_ms: u64) -> Option<u64> {
+        let TaskView { task, state } = &self.0;
+        let at_ms = state.next_start_ms().filter(|at_ms| *at_ms <= until_ms)?;
+        let due = due_attempts(state, &Rules::of(task).expect("valid"), 0, at_ms).attempts;
+        let due = due.into_iter().find(|due| due.fire.trigger == Trigger::Schedule)?;
+        let settle = Settle {
+            of: FireRef {
+                key: task.id.key(),
+                generation: 0,
+                revision: state.revision,
+                fire: due.fire,
+                expected_ms: due.expected_ms,
+                skipped: due.skipped,
+                next_due_ms: due.next_due_ms,
+            },
+            attempt: 1,
+            result,
+            reason: Reason::Unknown,
+            is_sent: true,
+            at_ms,
+            took_ms: Some(0),
+            expire_ms: u64::MAX,
+        };
+        let group = GroupState {
+            pending: 1,
+            ..GroupState::default()
+        };
+        let mut batch = Batch::new(self, group);
+        let Ok(_) = batch.apply(&Op::Settle(settle));
+        let row = batch.finish().1.states.into_iter().find_map(|(_, row)| row);
+        self.0.state = stored::decode_state(&row.expect("it has changed")).expect("valid");
+        Some(at_ms)
+    }
+
+    /// When the next runs start if the task is resumed now.
+    fn runs(mut self, now_ms: u64) -> Vec<u64> {
+        self.act(Intent::Resume, now_ms).expect("always possible");
+        let runs = std::iter::from_fn(|| self.fire(AttemptResult::Delivered, u64::MAX));
+        runs.take(RUNS_COMPARED).collect()
+    }
+
+    fn planned(&self, overdue: Overdue, now_ms: u64) -> Plan {
+        let text = text(&self.0.task, &self.0.state).expect("JSON");
+        assert_eq!(text.find(LINE_BREAKS), Some(text.len() - 1), "one line: {text}");
+        plan(&serde_json::from_str(&text).expect("a line"), overdue, now_ms).expect("a plan")
+    }
+}
+
+fn imported(task: &PlannedTask, now_ms: u64) -> Result<Alone, Rejection> {
+    let mut copy = match (
+        Alone::create(&task.definition, &task.namespace, now_ms),
+        &task.when_past,
+    ) {
+        (Err(Rejection::Past { .. }), Some(other)) => Alone::create(other, &task.namespace, now_ms)?,
+        (created, _) => created?,
+    };
+    copy.pause(now_ms)?;
+    for at_ms in &task.touches {
+        copy.act(Intent::Touch(When::At(*at_ms)), now_ms)?;
+    }
+    if task.pause.is_none() {
+        copy.act(Intent::Resume, now_ms)?;
+    }
+    Ok(copy)
+}
+
+/// Each of the members with a chance of one half, and a comma before it.
+fn some_of(members: &'static [&'static str]) -> impl Strategy<Value = String> {
+    proptest::sample::subsequence(members, 0..=members.len())
+        .prop_map(|chosen| chosen.iter().flat_map(|one| [",", one]).collect())
+}
+
+fn schedules() -> impl Strategy<Value = String> {
+    let once = select(&[r#""at":"2027-01-01T03:00:00.250Z""#, r#""after":"90m""#][..]);
+    let periodic = select(
+        &[
+            r#""cron":"0 * * * *""#,
+            r#""cron":"~ */2 * * *","timezone":"Asia/Kolkata""#,
+            r#""cron":"CRON_TZ=Europe/Berlin 30 10,40 * * * *""#,
+            r#""every":"47m""#,
+            r#""every":"1h","anchor":"2026-05-01T00:07:00.125Z""#,
+            r#""any":[{"cron":"0 */3 * * *"},{"every":"100m"},{"at":"2027-01-01T04:44:00Z"}]"#,
+        ][..],
+    );
+    let bounds = some_of(&[
+        r#""start_at":"2027-01-01T01:30:00Z""#,
+        r#""end_at":"2027-01-01T08:00:00Z""#,
+        r#""max_runs":4"#,
+        r#""exclude":[{"cron":"* 2 * * *"},{"from":"2027-01-01T05:00:00Z","to":"2027-01-01T06:10:00.5Z"}]"#,
+        r#""jitter":"20s""#,
+    ]);
+    let once = (
+        once,
+        some_of(&[r#""jitter":"20s""#]),
+        some_of(&[r#""misfire":{"grace":"30d"}"#]),
+    );
+    let misfire = select(
+        &[
+            "",
+            r#","misfire":{"policy":"all","grace":"30d"}"#,
+            r#","misfire":{"policy":"skip"}"#,
+        ][..],
+    );
+    let member = |kind: &str, bounds: &str, misfire: &str| format!(r#""schedule":{{{kind}{bounds}}}{misfire}"#);
+    prop_oneof![
+        1 => once.prop_map(move |(kind, bounds, misfire)| member(kind, &bounds, &misfire)),
+        3 => (periodic, bounds, misfire).prop_map(move |(kind, bounds, misfire)| member(kind, &bounds, misfire)),
+    ]
+}
+
+fn definitions() -> impl Strategy<Value = String> {
+    let body = select(
+        &[
+            "",
+            r#","method":"GET""#,
+            r#","body":{"n": 12345678901234567890123, "x":null, "s":"\u00e9\n"}"#,
+            ",\"body\":{\r\n  \"body\": [1,\n 2]\n}",
+            r#","body_text":"a\n\u0001 \"b\"""#,
+            r#","body_base64":"AP8B""#,
+        ][..],
+    );
+    let callback = some_of(&[
+        r#""headers":{"Authorization":"hush","x-a":"b"}"#,
+        r#""content_type":"text/x""#,
+        r#""timeout":"2500ms""#,
+        r#""success":["2xx",409]"#,
+        r#""sign_with":"billing""#,
+        r#""on_result":{"url":"http://h/r","when":["failed"]}"#,
+    ]);
+    let others = some_of(&[
+        r#""name":"a \"name\"""#,
+        r#""labels":{"body":"x","team":""}"#,
+        r#""overlap":"allow""#,
+        r#""retry":{"max_attempts":3,"factor":1.07,"max_delay":"1500ms","max_age":"1d"}"#,
+        r#""delivery":"at_most_once""#,
+        r#""flow":"f""#,
+        r#""retention":"0s""#,
+        r#""history":{"max_fires":5}"#,
+    ]);
+    (schedules(), body, callback, others).prop_map(|(schedule, body, callback, others)| {
+        format!(r#"{{"id":"t",{schedule},"callback":{{"url":"http://h/"{body}{callback}}}{others}}}"#)
+    })
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    Wait(u64),
+    Act(Intent),
+}
+
+fn steps() -> impl Strategy<Value = Vec<Step>> {
+    let (until_ms, note) = (None, "why".to_owned());
+    let step = prop_oneof![
+        3 => (MINUTE..150 * MINUTE).prop_map(Step::Wait),
+        2 => (MINUTE..300 * MINUTE).prop_map(|ms| Step::Act(Intent::Touch(When::After(ms)))),
+        2 => select(vec![Intent::SkipNext, Intent::Pause { until_ms, note }, Intent::Resume]).prop_map(Step::Act),
+    ];
+    proptest::collection::vec(step, 0..7)
+}
+
+/// The definition without what says when it is due.
+fn content(task: &Alone) -> Definition {
+    let (definition, blank) = (task.0.task.definition.clone(), crate::core::task::testing::once(0, ""));
+    let (schedule, bounds) = (blank.schedule, blank.bounds);
+    Definition {
+        schedule,
+        bounds,
+        ..definition
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 1_500, rng_seed: RngSeed::Fixed(34), failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn an_imported_task_behaves_as_the_exported_one(
+        json in definitions(), namespace in select(&["default", "billing"][..]), created_ms in CREATED_MS, steps in steps(),
+    ) {
+        let mut now_ms = START_MS + created_ms;
+        let mut source = Alone::create(&json, namespace, now_ms).expect("valid");
+        for step in steps {
+            match step {
+                Step::Wait(ms) => now_ms += ms,
+                // A task that has ended refuses most of them.
+                Step::Act(intent) => drop(source.act(intent, now_ms)),
+            }
+            // Also a run that only waits for its jitter.
+            while source.fire(AttemptResult::Delivered, now_ms + source.0.state.delay_ms).is_some() {}
+        }
+        let (plan, mut wanted) = (source.planned(Overdue::Skip, now_ms), source.clone().runs(now_ms));
+        let Some(task) = &plan.task else {
+            prop_assert_eq!(wanted, [0_u64; 0], "only a task without runs is left out");
+            return Ok(());
+        };
+        let copy = imported(task, now_ms).expect("whatever is exported can be imported");
+        prop_assert_eq!(&copy.0.task.id, &source.0.task.id);
+        prop_assert_eq!(copy.0.state.pause.is_some(), source.0.state.pause.is_some());
+        let is_periodic = |task: &Alone| task.0.task.definition.schedule.is_periodic();
+        if is_periodic(&copy) == is_periodic(&source) {
+            prop_assert_eq!(content(&copy), content(&source));
+        } else {
+            prop_assert_eq!(content(&copy).callback, content(&source).callback);
+        }
+        let delay_ms = source.0.state.delay_ms;
+        let mut runs = copy.runs(now_ms);
+        match plan.losses[..] {
+            // Both run as soon as they are resumed.
+            [] if !is_periodic(&source) => {
+                for at_ms in wanted.iter_mut().chain(&mut runs) {
+                    *at_ms = now_ms.max(*at_ms - delay_ms);
+                }
+            }
+            [] => {}
+            [Loss::DisplacedRun] => {
+                prop_assert!(source.0.state.moved_from_ms <= now_ms || source.0.state.next_due_ms < Some(source.0.state.moved_from_ms));
+                if wanted.len() > 1 {
+                    wanted.remove(1);
+                }
+                runs.truncate(wanted.len());
+            }
+            _ => prop_assert!(false, "{:?}", plan.losses),
+        }
+        prop_assert_eq!(runs, wanted);
+    }
+}
+
+fn created(schedule: &str) -> Alone {
+    let json = format!(r#"{{"id":"t",{schedule},"callback":{{"url":"http://h/"}}}}"#);
+    Alone::create(&json, "default", START_MS).expect("valid")
+}
+
+/// The runs of the copy; `None` if it is refused because its instant has passed.
+fn runs_after_import(source: &Alone, overdue: Overdue, now_ms: u64) -> Option<Vec<u64>> {
+    match imported(&source.planned(overdue, now_ms).task.expect("it has a run"), now_ms) {
+        Err(Rejection::Past { .. }) => None,
+        copy => Some(copy.expect("valid").runs(now_ms)),
+    }
+}
+
+#[test]
+fn an_overdue_one_shot_fires_at_once_if_that_is_wanted_and_its_grace_allows() {
+    let source = created(r#""schedule":{"after":"1m"},"misfire":{"grace":"10m"}"#);
+    let (late_ms, too_late_ms) = (START_MS + 11 * MINUTE, START_MS + 12 * MINUTE);
+    assert_eq!(runs_after_import(&source, Overdue::Skip, late_ms), None);
+    assert_eq!(runs_after_import(&source, Overdue::Fire, late_ms), Some(vec![late_ms]));
+    assert_eq!(runs_after_import(&source, Overdue::Fire, too_late_ms), None);
+    assert_eq!(
+        runs_after_import(&source, Overdue::Fire, START_MS),
+        Some(vec![START_MS + MINUTE])
+    );
+}
+
+#[test]
+fn a_one_shot_that_waits_for_a_retry_is_overdue_and_does_not_count_down_again() {
+    let mut source = created(r#""schedule":{"after":"1h"}"#);
+    let now_ms = source
+        .fire(AttemptResult::Retry { at_ms: u64::MAX }, u64::MAX)
+        .expect("a run")
+        + MINUTE;
+    assert_eq!(runs_after_import(&source, Overdue::Skip, now_ms), None);
+    assert_eq!(runs_after_import(&source, Overdue::Fire, now_ms), Some(vec![now_ms]));
+    assert_eq!(source.planned(Overdue::Fire, now_ms).losses, []);
+}
+
+#[test]
+fn a_one_shot_that_has_fired_is_not_imported_for_an_open_manual_run() {
+    let mut source = created(r#""schedule":{"after":"1h"}"#);
+    let now_ms = source.fire(AttemptResult::Delivered, u64::MAX).expect("a run") + MINUTE;
+    source.act(Intent::Run, now_ms).expect("allowed");
+    let plan = source.planned(Overdue::Fire, now_ms);
+    assert_eq!((plan.task, plan.losses), (None, vec![Loss::OpenRuns]));
+}
+
+#[test]
+fn open_and_missed_runs_of_a_periodic_task_are_named() {
+    let mut source = created(r#""schedule":{"every":"1h"}"#);
+    let now_ms = source
+        .fire(AttemptResult::Retry { at_ms: u64::MAX }, u64::MAX)
+        .expect("a run");
+    assert_eq!(source.planned(Overdue::Skip, now_ms).losses, [Loss::OpenRuns]);
+    let losses = source.planned(Overdue::Skip, now_ms + 61 * MINUTE).losses;
+    assert_eq!(losses, [Loss::OpenRuns, Loss::MissedRun]);
+}
+
+#[test]
+fn an_anchor_that_is_rounded_waits_for_the_second_release() {
+    use crate::core::release::{FIRST, SECOND};
+    for (schedule, release, due_ms) in [
+        (r#"{"every":"1h","anchor":"2027-01-01T00:00:01.5Z"}"#, FIRST, 1_500),
+        (
+            r#"{"any":[{"every":"1h","anchor":"2027-01-01T00:00:01.5Z"}]}"#,
+            SECOND,
+            1_000,
+        ),
+        (
+            r#"{"any":[{"every":"1h","anchor":"2027-01-01T00:00:01Z"}]}"#,
+            FIRST,
+            1_000,
+        ),
+    ] {
+        let TaskView { task, state } = created(&format!(r#""schedule":{schedule}"#)).0;
+        let since = stored::task_since(&stored::encode_task(&task));
+        assert_eq!(
+            (since, state.next_due_ms),
+            (release, Some(START_MS + due_ms)),
+            "{schedule}"
+        );
+    }
+}

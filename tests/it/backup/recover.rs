@@ -1,0 +1,143 @@
+//! `xcron recover` on a node that holds only some groups.
+
+use std::fs;
+
+use hyper::Method;
+use serde_json::json;
+
+use super::get;
+use crate::flows::call;
+use crate::harness::cluster::Cluster;
+use crate::harness::command::ends;
+use crate::harness::eventually;
+use crate::harness::node::Place;
+use crate::harness::sink::Sink;
+
+const NODES: usize = 4;
+const TASKS: usize = 60;
+
+/// Half of the tasks are periodic; the others are overdue, in a paused flow.
+async fn fill(cluster: &Cluster, url: &str) {
+    let mut client = cluster.client(0);
+    call(&mut client, Method::POST, "/v1/flows/held/pause", json!({})).await;
+    call(&mut client, Method::PUT, "/v1/namespaces/shop", json!({"pending": 9})).await;
+    call(
+        &mut client,
+        Method::POST,
+        "/v1/tokens",
+        json!({"name": "a", "scope": "read"}),
+    )
+    .await;
+    for index in 0..NODES {
+        let mut client = cluster.client(index);
+        eventually("it knows the pause", async || {
+            get(&mut client, "/v1/flows/held").await["paused"].as_object().map(drop)
+        })
+        .await;
+    }
+    for number in 0..TASKS {
+        let schedule = if number % 2 == 0 {
+            json!({"after": "0s"})
+        } else {
+            json!({"every": "1d"})
+        };
+        let task = json!({"schedule": schedule, "flow": "held", "callback": {"url": url}});
+        call(&mut client, Method::PUT, &format!("/v1/tasks/t{number}"), task).await;
+    }
+    eventually("every replica has all", async || {
+        let status = get(&mut client, "/v1/cluster").await;
+        status["groups"]
+            .as_array()?
+            .iter()
+            .all(|group| group["lag"] == 0)
+            .then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recover_names_what_its_node_lacks_and_its_advice_brings_it_back() {
+    let (mut cluster, sink, place) = (Cluster::start(NODES).await, Sink::start().await, Place::new());
+    fill(&cluster, &sink.url("/ok/x")).await;
+    let view = cluster.view(0).await.expect("it serves");
+    let voters = &view.directory.as_ref().expect("there is one").voters;
+    let lacks = |api: &_| !voters.contains(&view.node_at(*api).expect("a member").id);
+    let survivor = cluster.apis().iter().position(lacks).expect("three of four have it");
+    cluster.kill_all();
+    let recover = format!("recover --as-sole-voter --data {}", cluster.data(survivor).display());
+    ends(&recover, 1, "Tasks of paused flows fire");
+    let told = ends(
+        &format!("{recover} --yes --hold-firing"),
+        0,
+        "MISSING: all API tokens, flows",
+    );
+    assert!(told.contains("MISSING: all tasks of"), "{told}");
+    let advice = told
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("xcron ")?.split_once(" | xcron "));
+    let (export, import) = advice.expect("a command line");
+    cluster.spawn(survivor);
+    cluster.ready(survivor).await;
+    let (api, file) = (cluster.apis()[survivor], place.path("export.ndjson"));
+    let others: Vec<usize> = (0..NODES).filter(|index| *index != survivor).collect();
+    for &other in &others {
+        let lines = ends(
+            &export.replace("DIR", &cluster.data(other).display().to_string()),
+            0,
+            "tokens (1)",
+        );
+        fs::write(&file, lines).expect("writable");
+        ends(
+            &format!("{import} {} --api {api}", file.display()),
+            0,
+            "2 of 2 flows and quotas",
+        );
+    }
+    assert_eq!(
+        ends(&format!("export --api {api}"), 0, "paused: 1").lines().count(),
+        TASKS
+    );
+    // The hold is an entry of the log, so a node that joins has it too.
+    cluster.wipe(others[0]);
+    cluster.spawn(others[0]);
+    cluster.ready(others[0]).await;
+    let mut client = cluster.client(others[0]);
+    eventually("it holds", async || {
+        (client.count("xcron_firing_held").await == 1).then_some(())
+    })
+    .await;
+    assert_eq!(get(&mut client, "/v1/namespaces/shop").await["quota"]["pending"], 9);
+    assert_eq!(sink.count(), 0);
+    let mut client = cluster.client(survivor);
+    call(&mut client, Method::POST, "/v1/cluster/resume-firing", json!({})).await;
+    call(&mut client, Method::POST, "/v1/flows/held/resume", json!({})).await;
+    for number in (0..TASKS).step_by(2) {
+        sink.wait_for(&format!("t{number}"), 1).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_the_directory_keeps_it_and_can_hold_firing() {
+    let place = Place::new();
+    let node = place.node().set("groups", 1).start().await;
+    call(
+        &mut node.client(),
+        Method::POST,
+        "/v1/tokens",
+        json!({"name": "kept", "scope": "read"}),
+    )
+    .await;
+    node.kill();
+    let recover = format!(
+        "recover --as-sole-voter --yes --hold-firing --data {}",
+        place.data().display()
+    );
+    assert!(!ends(&recover, 0, "resume-firing").contains("MISSING"));
+    let node = place.node().set("groups", 1).start().await;
+    let mut client = node.client();
+    eventually("it holds", async || {
+        (client.count("xcron_firing_held").await == 1).then_some(())
+    })
+    .await;
+    assert_eq!(get(&mut client, "/v1/tokens").await["tokens"][0]["name"], "kept");
+}
