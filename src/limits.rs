@@ -43,6 +43,8 @@ pub const BATCH_ITEM_BYTES_MAX: usize = 128 << 10;
 /// Most items of one request that are done at the same time, and their bytes.
 pub const BATCH_ITEMS_AT_ONCE: usize = 1_000;
 pub const BATCH_BYTES_AT_ONCE: usize = 1 << 20;
+/// Removed or replaced rows that one scan steps over, before it tells its caller where to continue. This takes about a millisecond.
+pub const SCAN_SKIPPED_ROWS_MAX: usize = 4_096;
 /// Operations on many tasks that run on a node at the same time, and those that it can show.
 pub const OPERATIONS_RUNNING_MAX: usize = 8;
 pub const OPERATIONS_KEPT: usize = 100;

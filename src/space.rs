@@ -10,7 +10,7 @@ use std::fmt::Debug;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::blocking::Blocking;
@@ -101,9 +101,9 @@ fn reserve_bytes(total_bytes: u64) -> u64 {
     RESERVE_BYTES.min(total_bytes / RESERVE_PART).max(RESERVE_BYTES_MIN)
 }
 
-/// The current level of free space. A cheap handle.
+/// The current level of free space, and the free bytes above the reserve. A cheap handle.
 #[derive(Clone, Debug, Default)]
-pub struct Space(Arc<AtomicU8>);
+pub struct Space(Arc<AtomicU8>, Arc<AtomicU64>);
 
 impl Space {
     /// Whether creates and updates may be accepted.
@@ -114,6 +114,11 @@ impl Space {
     /// Whether disk space is low.
     pub fn is_short(&self) -> bool {
         self.level() > Level::Ample
+    }
+
+    /// The free bytes above the reserve.
+    pub fn spare_bytes(&self) -> u64 {
+        self.1.load(Ordering::SeqCst)
     }
 
     fn level(&self) -> Level {
@@ -132,6 +137,8 @@ impl Space {
         let reserve_bytes = reserve_bytes(room.total_bytes) + merge_bytes;
         let level = Level::of(room, reserve_bytes, before);
         self.0.store(level as u8, Ordering::SeqCst);
+        self.1
+            .store(room.free_bytes.saturating_sub(reserve_bytes), Ordering::SeqCst);
         if level == before {
             return;
         }

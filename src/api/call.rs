@@ -149,6 +149,11 @@ pub(super) async fn give_way(api: &ApiState, items: usize) {
     }
 }
 
+/// Waits for `pause`, but leaves half of the request's time limit for its work.
+pub(super) async fn slowed_down(limit: Option<Duration>, pause: impl Future<Output = ()>) {
+    within(limit.map(|limit| limit / 2), pause).await;
+}
+
 /// Sends a write to its group. `key` is the client's idempotency key.
 pub(super) async fn write(
     api: &ApiState,
@@ -164,10 +169,13 @@ pub(super) async fn write(
         received_ms: api.clock.wall_ms(),
         intent,
     };
-    if matches!(request.intent, Intent::Create(_)) {
-        give_way(api, ITEMS_PER_CREATE).await;
-    }
-    let written = within(limit, api.tasks.write(request)).await;
+    let write = async {
+        if matches!(request.intent, Intent::Create(_)) {
+            slowed_down(limit, give_way(api, ITEMS_PER_CREATE)).await;
+        }
+        api.tasks.write(request).await
+    };
+    let written = within(limit, write).await;
     let written = written.ok_or_else(|| {
         let what = format!("whether the task was {} is not known", words.done);
         timed_out(limit, &what, &words.if_unknown)

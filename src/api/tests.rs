@@ -130,6 +130,8 @@ pub(super) struct FakeTasks {
     pub(super) pages: Vec<Vec<TaskView>>,
     /// Never answer.
     pub(super) silent: bool,
+    /// The pause for each item of a batch.
+    pub(super) pause: Duration,
     /// Panic in the handler.
     pub(super) broken: bool,
     pub(super) seen: Arc<Seen>,
@@ -177,6 +179,10 @@ impl Tasks for FakeTasks {
 
     fn write_all<'r>(&'r self, requests: &'r [Write]) -> BoxFuture<'r, Vec<CallResult<Written>>> {
         Box::pin(join_all(requests.iter().map(|request| self.write(request.clone()))))
+    }
+
+    fn pause_per_write(&self) -> Duration {
+        self.pause
     }
 
     fn read(&self, id: TaskId, consistency: Consistency) -> BoxFuture<'_, CallResult<TaskView>> {

@@ -140,6 +140,7 @@ impl<'v, V: View> Batch<'v, V> {
             Op::Settle(settle) => self.settle(settle),
             Op::Reschedule(moved) => self.reschedule(moved),
             Op::Expire { key, at_ms } => self.expire(*key, *at_ms),
+            Op::Trim { key, first } => self.trim(*key, *first),
             Op::Pause(pause) => self.pause(pause),
             Op::Resume(resume) => self.resume(resume),
             Op::Run(run) => self.run(run),

@@ -15,7 +15,7 @@ pub use entry::{EncodedOps, decode, join};
 pub use fire::{AttemptResult, Claim, FireRef, Reschedule, Settle, Skipped};
 
 use crate::core::directory::Edit;
-use crate::core::release::FIRST;
+use crate::core::release::{FIRST, SECOND};
 use crate::core::stored::{self, raw_cow};
 use crate::core::target::Target;
 use crate::core::task::{FireKey, TaskState};
@@ -66,6 +66,11 @@ pub enum Op<'a> {
     ReplaceDelayed(#[serde(borrow)] Replace<'a>, u64),
     #[serde(borrow)]
     Amend(Amend<'a>),
+    /// Removes the pages of a task's history whose numbers are below `first`, because a disk is nearly full.
+    Trim {
+        key: TaskKey,
+        first: u32,
+    },
 }
 
 impl<'a> Op<'a> {
@@ -109,6 +114,7 @@ impl<'a> Op<'a> {
             | Self::Touch(_)
             | Self::Backfill(_)
             | Self::Redrive(_)
+            | Self::Trim { .. }
             | Self::Edit(_) => None,
         }
     }
@@ -137,6 +143,7 @@ pub fn needs(op: &Op<'_>) -> u16 {
         | Op::Amend(_)
         | Op::CreateDelayed(..)
         | Op::ReplaceDelayed(..) => FIRST,
+        Op::Trim { .. } => SECOND,
     };
     op.task().map_or(own, |task| own.max(stored::task_since(task)))
 }

@@ -12,10 +12,10 @@ use crate::events::Event;
 use crate::failure::Failure;
 use crate::fire::dispatch::{Dispatcher, Queued};
 use crate::fire::metrics::Metrics;
-use crate::fire::window::{Next, Ticket, Window};
+use crate::fire::window::{Next, Refill, Ticket, Window};
 use crate::fire::windows::Windows;
 use crate::raft::{Group, Leadership};
-use crate::store::StoreError;
+use crate::store::{Due, GroupStore, StoreError};
 use crate::trusted_clock::TrustedClock;
 
 /// Most entries that are taken from the window at once.
@@ -199,17 +199,17 @@ impl GroupFiring {
             is_short.then(|| window.begin_refill(now_ms + self.window_ms)).flatten()
         });
         let refill = begun.flatten();
-        if let Some(refill) = refill {
+        if let Some(mut refill) = refill {
             let began = self.clock.monotonic();
-            let found = store.dues(refill.from, refill.to_ms, refill.limit)?;
+            let found = scan(store, &mut refill)?;
             self.metrics
                 .refill
                 .observe(self.clock.monotonic().saturating_sub(began));
             shared.with(|window| window.end_refill(refill, found.into_iter()));
         }
         let lanes = shared.with(Window::begin_lanes).flatten();
-        if let Some(lanes) = lanes {
-            let found = store.dues(lanes.from, lanes.to_ms, lanes.limit)?;
+        if let Some(mut lanes) = lanes {
+            let found = scan(store, &mut lanes)?;
             shared.with(|window| window.end_lanes(lanes, &found));
         }
         Ok(refill.is_some() || lanes.is_some())
@@ -281,4 +281,10 @@ impl GroupFiring {
             self.dispatcher.pace().note_lag(now.saturating_sub(planned), now);
         }
     }
+}
+
+fn scan(store: &GroupStore, part: &mut Refill) -> Result<Vec<Due>, StoreError> {
+    let scanned = store.dues_bounded(part.from, part.to_ms, part.limit)?;
+    part.stopped_at = scanned.stopped_at;
+    Ok(scanned.found)
 }

@@ -109,8 +109,7 @@ impl Scrub {
     async fn look(&self, group: &Group, round: &mut Round, now_ms: u64) -> Result<u64, StoreError> {
         let Ok(from) = &round.next else { return Ok(0) };
         let store = group.store();
-        let states = store.states(from, BATCH_TASKS)?;
-        let last = states.last().map(|(row, ..)| [row, &[0][..]].concat());
+        let (states, next) = store.states(from, BATCH_TASKS)?;
         let mut ops = Vec::new();
         for (_, key, state) in &states {
             // Only future due times can be wrong here, so most tasks need not be read.
@@ -130,9 +129,7 @@ impl Scrub {
                 })
             }));
         }
-        round.next = last
-            .filter(|_| states.len() == BATCH_TASKS)
-            .ok_or_else(|| self.clock.monotonic());
+        round.next = next.ok_or_else(|| self.clock.monotonic());
         let replies = join_all(ops.iter().map(|op| group.propose_waiting(op))).await;
         // A correction that was not recorded is found by the next check.
         Ok(replies.iter().filter(|reply| matches!(reply, Ok(Reply::Done))).count() as u64)

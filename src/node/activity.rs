@@ -56,16 +56,16 @@ pub(super) fn count_ahead(group: &Group, now_ms: u64, rows_max: usize, counts: &
     let ends_ms = AHEAD_SECS.map(|secs| now_ms + secs * 1_000);
     let [.., last_ms] = ends_ms;
     // A group that cannot be read stops the node by itself.
-    let rows = group
+    let scanned = group
         .store()
-        .dues((now_ms, TaskKey([0; 16])), last_ms, rows_max)
-        .unwrap_or_default();
+        .dues_bounded((now_ms, TaskKey([0; 16])), last_ms, rows_max);
+    let (rows, stopped_at) = scanned.map(|dues| (dues.found, dues.stopped_at)).unwrap_or_default();
     for (count, end_ms) in counts.iter_mut().zip(ends_ms) {
         let within = &rows[..rows.partition_point(|(at_ms, ..)| *at_ms < end_ms)];
         count.tasks += within
             .iter()
             .filter(|(.., entry)| entry.kind == TimerKind::Fire)
             .count() as u64;
-        count.has_more |= within.len() == rows_max;
+        count.has_more |= within.len() == rows_max || stopped_at.is_some_and(|(at_ms, _)| at_ms < end_ms);
     }
 }

@@ -22,7 +22,7 @@ use crate::node::error::NodeError;
 use crate::node::flows::Homes;
 use crate::node::found;
 use crate::node::memory::Memory;
-use crate::node::room::watch_disk;
+use crate::node::room::{trim, watch_disk};
 use crate::node::time::{trusted_clock, watch_time};
 use crate::node::world::World;
 use crate::peer::{Call, NoPeers};
@@ -52,6 +52,7 @@ impl Node {
         let mut watches = std::mem::take(&mut world.loops);
         let space = watch_disk(&world, &failure, &mut watches);
         shorten_logs(&groups, space.clone(), &mut watches);
+        watches.spawn(trim::trim_history(&groups, &space, &world.view, &failure));
         let replicas = replicas(&config, &world, &groups, space.clone(), &trusted_clock);
         let router = Arc::new(router(&world, &replicas, &call, &trusted_clock));
         let directory = follow_directory(&world, &router, &replicas, &dispatcher, &mut watches);

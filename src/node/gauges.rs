@@ -81,7 +81,8 @@ impl GaugeSources {
                 .with_facet(Facet::Paused, &[], AHEAD_ROWS_MAX / led.len())
                 .ok()?
         };
-        fire.tasks_paused.set(led.iter().filter_map(paused).flatten().count());
+        fire.tasks_paused
+            .set(led.iter().filter_map(paused).flat_map(|paused| paused.found).count());
         let mut ahead = <[DueCount; 3]>::default();
         for group in &led {
             count_ahead(group, now_ms, AHEAD_ROWS_MAX / led.len(), &mut ahead);

@@ -144,9 +144,9 @@ impl Watched {
     fn add(&self, sum: Unserved, group: &Group, now_ms: u64) -> Unserved {
         let store = group.store();
         let from = (store.low_water_ms(), TaskKey([0; 16]));
-        match store.dues(from, now_ms.saturating_add(1), OVERDUE_COUNTED_MAX) {
+        match store.dues_bounded(from, now_ms.saturating_add(1), OVERDUE_COUNTED_MAX) {
             Ok(dues) => {
-                let fires = dues.iter().filter(|(.., entry)| entry.kind != TimerKind::Expire);
+                let fires = dues.found.iter().filter(|(.., entry)| entry.kind != TimerKind::Expire);
                 let oldest_ms = fires.clone().map(|(at_ms, ..)| *at_ms).min();
                 Unserved {
                     oldest_ms: sum.oldest_ms.into_iter().chain(oldest_ms).min(),

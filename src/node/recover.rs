@@ -105,7 +105,7 @@ impl Offline {
         let Some(identity) = data.stored()? else {
             return Err(never_used(path));
         };
-        let kv = FjallKv::open(&data.state(), config.store.cache_bytes, config.files.tables)?;
+        let kv = FjallKv::open_to_salvage(&data.state(), config.store.cache_bytes, config.files.tables)?;
         Ok(Self {
             data,
             identity,

@@ -1,6 +1,6 @@
 //! Watches the disk: its free space, whether the store can still write, and the space of deleted rows.
 //!
-//! fjall rewrites its tables only while it is written to, so on an idle node deletes free no space. If there is little space,
+//! The store merges many removed rows away by itself, within the space above the reserve. If there is little space,
 //! this file asks the store to rewrite its tables after the deletes have ended, at most every five minutes. Started by
 //! `assemble.rs`.
 
@@ -13,6 +13,8 @@ use crate::failure::Failure;
 use crate::node::World;
 use crate::space::{Disk, Space};
 use crate::store::Kv;
+
+pub(super) mod trim;
 
 /// How often the store is checked.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -75,6 +77,7 @@ pub(super) fn watch_disk<P>(world: &World<P>, failure: &Failure, loops: &mut Joi
             if let Err(error) = kv.check() {
                 return failure.report(error.to_string());
             }
+            kv.tidy(short.spare_bytes());
             if reclaim.is_due(kv.removed(), short.is_short()) {
                 let (kv, disk) = (kv.clone(), disk.clone());
                 // This may take long, so the loop does not wait for it.

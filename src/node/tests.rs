@@ -1,5 +1,6 @@
 //! A node without its API: the whole path from a create to its callback, on a real disk and with simulated targets.
 
+mod bounds;
 mod clock;
 mod disk;
 mod names;

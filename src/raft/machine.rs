@@ -18,6 +18,7 @@ use crate::id::GroupId;
 use crate::raft::error::{StartError, refused};
 use crate::raft::proposal::Proposal;
 use crate::raft::records::{self, AppliedPosition, Content, EntryRecord, LogId};
+use crate::store::kv::lock_unless_stalled;
 use crate::store::{BackupView, GroupMeta, GroupStore, Snapshot, StoreError};
 use crate::wal::Wal;
 
@@ -207,9 +208,9 @@ impl Machine {
         blocking.run(close).await;
     }
 
-    /// A view of the data, and its last entry. `None` if the data is not consistent. Blocks.
+    /// A view of the data, and its last entry. `None` if the data is not consistent, or a batch waits for a stalled store. Blocks.
     pub fn snapshot(&self) -> Option<(Snapshot, LogId)> {
-        let _writing = self.writing.lock();
+        let _writing = lock_unless_stalled(&self.writing, self.store.kv().as_ref())?;
         let current = self.current.borrow().clone();
         current
             .is_open
@@ -218,7 +219,7 @@ impl Machine {
 
     /// The same for a backup.
     pub fn backup_view(&self) -> Option<BackupView> {
-        let _writing = self.writing.lock();
+        let _writing = lock_unless_stalled(&self.writing, self.store.kv().as_ref())?;
         let Current {
             position,
             state,

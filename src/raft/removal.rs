@@ -39,7 +39,8 @@ impl Groups {
             tokio::time::sleep(INSTALL_POLL_INTERVAL).await;
         }
         group.machine().close(&self.parts().blocking).await;
-        group.store().close();
+        let store = group.store().clone();
+        self.parts().blocking.run(move || store.close()).await;
         let done = if is_removal_confirmed {
             self.inbox().forget(id);
             promise::begin(self.parts(), id, &group.with(|replica| replica.log().clone())).await

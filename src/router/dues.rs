@@ -9,7 +9,7 @@ use crate::core::target::Target;
 use crate::core::task::{Outcome, TaskView};
 use crate::id::{GroupId, TaskId, TaskKey};
 use crate::router::refusal::Refusal;
-use crate::store::GroupStore;
+use crate::store::{GroupStore, Scanned};
 
 /// Entries of a group's due index that are read at once.
 const SCAN_ROWS: usize = 256;
@@ -74,6 +74,10 @@ impl DueCursor {
         Self { at_ms, key }
     }
 
+    fn of((at_ms, key): (u64, TaskKey)) -> Self {
+        Self { at_ms, key }
+    }
+
     /// The next position.
     fn following(self) -> Self {
         match u128::from_be_bytes(self.key.0).checked_add(1) {
@@ -94,9 +98,9 @@ impl Dues {
         for scan in 0..SCANS_MAX {
             // Every group is asked, and for a short list the first few entries are usually enough.
             let wanted = if scan == 0 { limit.min(SCAN_ROWS) + 1 } else { SCAN_ROWS };
-            let rows = store.dues((from.at_ms, from.key), before_ms, wanted)?;
-            let is_last = rows.len() < wanted;
-            for (at_ms, key, entry) in rows {
+            let Scanned { found, stopped_at } = store.dues_bounded((from.at_ms, from.key), before_ms, wanted)?;
+            let is_last = found.len() < wanted;
+            for (at_ms, key, entry) in found {
                 let at = DueCursor { at_ms, key };
                 if dues.len() == limit {
                     let known_to = Some(at);
@@ -108,7 +112,8 @@ impl Dues {
                 }
             }
             if is_last {
-                return Ok(Self { dues, known_to: None });
+                let known_to = stopped_at.map(DueCursor::of);
+                return Ok(Self { dues, known_to });
             }
         }
         let known_to = Some(from);
@@ -123,8 +128,8 @@ impl Dues {
         limit: usize,
     ) -> Result<Self, Refusal> {
         let rows = store.failed_fires((from.at_ms, from.key), before_ms, limit + 1)?;
-        let mut dues: Vec<_> = rows.into_iter().map(|(at_ms, key)| DueCursor { at_ms, key }).collect();
-        let known_to = dues.get(limit).copied();
+        let mut dues: Vec<_> = rows.found.into_iter().map(DueCursor::of).collect();
+        let known_to = dues.get(limit).copied().or(rows.stopped_at.map(DueCursor::of));
         dues.truncate(limit);
         Ok(Self { dues, known_to })
     }

@@ -24,12 +24,14 @@ pub struct Outlook {
 /// Counts the fires of a group in the day that begins at `from_ms`.
 pub(super) async fn count(store: &GroupStore, from_ms: u64) -> Result<Forecast, Refusal> {
     let mut day = DayCount::new(from_ms);
+    let mut from = day.next();
     loop {
-        let entries = store.dues(day.next(), day.end_ms(), SCAN_ROWS)?;
-        if entries.is_empty() {
+        let entries = store.dues_bounded(from, day.end_ms(), SCAN_ROWS)?;
+        if entries.found.is_empty() && entries.stopped_at.is_none() {
             break;
         }
-        day.take(&entries);
+        day.take(&entries.found);
+        from = day.next().max(entries.stopped_at.unwrap_or(from));
         // The count may take a tenth of a second.
         tokio::task::yield_now().await;
     }

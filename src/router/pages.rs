@@ -15,7 +15,7 @@ use crate::limits::{
 use crate::raft::Group;
 use crate::router::read::look_up;
 use crate::router::refusal::Refusal;
-use crate::store::key;
+use crate::store::{Indexed, key};
 
 /// Most rows that are read for a page: this takes some milliseconds.
 const PAGE_ROWS_MAX: usize = 256;
@@ -149,26 +149,26 @@ impl Rows {
 
     /// Reads the tasks of the group with a facet. From the index, unless most tasks have this facet.
     pub(super) fn find(group: &Group, facet: Facet, from: &[u8]) -> Result<Self, Refusal> {
-        let Some(keys) = group.store().with_facet(facet, from, PAGE_ROWS_MAX)? else {
+        let Some(indexed) = group.store().with_facet(facet, from, PAGE_ROWS_MAX)? else {
             let has = |state: &TaskState| facets_of(state).any(|own| own == facet);
             return Self::walk(group, from, WALKED_ROWS_MAX, has);
         };
-        let row = |key: TaskKey| (key::task(key).to_vec(), key);
-        Self::found(group, &keys.into_iter().map(row).collect::<Vec<_>>())
+        Self::found(group, indexed)
     }
 
     /// Reads the tasks of the group whose ids begin with `start` (`core::facet::id_text`), from the index.
     pub(super) fn with_ids(group: &Group, start: &str, from: &[u8]) -> Result<Self, Refusal> {
-        Self::found(group, &group.store().with_ids(start, from, PAGE_ROWS_MAX)?)
+        Self::found(group, group.store().with_ids(start, from, PAGE_ROWS_MAX)?)
     }
 
     /// Reads the tasks of these rows of an index.
-    fn found(group: &Group, rows: &[(Vec<u8>, TaskKey)]) -> Result<Self, Refusal> {
+    fn found(group: &Group, indexed: Indexed) -> Result<Self, Refusal> {
+        let rows = indexed.found;
         let keys: Vec<TaskKey> = rows.iter().map(|(_, key)| *key).collect();
         let (tasks, read) = read_tasks(group, &keys)?;
         let next = match rows.get(read) {
             Some((unread, _)) => Some(unread.clone()),
-            None if rows.len() < PAGE_ROWS_MAX => None,
+            None if rows.len() < PAGE_ROWS_MAX => indexed.stopped_at,
             None => rows.last().map(|(last, _)| after(last)),
         };
         Ok(Self { tasks, next })
@@ -181,9 +181,7 @@ impl Rows {
         rows_max: usize,
         is_wanted: impl Fn(&TaskState) -> bool,
     ) -> Result<Self, Refusal> {
-        let states = group.store().states(from, rows_max)?;
-        let last = states.last().filter(|_| states.len() == rows_max);
-        let next = last.map(|(row, ..)| after(row));
+        let (states, next) = group.store().states(from, rows_max)?;
         let (mut tasks, mut bytes) = (Vec::new(), 0);
         for (row, key, state) in states {
             if bytes >= PAGE_BYTES || tasks.len() >= PAGE_ROWS_MAX {

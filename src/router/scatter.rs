@@ -16,6 +16,9 @@ use crate::router::{DueCursor, Failed, FailedFire, Failures, Missing, NotDone, O
 /// Groups that are asked at the same time.
 const GROUPS_AT_ONCE: usize = 64;
 
+/// How often all groups are asked for one page that would be empty.
+const ROUNDS_MAX: usize = 8;
+
 /// Groups that count their fires at the same time.
 const COUNTS_AT_ONCE: usize = 8;
 
@@ -36,13 +39,13 @@ struct Timeline {
 impl Router {
     /// Up to `limit` tasks whose next due times are from `from` on and before `before_ms`.
     pub(super) async fn next_dues(&self, from: DueCursor, before_ms: u64, limit: usize) -> Upcoming {
-        let call = |group| GroupCall::Dues {
+        let call = |group, from| GroupCall::Dues {
             group,
             from,
             before_ms,
             limit,
         };
-        let mut all = self.timeline(limit, call).await;
+        let mut all = self.timeline(from, limit, call).await;
         let is_due = |due: &DueCursor, view: &TaskView| view.state.next_start_ms() == Some(due.at_ms);
         let tasks = all
             .places
@@ -57,13 +60,13 @@ impl Router {
 
     /// The fires that have failed from `from` on and before `before_ms`: those of the first `limit` instants.
     pub(super) async fn failures(&self, from: DueCursor, before_ms: u64, limit: usize) -> Failures {
-        let call = |group| GroupCall::Failures {
+        let call = |group, from| GroupCall::Failures {
             group,
             from,
             before_ms,
             limit,
         };
-        let all = self.timeline(limit, call).await;
+        let all = self.timeline(from, limit, call).await;
         let mut fires = Vec::new();
         for place in &all.places {
             let Some(TaskView { task, state }) = all.found.get(&place.key) else {
@@ -84,15 +87,37 @@ impl Router {
         }
     }
 
-    /// Merges what all groups answer to `call`, and reads the tasks.
-    async fn timeline(&self, limit: usize, call: impl Fn(GroupId) -> GroupCall) -> Timeline {
-        let of_all = self.groups().count().iter().map(|group| (group, call(group)));
-        let Gathered { replies, mut missing } = self.scatter(of_all.collect()).await;
-        let dues = replies.into_iter().filter_map(|(_, reply)| match reply {
-            GroupReply::Dues(dues) => Some(dues),
-            _ => None,
-        });
-        let (mut places, next) = merge(dues.collect::<Vec<Dues>>(), limit);
+    /// Merges what all groups answer to `call`. Asks again while they have only stepped over removed entries.
+    async fn places(
+        &self,
+        mut from: DueCursor,
+        limit: usize,
+        call: impl Fn(GroupId, DueCursor) -> GroupCall,
+    ) -> (Vec<DueCursor>, Option<DueCursor>, Vec<Missing>) {
+        for _ in 0..ROUNDS_MAX {
+            let of_all = self.groups().count().iter().map(|group| (group, call(group, from)));
+            let Gathered { replies, missing } = self.scatter(of_all.collect()).await;
+            let dues = replies.into_iter().filter_map(|(_, reply)| match reply {
+                GroupReply::Dues(dues) => Some(dues),
+                _ => None,
+            });
+            match merge(dues.collect::<Vec<Dues>>(), limit) {
+                (places, Some(next)) if places.is_empty() && missing.is_empty() => from = next,
+                (places, next) => return (places, next, missing),
+            }
+            tokio::task::yield_now().await;
+        }
+        (Vec::new(), Some(from), Vec::new())
+    }
+
+    /// Finds the places, and reads their tasks.
+    async fn timeline(
+        &self,
+        from: DueCursor,
+        limit: usize,
+        call: impl Fn(GroupId, DueCursor) -> GroupCall,
+    ) -> Timeline {
+        let (mut places, next, mut missing) = self.places(from, limit, call).await;
         let mut wanted: BTreeMap<GroupId, Vec<TaskKey>> = BTreeMap::new();
         for place in &places {
             let keys = wanted.entry(self.groups().group_of(place.key)).or_default();

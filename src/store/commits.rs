@@ -95,6 +95,11 @@ impl Commits {
     }
 }
 
+/// The number of a group's last commit, from its row in the table of states.
+pub(super) fn last(row: &[u8]) -> Option<u64> {
+    decode(row).ok().map(|(_, commits)| commits.0[Table::State as usize])
+}
+
 fn decode(row: &[u8]) -> Result<(GroupMeta, Commits), RecordError> {
     stored::decode(WHAT, META_V3, row)
 }

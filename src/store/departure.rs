@@ -37,11 +37,11 @@ pub fn load(kv: &dyn Kv, group: GroupId) -> Result<Option<Departure>, StoreError
 
 /// Stores the removal. It is on disk when this completes.
 pub async fn keep(kv: &dyn Kv, group: GroupId, departure: &Departure) -> Result<(), StoreError> {
-    kv.commit(vec![Write {
+    kv.commit_fact(Write {
         table: Table::State,
         key: key::fact(Fact::Departed, group).to_vec(),
         value: Some(stored::versioned(DEPARTURE_V1, departure)),
-    }])?;
+    })?;
     Ok(kv.persist().await?)
 }
 

@@ -7,6 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+
 use crate::core::apply::{FacetChange, IdChange};
 use crate::core::facet::Facet;
 use crate::id::TaskKey;
@@ -14,7 +16,12 @@ use crate::limits::TARGET_ROWS_MAX;
 use crate::store::error::StoreError;
 use crate::store::group::GroupStore;
 use crate::store::key::{self, Table};
-use crate::store::kv::Write;
+use crate::store::kv::{Row, Scanned, Write};
+
+/// Tasks that an index has, each with the text from which on it is found.
+pub type Indexed = Scanned<(Vec<u8>, TaskKey), Vec<u8>>;
+/// When a fire has failed, and its task.
+type FailedAt = (u64, TaskKey);
 
 /// Number of tasks in a group that have a facet. Only counted for targets, failed fires, and pending tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,37 +51,42 @@ impl FacetCount {
 impl GroupStore {
     pub fn facet_count(&self, facet: Facet) -> Result<FacetCount, StoreError> {
         let stored = self.kv().get(Table::Facet, &key::facet_count(self.group(), facet))?;
-        let decode = |bytes: bytes::Bytes| FacetCount::decode(&bytes).ok_or_else(|| self.torn());
+        let decode = |bytes: Bytes| FacetCount::decode(&bytes).ok_or_else(|| self.torn());
         Ok(stored.map(decode).transpose()?.unwrap_or_default())
     }
 
     /// Up to `limit` tasks with this facet, in the order of their states. `from` is the key of a state, from which on they are read.
     /// `None`: there are too many for the index, so all tasks must be read.
-    pub fn with_facet(&self, facet: Facet, from: &[u8], limit: usize) -> Result<Option<Vec<TaskKey>>, StoreError> {
-        let start = key::facet_start(self.group(), facet);
-        // Above the key of any state.
-        let (from, to) = ([&start[..], from].concat(), [&start[..], &[0xff; 3]].concat());
-        let rows = self.kv().scan(Table::Facet, &from, &to, limit)?;
+    pub fn with_facet(&self, facet: Facet, from: &[u8], limit: usize) -> Result<Option<Indexed>, StoreError> {
+        let (start, end) = self.facet_range(facet);
+        let rows = self
+            .kv()
+            .scan_bounded(Table::Facet, &[&start, from].concat(), &end, limit)?;
         // Asked after the scan: the rows may have been removed in the meantime.
         if self.facet_count(facet)?.is_common {
             return Ok(None);
         }
-        let parse = |(row, _): (bytes::Bytes, _)| key::parse_task(&row[start.len()..]).ok_or_else(|| self.torn());
-        rows.into_iter().map(parse).collect::<Result<_, _>>().map(Some)
+        let state_key = |row: Bytes| row.get(start.len()..).map(<[u8]>::to_vec);
+        let task = |(row, _): Row| state_key(row).and_then(|row| key::parse_task(&row).map(|key| (row, key)));
+        rows.parse(task, state_key).map(Some).ok_or_else(|| self.torn())
+    }
+
+    fn facet_range(&self, facet: Facet) -> (Vec<u8>, Vec<u8>) {
+        let start = key::facet_start(self.group(), facet);
+        // Above the key of any state.
+        (start.to_vec(), [&start[..], &[0xff; 3]].concat())
     }
 
     /// Up to `limit` tasks whose ids begin with `start` (`core::facet::id_text`), in order, each with its whole text. `from` is the text
     /// from which on they are read.
-    pub fn with_ids(&self, start: &str, from: &[u8], limit: usize) -> Result<Vec<(Vec<u8>, TaskKey)>, StoreError> {
+    pub fn with_ids(&self, start: &str, from: &[u8], limit: usize) -> Result<Indexed, StoreError> {
         let first = key::id_start(self.group(), start.as_bytes().max(from));
         // Above every character of an id.
         let end = [&key::id_start(self.group(), start.as_bytes())[..], &[0xff]].concat();
-        let rows = self.kv().scan(Table::Facet, &first, &end, limit)?;
-        let parse = |(row, _): (bytes::Bytes, _)| {
-            let (text, key) = key::parse_id(&row).ok_or_else(|| self.torn())?;
-            Ok((text.to_vec(), key))
-        };
-        rows.into_iter().map(parse).collect()
+        let rows = self.kv().scan_bounded(Table::Facet, &first, &end, limit)?;
+        let id = |row: Bytes| key::parse_id(&row).map(|(text, key)| (text.to_vec(), key));
+        let ids = rows.parse(|(row, _)| id(row), |row| Some(id(row)?.0));
+        ids.ok_or_else(|| self.torn())
     }
 
     /// The instants at which fires have failed, each with its task, from `from` on and before `to_ms`, at most `limit`.
@@ -83,12 +95,12 @@ impl GroupStore {
         from: (u64, TaskKey),
         to_ms: u64,
         limit: usize,
-    ) -> Result<Vec<(u64, TaskKey)>, StoreError> {
+    ) -> Result<Scanned<FailedAt, FailedAt>, StoreError> {
         let first = key::facet(self.group(), Facet::FailedAt(from.0), from.1);
         let end = key::facet_start(self.group(), Facet::FailedAt(to_ms));
-        let rows = self.kv().scan(Table::Facet, &first, &end, limit)?;
-        let parse = |(row, _): (bytes::Bytes, _)| key::parse_failed_at(&row).ok_or_else(|| self.torn());
-        rows.into_iter().map(parse).collect()
+        let rows = self.kv().scan_bounded(Table::Facet, &first, &end, limit)?;
+        let failed = |row: Bytes| key::parse_failed_at(&row);
+        rows.parse(|(row, _)| failed(row), failed).ok_or_else(|| self.torn())
     }
 
     /// The rows to write for the changes of a batch. `common` remembers the facets without rows. Called under the lock of all writers.
@@ -126,13 +138,12 @@ impl GroupStore {
                 continue;
             }
             if is_common {
-                let stored = self.with_facet(facet, &[], usize::MAX)?.unwrap_or_default();
-                writes.extend(stored.into_iter().map(|key| {
-                    self.facet_row(&FacetChange {
-                        facet,
-                        key,
-                        is_there: false,
-                    })
+                let (start, end) = self.facet_range(facet);
+                let stored = self.kv().scan(Table::Facet, &start, &end, usize::MAX)?;
+                writes.extend(stored.into_iter().map(|(key, _)| Write {
+                    table: Table::Facet,
+                    key: key.into(),
+                    value: None,
                 }));
             } else {
                 writes.extend(changes.iter().map(|change| self.facet_row(change)));

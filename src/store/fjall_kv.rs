@@ -11,13 +11,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::blocking::on_runtime;
+use crate::limits::SCAN_SKIPPED_ROWS_MAX;
 use crate::store::key::Table;
-use crate::store::kv::{Kv, KvError, ReadKv, Row, Write};
+use crate::store::kv::{Kv, KvError, ReadKv, Row, Scanned, Write};
 use contents::Contents;
 use errors::{damaged, refused};
-use memtable::RowKey;
+use memtable::{RowKey, Value};
+use tombstones::Watch;
 
 mod checkpoint;
 mod contents;
@@ -31,6 +34,9 @@ mod memtable;
 mod merger;
 mod open;
 mod runs;
+mod stamp;
+mod tombstones;
+mod verify;
 
 /// A table is only rewritten if its remaining rows take at most 1/n of the free disk space, where n is this number.
 const REWRITTEN_PART: u64 = 2;
@@ -44,6 +50,12 @@ const _: () = assert!(contents::UNMERGED_MAX + 4 <= MERGE_FILES as usize);
 /// The thread that opens the database. Its panics mean damage on disk, and are reported as an error instead.
 pub const OPENING_THREAD: &str = "xcron-open";
 
+/// Checks the files of a fjall database in `path`, whatever its tables are called, apart from its journals. Changes nothing. fjall itself
+/// deletes what a damaged list of files does not name, so this comes before it opens any directory.
+pub fn verify(path: &Path) -> Result<(), KvError> {
+    verify::check(path, verify::WHOLE_BYTES_MAX).map(drop)
+}
+
 /// A fjall database. Dropping it saves all commits, and waits for the merges that are running.
 pub struct FjallKv {
     contents: Arc<Contents>,
@@ -52,6 +64,7 @@ pub struct FjallKv {
     shares: &'static [&'static [Table]],
     /// See [`Kv::removed`].
     removed: AtomicU64,
+    tombstones: Mutex<[Watch; Table::ALL.len()]>,
 }
 
 impl std::fmt::Debug for FjallKv {
@@ -66,6 +79,20 @@ impl FjallKv {
     /// Opens or creates the database in `path`. At most `tables_open_max` table files are kept open. A memtable is as large as the
     /// cache, up to 64 MiB.
     pub fn open(path: &Path, cache_bytes: u64, tables_open_max: u32) -> Result<Self, KvError> {
+        Self::open_checking(path, cache_bytes, tables_open_max, verify::WHOLE_BYTES_MAX)
+    }
+
+    /// Opens a database to save what is readable: a damaged block fails only the reads that need it.
+    pub fn open_to_salvage(path: &Path, cache_bytes: u64, tables_open_max: u32) -> Result<Self, KvError> {
+        Self::open_checking(path, cache_bytes, tables_open_max, 0)
+    }
+
+    fn open_checking(
+        path: &Path,
+        cache_bytes: u64,
+        tables_open_max: u32,
+        whole_bytes_max: u64,
+    ) -> Result<Self, KvError> {
         let (shares, tables_open_max): (&[&[Table]], _) = if tables_open_max >= TABLES_OPEN_FOR_TWO_MERGES {
             (&merger::SHARES, tables_open_max - MERGE_FILES)
         } else {
@@ -74,12 +101,14 @@ impl FjallKv {
         // fjall panics on some kinds of damage. On a separate thread, a panic can be turned into an error.
         let owned = path.to_owned();
         let opening = spawn(path, OPENING_THREAD, move || {
-            open::open(&owned, cache_bytes, tables_open_max)
+            open::open(&owned, cache_bytes, tables_open_max, whole_bytes_max)
         })?;
         let inconsistent = "the store could not read its files, because they are inconsistent";
         let contents = Arc::new(opening.join().map_err(|_| damaged(path, &inconsistent))??);
+        let removed = Table::ALL.map(|table| contents.layers().count(table).tombstones);
         let mut kv = Self {
-            removed: AtomicU64::new(contents.layers().removals()),
+            removed: AtomicU64::new(removed.iter().sum()),
+            tombstones: Mutex::default(),
             contents,
             threads: Vec::new(),
             shares,
@@ -134,16 +163,27 @@ impl ReadKv for FjallKv {
     }
 
     fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, KvError> {
-        self.contents.scan(table, from, to, limit)
+        Ok(self.contents.scan(table, (from, to), (limit, usize::MAX))?.found)
     }
+
+    fn scan_bounded(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Scanned<Row, Bytes>, KvError> {
+        self.contents.scan(table, (from, to), (limit, SCAN_SKIPPED_ROWS_MAX))
+    }
+}
+
+fn row(Write { table, key, value }: Write) -> (Table, RowKey, Value) {
+    (table, RowKey::new(&key), value.as_deref().map(Into::into))
 }
 
 impl Kv for FjallKv {
     fn commit(&self, writes: Vec<Write>) -> Result<(), KvError> {
         let removed = writes.iter().filter(|write| write.value.is_none()).count();
         self.removed.fetch_add(removed as u64, Ordering::Relaxed);
-        let row = |Write { table, key, value }| (table, RowKey::new(&key), value.as_deref().map(Into::into));
         self.contents.put(writes.into_iter().map(row).collect())
+    }
+
+    fn commit_fact(&self, write: Write) -> Result<(), KvError> {
+        self.contents.put_at_once(vec![row(write)])
     }
 
     fn persist(&self) -> Pin<Box<dyn Future<Output = Result<(), KvError>> + Send>> {
@@ -185,6 +225,14 @@ impl Kv for FjallKv {
         // The remaining rows are written to new files before the old files are removed. So there must be space for both.
         let rewrite = |table| merger::rewrite(&self.contents, table, free_bytes / REWRITTEN_PART);
         Table::ALL.into_iter().try_for_each(rewrite)
+    }
+
+    fn tidy(&self, spare_bytes: u64) {
+        for (table, watch) in Table::ALL.into_iter().zip(&mut *self.tombstones.lock()) {
+            if watch.is_due(self.contents.poll(table), spare_bytes / REWRITTEN_PART) {
+                self.contents.ask_for_rewrite(table);
+            }
+        }
     }
 
     fn view(&self) -> Arc<dyn ReadKv> {

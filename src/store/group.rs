@@ -4,7 +4,9 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::core::apply::{Changes, DueChange, DueEntry, View};
@@ -17,7 +19,7 @@ use crate::id::{GroupCount, GroupId, TaskKey};
 use crate::store::commits::{Commits, GroupMeta};
 use crate::store::error::StoreError;
 use crate::store::key::{self, Fact, Table};
-use crate::store::kv::{Kv, Row, Write};
+use crate::store::kv::{Kv, Row, Scanned, Write, lock_unless_stalled};
 
 const LOWEST_KEY: TaskKey = TaskKey([0; 16]);
 
@@ -36,8 +38,10 @@ pub struct GroupStore {
     /// They open the tasks that are read.
     pub header_keys: HeaderKeys,
     /// Locked during every commit of rows or of the mark. So a new entry before the mark and a change of the mark
-    /// cannot happen at the same time.
+    /// cannot happen at the same time. A commit waits for a stalled store, so the runtime never takes this lock.
     mark: Mutex<Mark>,
+    /// A copy of the mark's instant for readers. Changed under the lock.
+    low_water_ms: AtomicU64,
 }
 
 /// The low-water mark, whether it may change, and what the writer knows about the stored rows.
@@ -84,6 +88,7 @@ impl GroupStore {
             groups,
             group,
             header_keys: HeaderKeys::default(),
+            low_water_ms: AtomicU64::new(at_ms),
             mark: Mutex::new(Mark {
                 at_ms,
                 rows: Rows::Whole,
@@ -162,33 +167,55 @@ impl GroupStore {
         writes.extend(rows);
         self.kv.commit(writes)?;
         mark.commits = commits;
-        mark.at_ms = lowered.unwrap_or(mark.at_ms);
+        if let Some(at_ms) = lowered {
+            self.move_mark(&mut mark, at_ms);
+        }
         Ok(())
     }
 
-    /// Up to `limit` entries of the due index, from `from` on and before `to_ms`, in order.
+    /// Up to `limit` entries of the due index, from `from` on and before `to_ms`, in order. Steps over any number of removed entries.
     pub fn dues(&self, from: (u64, TaskKey), to_ms: u64, limit: usize) -> Result<Vec<Due>, StoreError> {
-        let first = key::due(self.group, from.0, from.1);
-        let rows = self
-            .kv
-            .scan(Table::Due, &first, &key::due_from(self.group, to_ms), limit)?;
-        let parse = |(key, entry): Row| {
-            let (_, at_ms, key) = key::parse_due(&key)?;
+        let (first, end) = (key::due(self.group, from.0, from.1), key::due_from(self.group, to_ms));
+        let found = self.kv.scan(Table::Due, &first, &end, limit)?;
+        Ok(self
+            .parse_dues(Scanned {
+                found,
+                stopped_at: None,
+            })?
+            .found)
+    }
+
+    /// The same for the runtime's threads: it may stop early.
+    pub fn dues_bounded(
+        &self,
+        from: (u64, TaskKey),
+        to_ms: u64,
+        limit: usize,
+    ) -> Result<Scanned<Due, (u64, TaskKey)>, StoreError> {
+        let (first, end) = (key::due(self.group, from.0, from.1), key::due_from(self.group, to_ms));
+        self.parse_dues(self.kv.scan_bounded(Table::Due, &first, &end, limit)?)
+    }
+
+    fn parse_dues(&self, rows: Scanned<Row, Bytes>) -> Result<Scanned<Due, (u64, TaskKey)>, StoreError> {
+        let position = |key: Bytes| key::parse_due(&key).map(|(_, at_ms, key)| (at_ms, key));
+        let due = |(key, entry): Row| {
+            let (at_ms, key) = position(key)?;
             Some((at_ms, key, key::parse_due_entry(&entry)?))
         };
-        let torn = || StoreError::Torn {
+        rows.parse(due, position).ok_or_else(|| StoreError::Torn {
             group: self.group,
             what: "the due index holds a row of another layout".into(),
-        };
-        rows.into_iter().map(|row| parse(row).ok_or_else(torn)).collect()
+        })
     }
 
     /// Up to `limit` states of the group's tasks with their stored keys, from the key `from` on. If `from` is empty,
-    /// starts at the first one.
-    pub fn states(&self, from: &[u8], limit: usize) -> Result<Vec<TaskRow>, StoreError> {
-        let shards = self.groups.shards_of(self.group);
-        let (first, end) = (key::shard(shards.start), key::shard(shards.end));
-        let rows = self.kv.scan(Table::State, from.max(&first), &end, limit)?;
+    /// starts at the first one. Also returns the key from which to continue, unless the last state was read.
+    pub fn states(&self, from: &[u8], limit: usize) -> Result<(Vec<TaskRow>, Option<Vec<u8>>), StoreError> {
+        let Scanned { found, stopped_at } = self.task_rows(Table::State, from, limit)?;
+        let last = found.last().filter(|_| found.len() == limit);
+        let next = last
+            .map(|(row, _)| [row, &[0][..]].concat())
+            .or(stopped_at.map(Vec::from));
         let parse = |(row, value): Row| {
             let key = key::parse_task(&row).ok_or_else(|| StoreError::Torn {
                 group: self.group,
@@ -197,28 +224,50 @@ impl GroupStore {
             let state = self.decoded(stored::decode_state(&value))?;
             Ok((row.to_vec(), key, state))
         };
-        rows.into_iter().map(parse).collect()
+        Ok((found.into_iter().map(parse).collect::<Result<_, StoreError>>()?, next))
+    }
+
+    /// The first task with pages of history from the key `from` on, if the scan finds one, and the key from which to continue.
+    pub fn next_with_history(&self, from: &[u8]) -> Result<(Option<TaskKey>, Option<Vec<u8>>), StoreError> {
+        let Scanned { found, stopped_at } = self.task_rows(Table::History, from, 1)?;
+        let task = (found.first()).and_then(|(page, _)| key::parse_task(page.split_last_chunk::<4>()?.0));
+        let behind = task.map(|task| key::page(task, u32::MAX).to_vec());
+        Ok((task, behind.or(stopped_at.map(Vec::from))))
+    }
+
+    /// The group's rows in a table whose keys begin with the shard.
+    fn task_rows(&self, table: Table, from: &[u8], limit: usize) -> Result<Scanned<Row, Bytes>, StoreError> {
+        let shards = self.groups.shards_of(self.group);
+        let (first, end) = (key::shard(shards.start), key::shard(shards.end));
+        Ok(self.kv.scan_bounded(table, from.max(&first), &end, limit)?)
     }
 
     /// The due index is empty before this instant. Every scan starts here, so that it skips the tombstones of removed
     /// entries.
     pub fn low_water_ms(&self) -> u64 {
-        self.mark.lock().at_ms
+        self.low_water_ms.load(Ordering::SeqCst)
+    }
+
+    fn move_mark(&self, mark: &mut Mark, at_ms: u64) {
+        mark.at_ms = at_ms;
+        self.low_water_ms.store(at_ms, Ordering::SeqCst);
     }
 
     /// Raises the low-water mark to the first entry, but not above `to_ms`. The mark is local to this replica and is
     /// not synced: after a crash an older mark only makes the next scan longer. It does not change while the rows are
-    /// being replaced or removed.
+    /// being replaced or removed, or while a commit waits for a stalled store. Blocks.
     pub fn raise_low_water(&self, to_ms: u64) -> Result<u64, StoreError> {
-        let mut mark = self.mark.lock();
+        let Some(mut mark) = lock_unless_stalled(&self.mark, self.kv.as_ref()) else {
+            return Ok(self.low_water_ms());
+        };
         if mark.rows != Rows::Whole {
             return Ok(mark.at_ms);
         }
         let first = self.dues((mark.at_ms, LOWEST_KEY), to_ms, 1)?;
         let raised = first.first().map_or(to_ms, |(at_ms, ..)| *at_ms);
         if raised > mark.at_ms {
-            self.kv.commit(vec![self.low_water_write(raised)])?;
-            mark.at_ms = raised;
+            self.kv.commit_fact(self.low_water_write(raised))?;
+            self.move_mark(&mut mark, raised);
         }
         Ok(mark.at_ms)
     }
@@ -236,17 +285,17 @@ impl GroupStore {
         if mark.rows != Rows::Whole || mark.at_ms <= found.0 || self.kv.get(Table::Due, &row)?.is_none() {
             return Ok(None);
         }
-        self.kv.commit(vec![self.low_water_write(found.0)])?;
-        mark.at_ms = found.0;
+        self.kv.commit_fact(self.low_water_write(found.0))?;
+        self.move_mark(&mut mark, found.0);
         Ok(Some(found))
     }
 
-    /// Whether the rows are consistent: they are not being replaced or removed.
+    /// Whether the rows are consistent: they are not being replaced or removed. Blocks.
     pub fn is_whole(&self) -> bool {
         self.mark.lock().rows == Rows::Whole
     }
 
-    /// From now on, the rows may only be removed.
+    /// From now on, the rows may only be removed. Blocks.
     pub fn close(&self) {
         self.mark.lock().rows = Rows::Closed;
     }
@@ -263,6 +312,7 @@ impl GroupStore {
             commits: Commits::default(),
             common: BTreeSet::new(),
         };
+        self.move_mark(&mut mark, 0);
         Ok(())
     }
 

@@ -41,7 +41,10 @@ impl Table {
 }
 
 /// Greater than every shard and group number, so no key of a task begins with it.
-const RESERVED: u16 = 0xffff;
+pub(super) const RESERVED: u16 = 0xffff;
+
+/// Key of the row that ties a checkpoint to its tables (`fjall_kv/stamp.rs`), in the state table. It is above all other keys.
+pub(super) const STAMP: [u8; 9] = [0xff; 9];
 
 /// A fact about a group that is stored in addition to its rows. The ordinals are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,6 +187,12 @@ pub fn fact(fact: Fact, group: GroupId) -> [u8; 5] {
     bytes[2] = fact as u8;
     bytes[3..].copy_from_slice(&group.0.to_be_bytes());
     bytes
+}
+
+/// The group in a key of [`fact`]. `None` if it is the key of something else.
+pub(super) fn parse_fact(wanted: Fact, bytes: &[u8]) -> Option<GroupId> {
+    let group = GroupId(u16::from_be_bytes(*bytes.last_chunk()?));
+    (bytes == fact(wanted, group)).then_some(group)
 }
 
 /// Decodes a key of [`due`]. `None` if it has another length.

@@ -5,13 +5,17 @@
 use std::fmt::Debug;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::store::key::Table;
 
 /// With a little more than this backlog, every commit would wait.
 pub const BACKLOG_FULL: usize = 12;
+/// How often a wait for a lock looks whether the store is stalled.
+const STALL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A failed read or write. After it, the node acknowledges nothing more and stops.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -52,19 +56,54 @@ pub struct Write {
 /// A row of a scan.
 pub type Row = (Bytes, Bytes);
 
+/// What a scan has found within its bound of work.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scanned<T, K> {
+    pub found: Vec<T>,
+    /// Set if the scan has met too many removed rows: nothing is known from this key on. It lies behind the start of the scan.
+    pub stopped_at: Option<K>,
+}
+
+impl<T, K> Scanned<T, K> {
+    /// Decodes the rows, and the key at which the scan has stopped. `None` if one of them cannot be decoded.
+    pub(super) fn parse<U, L>(
+        self,
+        row: impl Fn(T) -> Option<U>,
+        key: impl Fn(K) -> Option<L>,
+    ) -> Option<Scanned<U, L>> {
+        Some(Scanned {
+            found: self.found.into_iter().map(row).collect::<Option<_>>()?,
+            stopped_at: self.stopped_at.map_or(Some(None), |at| key(at).map(Some))?,
+        })
+    }
+}
+
 /// Reads from one table or view.
 pub trait ReadKv: Send + Sync {
     /// The value of a row.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KvError>;
-    /// Rows with `from <= key < to` in key order, at most `limit`.
+    /// Rows with `from <= key < to` in key order, at most `limit`. It steps over any number of removed rows, so it is not for the
+    /// runtime's threads.
     fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, KvError>;
+    /// The same, but it stops after about `SCAN_SKIPPED_ROWS_MAX` removed or replaced rows.
+    fn scan_bounded(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Scanned<Row, Bytes>, KvError> {
+        let found = self.scan(table, from, to, limit)?;
+        Ok(Scanned {
+            found,
+            stopped_at: None,
+        })
+    }
 }
 
 /// The store of a node.
 pub trait Kv: ReadKv + Debug + 'static {
     /// Writes all changes or none. They are visible immediately, but on disk only after [`Kv::persist`] or when the
-    /// store writes them itself.
+    /// store writes them itself. Blocks for as long as the store is stalled.
     fn commit(&self, writes: Vec<Write>) -> Result<(), KvError>;
+    /// Commits one small row, and does not wait for a stalled store. Only for rows of which each group has one, so memory stays bounded.
+    fn commit_fact(&self, write: Write) -> Result<(), KvError> {
+        self.commit(vec![write])
+    }
     /// Syncs the store. When it completes, everything that was committed before the call is on disk.
     fn persist(&self) -> Pin<Box<dyn Future<Output = Result<(), KvError>> + Send>>;
     /// Puts all commits into the files of the tables, where release 0.1.0 looks for them too. Called before a stop. Blocks.
@@ -95,6 +134,20 @@ pub trait Kv: ReadKv + Debug + 'static {
     fn give_back(&self, _free_bytes: u64) -> Result<(), KvError> {
         Ok(())
     }
+    /// Begins to merge away removed rows where they are many, with at most `spare_bytes` of disk space. Called once a second. It does
+    /// no I/O.
+    fn tidy(&self, _spare_bytes: u64) {}
     /// A view that later commits do not change.
     fn view(&self) -> Arc<dyn ReadKv>;
+}
+
+/// Waits for a lock that is held during commits, unless the store stalls: its holder then waits too, and a node has few threads for
+/// blocking work.
+pub fn lock_unless_stalled<'a, T>(lock: &'a Mutex<T>, kv: &dyn Kv) -> Option<MutexGuard<'a, T>> {
+    loop {
+        let guard = lock.try_lock_for(STALL_POLL_INTERVAL);
+        if guard.is_some() || kv.backlog() >= BACKLOG_FULL {
+            return guard;
+        }
+    }
 }

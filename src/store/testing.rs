@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use crate::store::key::Table;
-use crate::store::kv::{Kv, KvError, ReadKv, Row, Write};
+use crate::store::kv::{Kv, KvError, ReadKv, Row, Scanned, Write};
 
 /// A store that may fail or fall behind in the background.
 #[derive(Debug)]
@@ -16,6 +17,10 @@ pub struct Failing {
     pub has_failed: AtomicBool,
     /// The answer of [`Kv::backlog`].
     pub backlog: AtomicUsize,
+    /// Commits wait while a test holds this.
+    pub stall: Mutex<()>,
+    /// Number of commits that had to wait.
+    pub stalled: AtomicUsize,
 }
 
 impl Failing {
@@ -25,6 +30,8 @@ impl Failing {
             kv,
             has_failed: AtomicBool::new(false),
             backlog: AtomicUsize::new(0),
+            stall: Mutex::default(),
+            stalled: AtomicUsize::new(0),
         })
     }
 }
@@ -37,11 +44,21 @@ impl ReadKv for Failing {
     fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, KvError> {
         self.kv.scan(table, from, to, limit)
     }
+
+    fn scan_bounded(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Scanned<Row, Bytes>, KvError> {
+        self.kv.scan_bounded(table, from, to, limit)
+    }
 }
 
 impl Kv for Failing {
     fn commit(&self, writes: Vec<Write>) -> Result<(), KvError> {
+        self.stalled.fetch_add(self.stall.is_locked().into(), Ordering::SeqCst);
+        drop(self.stall.lock());
         self.kv.commit(writes)
+    }
+
+    fn commit_fact(&self, write: Write) -> Result<(), KvError> {
+        self.kv.commit_fact(write)
     }
 
     fn persist(&self) -> std::pin::Pin<Box<dyn Future<Output = Result<(), KvError>> + Send>> {

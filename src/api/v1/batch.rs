@@ -15,7 +15,7 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::api::call::{give_way, namespace, random_id, read_up_to, within};
+use crate::api::call::{give_way, namespace, random_id, read_up_to, slowed_down, within};
 use crate::api::context::Context;
 use crate::api::error::{ApiError, Words};
 use crate::api::problem::{self, Problem};
@@ -36,6 +36,11 @@ mod input;
 mod places;
 
 const NDJSON: &str = "application/x-ndjson";
+/// The refusal of items that got no place in three quarters of the time limit. Begun later, their outcome would often be unknown.
+const NO_PLACE: NotDone = NotDone::TooMany {
+    limit: "batches_at_once",
+    retry_after_ms: 1_000,
+};
 
 pub(super) static BATCH: Call = Call {
     id: "batch",
@@ -113,7 +118,7 @@ const LINES: Form = Form {
 /// A batch that is being done.
 struct Work {
     api: Arc<ApiState>,
-    /// Its limit is the longest time for the items that are done together.
+    /// Its limit is the longest time for the items that are done together, with all their waits.
     context: Context,
     /// No item of a part of an array has found a leader. The rest is refused at once: each part would wait as long again.
     has_given_up: bool,
@@ -211,11 +216,15 @@ impl Work {
     /// Does the next items, and returns their results. More items arrive meanwhile.
     async fn next(mut self) -> Option<(Result<Bytes, Infallible>, Self)> {
         let api = self.api.clone();
-        let (items, reading) = loop {
-            let place = api.batches.reading.acquire().await;
-            match self.input.take(&self.namespace, self.api.clock.wall_ms()) {
-                Some(items) => break (items, place),
-                None => drop(place),
+        // Items are read only when it is their turn: until then they take just the memory that their request has reserved.
+        let (items, place, began) = loop {
+            let (ready, began) = (self.input.ready(), api.clock.monotonic());
+            if ready > 0 {
+                let place = self.place(&api, ready).await;
+                let read = || self.input.take(&self.namespace, api.clock.wall_ms());
+                if let Some(items) = api.batches.read(read).await {
+                    break (items, place, began);
+                }
             }
             if !self.input.more().await {
                 return None;
@@ -225,35 +234,33 @@ impl Work {
             items,
             reservation: _reservation,
         } = items;
-        let place = self.place(&api, items.len()).await;
-        drop(reading);
         let (requests, refused) = self.requests(items);
+        let waited = api.clock.monotonic().saturating_sub(began);
+        let left = self.context.limit.map(|limit| limit.saturating_sub(waited));
         let written = match place {
-            Ok(place) => self.write(&api, place, &requests).await,
-            Err(why) => vec![Err(Failed::NotDone(NotDone::Unavailable(why.to_owned()))); requests.len()],
+            Ok(place) => self.write(&api, place, &requests, left).await,
+            Err(why) => vec![Err(Failed::NotDone(why)); requests.len()],
         };
         let results = self.results(&requests, written, refused);
         Some((Ok(results.into()), self))
     }
 
-    /// Waits for the turn of so many items, or says why they get none.
-    async fn place<'a>(&mut self, api: &'a ApiState, items: usize) -> Result<impl Sized + use<'a>, &'static str> {
+    /// Waits for the turn of so many items, or says why they get none. Holds no place while it pauses.
+    async fn place<'a>(&mut self, api: &'a ApiState, items: usize) -> Result<impl Sized + use<'a>, NotDone> {
+        let unavailable = |why: &str| Err(NotDone::Unavailable(why.to_owned()));
         if self.has_given_up {
-            return Err("the items before this one have found no leader");
+            return unavailable("the items before this one have found no leader");
         }
         // Otherwise the answer would be cut off. Lines end by themselves.
         if matches!(self.input, Input::Array(_)) && self.context.stopped().now_or_never().is_some() {
-            return Err("the node is stopping");
+            return unavailable("the node is stopping");
         }
-        let pause = api.tasks.pause_per_write() * u32::try_from(items).unwrap_or(u32::MAX);
-        if !pause.is_zero() {
-            api.metrics
-                .batch_pause_ms
-                .add(pause.as_millis().try_into().unwrap_or(0));
-            tokio::time::sleep(pause).await;
-        }
-        give_way(api, items).await;
-        Ok(api.batches.to_write(api.tasks.is_firing()).await)
+        let limit = self.context.limit;
+        let turn = async {
+            slowed_down(limit, pause(api, items)).await;
+            api.batches.to_write(api.tasks.is_firing()).await
+        };
+        within(limit.map(|limit| limit / 4 * 3), turn).await.ok_or(NO_PLACE)
     }
 
     async fn write(
@@ -261,9 +268,10 @@ impl Work {
         api: &ApiState,
         place: impl Sized,
         requests: &[intent::Request],
+        limit: Option<Duration>,
     ) -> Vec<CallResult<Written>> {
         let write = places::hold(place, || api.tasks.lacks_leader(), api.tasks.write_all(requests));
-        let mut written = std::pin::pin!(within(self.context.limit, write));
+        let mut written = std::pin::pin!(within(limit, write));
         let written = loop {
             tokio::select! {
                 biased;
@@ -362,6 +370,19 @@ impl<'a> ItemResult<'a> {
             problem,
         }
     }
+}
+
+/// Waits before so many items are written, if the store is behind or fires need the processors.
+async fn pause(api: &ApiState, items: usize) {
+    let own = api.tasks.pause_per_write() * u32::try_from(items).unwrap_or(u32::MAX);
+    if !own.is_zero() {
+        let (pause, _pausing) = api.batches.pause(own);
+        api.metrics
+            .batch_pause_ms
+            .add(pause.as_millis().try_into().unwrap_or(0));
+        tokio::time::sleep(pause).await;
+    }
+    give_way(api, items).await;
 }
 
 /// The error of one item.

@@ -257,6 +257,10 @@ async fn stored(api: &ApiState, filter: &Filter, mut from: Cursor, page_size: us
             listed.next = Some(Position::Stored(next));
             return Ok(listed);
         }
+        if next.group == group {
+            // A group on this node answers without a wait.
+            tokio::task::yield_now().await;
+        }
         from = next;
     }
 }

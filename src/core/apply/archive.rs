@@ -2,6 +2,7 @@
 //! removed.
 
 use crate::core::apply::{Batch, View};
+use crate::core::op::Reply;
 use crate::core::task::{HistoryLimit, HistoryPage, TaskState};
 use crate::id::TaskKey;
 use crate::limits::{HISTORY_PAGE_OUTCOMES, OUTCOMES_KEPT};
@@ -39,6 +40,18 @@ impl<V: View> Batch<'_, V> {
             }
         }
         Ok(())
+    }
+
+    /// Removes the pages below `first`.
+    pub(super) fn trim(&mut self, key: TaskKey, first: u32) -> Result<Reply, V::Error> {
+        let (touched, _) = self.touch(key)?;
+        let pages = touched.after.as_mut().map(|state| &mut state.pages);
+        let Some(pages) = pages.filter(|pages| pages.first < first && first <= pages.end) else {
+            return Ok(Reply::Changed);
+        };
+        touched.pages.extend((pages.first..first).map(|number| (number, None)));
+        pages.first = first;
+        Ok(Reply::Done)
     }
 }
 

@@ -19,6 +19,8 @@ pub struct Refill {
     /// The first instant after the part, in milliseconds since the Unix epoch.
     pub to_ms: u64,
     pub limit: usize,
+    /// Set by the scan if it has stopped before this position, because of removed entries.
+    pub stopped_at: Option<DuePosition>,
 }
 
 /// The state of the scans, for changes that happen while they run.
@@ -126,7 +128,12 @@ impl Window {
         }
         self.end = (to_ms, LOWEST_KEY);
         let limit = ROWS_MAX;
-        Some(Refill { from, to_ms, limit })
+        Some(Refill {
+            from,
+            to_ms,
+            limit,
+            stopped_at: None,
+        })
     }
 
     /// Adds the scanned entries. If the scan reached its limit, or there is no more room, the window ends after the last entry.
@@ -141,7 +148,7 @@ impl Window {
             }
             cut = is_cut.then_some(after(at));
         }
-        self.end = cut.map_or(self.end, |cut| cut.min(self.end));
+        self.end = cut.or(refill.stopped_at).map_or(self.end, |cut| cut.min(self.end));
         // This is needed for a complete scan too: entries added during the scan may have moved the end back.
         self.lanes.cut(self.end);
         self.read_to_ms = Some(self.end.0);
@@ -179,6 +186,7 @@ impl Window {
             from,
             to_ms: self.end.0 + u64::from(self.end.1 != LOWEST_KEY),
             limit: ROWS_MAX,
+            stopped_at: None,
         })
     }
 
@@ -188,7 +196,7 @@ impl Window {
         let is_cut = entries.len() >= refill.limit;
         let last = entries.last().filter(|_| is_cut);
         let read_to = last.map_or((refill.to_ms, LOWEST_KEY), |(at_ms, key, _)| after((*at_ms, *key)));
-        let read_to = read_to.min(self.end);
+        let read_to = refill.stopped_at.unwrap_or(read_to).min(self.end);
         // Entries that were added during the scan may be missing in it: the mark stays before them.
         let up_to = |lane: Target| touched.get(&lane).map_or(read_to, |first| read_to.min(*first));
         let lanes = self.lanes.wanting(refill.from, read_to);

@@ -33,6 +33,18 @@ fn read(index: &Index, refill: Refill) -> Vec<(u64, TaskKey, DueEntry)> {
     range.map(|((at, key), entry)| (*at, *key, *entry)).collect()
 }
 
+/// Reads a few entries. Some scans stop before that, as they do among removed entries.
+fn read_a_little(index: &Index, refill: &mut Refill) -> Vec<(u64, TaskKey, DueEntry)> {
+    refill.limit = 5;
+    let mut found = read(index, *refill);
+    let unread = found
+        .iter()
+        .position(|(at_ms, ..)| *at_ms > refill.from.0 && at_ms % 3 == 0);
+    refill.stopped_at = unread.map(|unread| (found[unread].0, LOWEST_KEY));
+    found.truncate(unread.unwrap_or(found.len()));
+    found
+}
+
 fn refill(window: &mut Window, index: &Index, to_ms: u64) {
     if let Some(refill) = window.begin_refill(to_ms) {
         window.end_refill(refill, read(index, refill).into_iter());
@@ -417,8 +429,7 @@ impl World {
         let Some(mut refill) = self.window.begin_refill(to_ms) else {
             return;
         };
-        refill.limit = 5;
-        let found = read(&self.index, refill);
+        let found = read_a_little(&self.index, &mut refill);
         if let Some(change) = meanwhile {
             self.change(change);
         }
@@ -429,8 +440,7 @@ impl World {
         let Some(mut refill) = self.window.begin_lanes() else {
             return;
         };
-        refill.limit = 5;
-        let found = read(&self.index, refill);
+        let found = read_a_little(&self.index, &mut refill);
         if let Some(change) = meanwhile {
             self.change(change);
         }

@@ -32,7 +32,7 @@ fn change(store: &GroupStore, facet: Facet, keys: impl Iterator<Item = TaskKey>,
 
 fn found(store: &GroupStore, facet: Facet) -> Option<usize> {
     let found = store.with_facet(facet, &[], usize::MAX).expect("readable");
-    found.map(|keys| keys.len())
+    found.map(|keys| keys.found.len())
 }
 
 #[test]
@@ -47,10 +47,10 @@ fn the_tasks_of_a_label_are_paged_in_the_order_of_their_states() {
     let (mut seen, mut from) = (Vec::new(), Vec::new());
     loop {
         let page = store.with_facet(Facet::Label(1), &from, 3).expect("readable");
-        let page = page.expect("labels always have rows");
-        let Some(last) = page.last() else { break };
-        from = [&key::task(*last)[..], &[0]].concat();
-        seen.extend(page.into_iter().map(key::task));
+        let page = page.expect("labels always have rows").found;
+        let Some((last, _)) = page.last() else { break };
+        from = [&last[..], &[0]].concat();
+        seen.extend(page.into_iter().map(|(_, key)| key::task(key)));
     }
     assert_eq!(seen, wanted);
     assert_eq!(found(&store, Facet::Label(2)), Some(3));
@@ -85,7 +85,12 @@ fn failed_fires_are_in_the_order_of_their_instants() {
     }
     let instants = |from_ms, to_ms, limit| -> Vec<u64> {
         let found = store.failed_fires((from_ms, TaskKey([0; 16])), to_ms, limit);
-        found.expect("readable").into_iter().map(|(at_ms, _)| at_ms).collect()
+        found
+            .expect("readable")
+            .found
+            .into_iter()
+            .map(|(at_ms, _)| at_ms)
+            .collect()
     };
     assert_eq!(instants(0, u64::MAX, 9), [1, 2, 3]);
     assert_eq!(instants(2, 3, 9), [2]);

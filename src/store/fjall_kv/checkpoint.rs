@@ -13,6 +13,7 @@ use fjall::{AbstractTree, Keyspace};
 
 use crate::store::fjall_kv::errors::{damaged, refused};
 use crate::store::fjall_kv::memtable::{Memtable, RowKey, RowRef};
+use crate::store::fjall_kv::verify::{Lists, directory};
 use crate::store::key::Table;
 use crate::store::kv::KvError;
 
@@ -46,17 +47,21 @@ pub(super) fn write<'a>(
     File::open(state)?.sync_all()
 }
 
-/// The rows of the checkpoint, if there is one.
-pub(super) fn read(state: &Path, tables: &Tables) -> Result<Option<Memtable>, KvError> {
+/// The rows of the checkpoint, if there is one. Needs no open table.
+pub(super) fn read(state: &Path, lists: &Lists) -> Result<Option<Memtable>, KvError> {
     let path = state.join(NAME);
     let (base, rows) = match fs::read(&path) {
         Ok(bytes) => decode(&bytes).map_err(|what| damaged(&path, &what))?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(refused(&path, &error)),
     };
-    let now = base_of(tables);
-    match (0..tables.len()).find(|table| now[*table] < base[*table]) {
-        Some(older) => Err(damaged(tables[older].path(), &"it is older than the checkpoint needs")),
+    // The tables are created in their order, and their directories are numbered from 1.
+    let is_older = |(table, needed): &(u64, u64)| lists.get(table).is_some_and(|list| list < needed);
+    match (1..).zip(base).find(is_older) {
+        Some((table, _)) => Err(damaged(
+            &directory(state, table),
+            &"it is older than the checkpoint needs",
+        )),
         None => Ok(Some(rows)),
     }
 }

@@ -3,7 +3,7 @@
 //! Owns the locks. None that a reader takes is held during I/O. `flusher.rs` and `merger.rs` do the work on the disk.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
@@ -14,8 +14,9 @@ use parking_lot::{Condvar, Mutex};
 use crate::store::fjall_kv::layers::Layers;
 use crate::store::fjall_kv::memtable::{Memtable, RowKey, Value};
 use crate::store::fjall_kv::runs::{Filters, Runs};
+use crate::store::fjall_kv::tombstones::{Poll, RowCount};
 use crate::store::key::Table;
-use crate::store::kv::{BACKLOG_FULL, KvError, ReadKv, Row};
+use crate::store::kv::{BACKLOG_FULL, KvError, Row, Scanned};
 
 /// Commits wait while the memory holds so many full memtables.
 const MEMTABLES_MAX: usize = 3;
@@ -44,6 +45,8 @@ pub(super) struct Contents {
     /// Every create asks for these two, so they need no lock.
     held_bytes: AtomicUsize,
     unmerged: AtomicUsize,
+    /// For each table, whether tombstones have stopped a scan since the last poll.
+    has_stopped_a_scan: [AtomicBool; Table::ALL.len()],
     failure: OnceLock<KvError>,
 }
 
@@ -61,7 +64,29 @@ struct Progress {
     wants_files: bool,
     /// Number of merges that run.
     merges: usize,
+    /// For each table that is to be rewritten, the request that brings its tombstones into files first.
+    rewrites: [Option<u64>; Table::ALL.len()],
     is_closed: bool,
+}
+
+impl Progress {
+    fn take_rewrite(&mut self, tables: &[Table]) -> Option<Merge> {
+        let is_flushed = |table: &&Table| {
+            self.rewrites[**table as usize]
+                .take_if(|flush| *flush <= self.done)
+                .is_some()
+        };
+        tables.iter().find(is_flushed).copied().map(Merge::Whole)
+    }
+}
+
+/// The next work of a merger.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Merge {
+    /// Whatever the levels of the table need.
+    Levels(Table),
+    /// All its files, which drops its tombstones.
+    Whole(Table),
 }
 
 /// All requests to the flusher that were open at one moment.
@@ -97,6 +122,7 @@ impl Contents {
             progressed: Condvar::new(),
             held_bytes: AtomicUsize::new(0),
             unmerged: AtomicUsize::new(0),
+            has_stopped_a_scan: Default::default(),
             failure: OnceLock::new(),
         };
         contents.measure(&contents.read());
@@ -123,6 +149,11 @@ impl Contents {
             self.ask(false);
             self.wait(|_| has_room())?;
         }
+        self.put_at_once(written)
+    }
+
+    /// The same without the wait.
+    pub(super) fn put_at_once(&self, written: Vec<(Table, RowKey, Value)>) -> Result<(), KvError> {
         self.check()?;
         let mut rows = self.write();
         for (table, key, value) in written {
@@ -193,18 +224,41 @@ impl Contents {
         self.wait(|progress| progress.is_closed || self.unmerged.load(Ordering::Relaxed) < UNMERGED_MAX)
     }
 
-    /// Waits until a merge may begin and `choose` names a table for it. `None` when the store is closed.
-    pub(super) fn begin_merge(&self, choose: impl Fn(&Layers) -> Option<Table>) -> Option<Table> {
+    /// Waits until a merge may begin, and `choose` names a table for it or one of `tables` is to be rewritten. `None` when the store is
+    /// closed.
+    pub(super) fn begin_merge(&self, tables: &[Table], choose: impl Fn(&Layers) -> Option<Table>) -> Option<Merge> {
         let mut progress = self.progress.lock();
         while !progress.is_closed {
             let may_begin = progress.merges == 0 || self.unmerged.load(Ordering::Relaxed) >= UNMERGED_URGENT;
-            if may_begin && let Some(table) = choose(&self.layers()) {
+            let chosen = || choose(&self.layers()).map(Merge::Levels);
+            if may_begin && let Some(merge) = chosen().or_else(|| progress.take_rewrite(tables)) {
                 progress.merges += 1;
-                return Some(table);
+                return Some(merge);
             }
             self.progressed.wait(&mut progress);
         }
         None
+    }
+
+    pub(super) fn poll(&self, table: Table) -> Poll {
+        let rows = self.read();
+        let (open, below) = (rows.open.count(table), rows.below.clone());
+        drop(rows);
+        Poll {
+            rows: [open, below.count(table)].into_iter().sum::<RowCount>(),
+            disk_bytes: below.runs[table as usize].disk_bytes(),
+            has_stopped_a_scan: self.has_stopped_a_scan[table as usize].swap(false, Ordering::Relaxed),
+        }
+    }
+
+    /// Has the table flushed and then rewritten without its tombstones. Does not wait.
+    pub(super) fn ask_for_rewrite(&self, table: Table) {
+        if self.progress.lock().rewrites[table as usize].is_none() {
+            self.seal();
+            let flush = self.ask(true);
+            self.progress.lock().rewrites[table as usize] = Some(flush);
+            self.progressed.notify_all();
+        }
     }
 
     pub(super) fn end_merge(&self) {
@@ -280,8 +334,8 @@ pub(super) fn retire<T>(replaced: Arc<T>) {
     drop(replaced);
 }
 
-impl ReadKv for Contents {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KvError> {
+impl Contents {
+    pub(super) fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KvError> {
         let (key, rows) = (RowKey::new(key), self.read());
         if let Some(value) = rows.open.get(table, &key) {
             return Ok(value.clone().map(Bytes::from_owner));
@@ -291,12 +345,18 @@ impl ReadKv for Contents {
         below.find(table, &key)
     }
 
-    fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, KvError> {
+    /// See [`Layers::scan_below`].
+    pub(super) fn scan(
+        &self,
+        table: Table,
+        (from, to): (&[u8], &[u8]),
+        (limit, skipped_max): (usize, usize),
+    ) -> Result<Scanned<Row, Bytes>, KvError> {
         let (from, to, rows) = (RowKey::new(from), RowKey::new(to), self.read());
-        // Nothing hides a row of the open memtable, so the scan ends at the latest with `limit` of them.
+        // Nothing hides a row of the open memtable, so the scan ends at the latest with `limit` of them, or one tombstone too many.
         let (mut open, mut left) = (Vec::new(), limit);
         for (key, value) in rows.open.rows(table, &from) {
-            if left == 0 || *key >= to {
+            if left == 0 || open.len() - (limit - left) > skipped_max || *key >= to {
                 break;
             }
             left -= usize::from(value.is_some());
@@ -305,6 +365,10 @@ impl ReadKv for Contents {
         let below = rows.below.clone();
         drop(rows);
         let open = open.iter().map(|(key, value)| (key, value));
-        below.scan_below(open, table, (&from, &to), limit)
+        let scanned = below.scan_below(open, table, (&from, &to), (limit, skipped_max))?;
+        if scanned.stopped_at.is_some() {
+            self.has_stopped_a_scan[table as usize].store(true, Ordering::Relaxed);
+        }
+        Ok(scanned)
     }
 }

@@ -18,6 +18,14 @@ pub(super) fn translate(path: &Path, error: impl Into<fjall::Error>) -> KvError 
     }
 }
 
+/// For the errors of reading a file that must exist.
+pub(super) fn unreadable(path: &Path) -> impl Fn(std::io::Error) -> KvError {
+    move |error| match error.kind() {
+        std::io::ErrorKind::NotFound => damaged(path, &"the file is missing"),
+        _ => translate(path, error),
+    }
+}
+
 pub(super) fn refused(path: &Path, what: &impl Display) -> KvError {
     let (path, what) = (path.display().to_string(), what.to_string());
     KvError::Disk { path, what }

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use fjall::{AbstractTree, SeqNo};
 
-use crate::store::fjall_kv::checkpoint;
+use crate::entropy::SystemEntropy;
 use crate::store::fjall_kv::contents::{Contents, retire};
 use crate::store::fjall_kv::errors::{refused, translate};
 use crate::store::fjall_kv::filter::{Filter, KeyHash};
 use crate::store::fjall_kv::layers::version;
 use crate::store::fjall_kv::memtable::{Memtable, RowKey, RowRef, newest};
+use crate::store::fjall_kv::{checkpoint, stamp};
 use crate::store::key::Table;
 use crate::store::kv::KvError;
 
@@ -21,15 +22,18 @@ const WORTH_A_FILE: usize = 8;
 pub(super) fn flush(contents: &Contents) -> Result<(), KvError> {
     // The memtable that is known to be the same as the checkpoint.
     let mut saved = None;
+    let (mut stamps, entropy) = (stamp::Stamps::new(&contents.layers())?, SystemEntropy::default());
     while let Some(request) = contents.next_request() {
         let sealed = contents.layers().sealed.clone();
         if sealed.len() > usize::from(saved.is_some()) {
-            let written = checkpoint::write(&contents.path, &contents.tables, all_rows(&sealed));
+            stamps.renew(&entropy);
+            let written = checkpoint::write(&contents.path, &contents.tables, all_rows(&stamps.above(&sealed)));
             written.map_err(|error| refused(&contents.path, &format!("checkpoint: {error}")))?;
         }
         let held_bytes: usize = sealed.iter().map(|rows| rows.held_bytes).sum();
         if held_bytes >= contents.memtable_bytes / WORTH_A_FILE || request.wants_files && held_bytes > 0 {
-            write_files(contents, &sealed)?;
+            write_files(contents, &stamps.above(&sealed))?;
+            stamps.flushed();
             saved = None;
             contents.replace_sealed(sealed.len(), None);
             checkpoint::remove(&contents.path).map_err(|error| refused(&contents.path, &error))?;
@@ -70,7 +74,8 @@ fn write_files(contents: &Contents, sealed: &[Arc<Memtable>]) -> Result<(), KvEr
     contents.wait_for_merger()?;
     let number = contents.database.supervisor.seqno.next();
     let write = |table| write_file(contents, table, rows_of(sealed, table), number);
-    Table::ALL.into_iter().try_for_each(write)
+    let others = Table::ALL.into_iter().filter(|table| *table != stamp::TABLE);
+    std::iter::once(stamp::TABLE).chain(others).try_for_each(write)
 }
 
 fn write_file<'a>(

@@ -14,8 +14,9 @@ use lsm_tree::{InternalValue, ValueType};
 use crate::store::fjall_kv::errors::translate;
 use crate::store::fjall_kv::memtable::{Memtable, RowKey, RowRef, newest};
 use crate::store::fjall_kv::runs::{Runs, Versions};
+use crate::store::fjall_kv::tombstones::RowCount;
 use crate::store::key::Table;
-use crate::store::kv::{KvError, ReadKv, Row};
+use crate::store::kv::{KvError, ReadKv, Row, Scanned};
 
 #[derive(Clone)]
 pub(super) struct Layers {
@@ -35,44 +36,50 @@ impl Layers {
         Ok(value.map(Bytes::from_owner))
     }
 
-    /// Number of rows that only hide older ones. Reads all memtables.
-    pub(super) fn removals(&self) -> u64 {
-        let first = RowKey::new(&[]);
-        let sealed = (self.sealed.iter()).flat_map(|rows| Table::ALL.map(|table| rows.rows(table, &first)));
-        let in_memory = sealed.flatten().filter(|(_, value)| value.is_none()).count();
-        in_memory as u64 + self.runs.iter().map(|runs| runs.removals()).sum::<u64>()
+    pub(super) fn count(&self, table: Table) -> RowCount {
+        let sealed = self.sealed.iter().map(|rows| rows.count(table));
+        sealed.chain([self.runs[table as usize].count()]).sum()
     }
 
-    /// Up to `limit` rows with `from <= key < to`, as if the sorted rows `above` were the newest layer.
+    /// Up to `limit` rows with `from <= key < to`, as if the sorted rows `above` were the newest layer. Stops at the first key
+    /// after `skipped_max` rows that were removed or hidden.
     pub(super) fn scan_below<'a>(
         &'a self,
         above: impl Iterator<Item = RowRef<'a>> + 'a,
         table: Table,
         (from, to): (&'a RowKey, &'a RowKey),
-        limit: usize,
-    ) -> Result<Vec<Row>, KvError> {
+        (limit, skipped_max): (usize, usize),
+    ) -> Result<Scanned<Row, Bytes>, KvError> {
+        let (mut found, mut stopped_at) = (Vec::new(), None);
         if from >= to {
-            return Ok(Vec::new());
+            return Ok(Scanned { found, stopped_at });
         }
         let sealed = newest(self.sealed.iter().map(move |rows| rows.rows(table, from)));
         let sealed = sealed.take_while(move |(key, _)| *key < to);
         let failed = Cell::new(self.path.as_ref());
         let mut sources = vec![versions(above, SeqNo::MAX), versions(sealed, SeqNo::MAX - 1)];
         sources.extend(self.runs[table as usize].ranges((&from.bytes, &to.bytes), &failed));
-        let (mut sorted, mut rows, mut last) = (Sorted::new(sources), Vec::new(), None);
-        while rows.len() < limit
+        let (mut sorted, mut skipped, mut last) = (Sorted::new(sources), 0, None);
+        while found.len() < limit
             && let Some(version) = sorted.next()
         {
             let InternalValue { key, value } = version.map_err(|error| translate(failed.get(), error))?;
             if last.as_ref() == Some(&key.user_key) {
+                skipped += 1;
                 continue;
             }
-            if !key.is_tombstone() {
-                rows.push((Bytes::from_owner(key.user_key.clone()), Bytes::from_owner(value)));
+            if skipped >= skipped_max {
+                stopped_at = Some(Bytes::from_owner(key.user_key));
+                break;
+            }
+            if key.is_tombstone() {
+                skipped += 1;
+            } else {
+                found.push((Bytes::from_owner(key.user_key.clone()), Bytes::from_owner(value)));
             }
             last = Some(key.user_key);
         }
-        Ok(rows)
+        Ok(Scanned { found, stopped_at })
     }
 }
 
@@ -94,6 +101,9 @@ impl ReadKv for Layers {
     }
 
     fn scan(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<Row>, KvError> {
-        self.scan_below(std::iter::empty(), table, (&RowKey::new(from), &RowKey::new(to)), limit)
+        let range = (&RowKey::new(from), &RowKey::new(to));
+        Ok(self
+            .scan_below(std::iter::empty(), table, range, (limit, usize::MAX))?
+            .found)
     }
 }

@@ -7,6 +7,7 @@ use std::ops::Bound;
 
 use fjall::Slice;
 
+use crate::store::fjall_kv::tombstones::RowCount;
 use crate::store::key::Table;
 
 /// Memory of a row besides its key and value, in bytes.
@@ -41,6 +42,7 @@ pub(super) type RowRef<'a> = (&'a RowKey, &'a Value);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Memtable {
     tables: [BTreeMap<RowKey, Value>; Table::ALL.len()],
+    tombstones: [u64; Table::ALL.len()],
     /// The weight of the rows that it has, in bytes. Never less than their memory.
     pub(super) held_bytes: usize,
     /// The same with the rows that were replaced. It tells how much of the log a start after a crash must apply again.
@@ -58,8 +60,17 @@ impl Memtable {
         let added = weight(key_bytes, value.as_ref());
         self.held_bytes += added;
         self.written_bytes += added;
+        self.tombstones[table as usize] += u64::from(value.is_none());
         if let Some(replaced) = self.tables[table as usize].insert(key, value) {
+            self.tombstones[table as usize] -= u64::from(replaced.is_none());
             self.held_bytes -= weight(key_bytes, replaced.as_ref());
+        }
+    }
+
+    pub(super) fn count(&self, table: Table) -> RowCount {
+        RowCount {
+            all: self.tables[table as usize].len() as u64,
+            tombstones: self.tombstones[table as usize],
         }
     }
 

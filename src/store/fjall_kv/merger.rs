@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use fjall::compaction::Leveled;
 use fjall::{AbstractTree, SeqNo};
 
-use crate::store::fjall_kv::contents::Contents;
+use crate::store::fjall_kv::contents::{Contents, Merge};
 use crate::store::fjall_kv::errors::translate;
 use crate::store::fjall_kv::layers::Layers;
 use crate::store::fjall_kv::runs::Runs;
@@ -37,17 +37,30 @@ pub(super) const SHARES: [&[Table]; 2] = [
 pub(super) fn merge(contents: &Contents, tables: &[Table]) -> Result<(), KvError> {
     // A table is looked at again until there is nothing to merge, and then after its next flush.
     let mut looked_at = Table::ALL.map(|_| Weak::new());
-    while let Some(table) = contents.begin_merge(|layers| most_urgent(layers, tables, &looked_at)) {
-        looked_at[table as usize] = Arc::downgrade(&contents.layers().runs[table as usize]);
-        let keyspace = &contents.tables[table as usize];
-        let tree = &keyspace.tree;
-        let before = tree.current_version().id();
-        // No older version of a row is needed: each reader holds its own files.
-        (tree.compact(strategy(table), SeqNo::MAX)).map_err(|error| translate(keyspace.path(), error))?;
-        if tree.current_version().id() != before {
-            contents.read_runs(table, Vec::new());
+    while let Some(merge) = contents.begin_merge(tables, |layers| most_urgent(layers, tables, &looked_at)) {
+        let runs = |table| contents.layers().runs[table as usize].clone();
+        match merge {
+            Merge::Levels(table) => {
+                looked_at[table as usize] = Arc::downgrade(&runs(table));
+                merge_levels(contents, table)?;
+            }
+            // A merge may have dropped the tombstones since they were counted.
+            Merge::Whole(table) if runs(table).count().is_worth_a_rewrite() => rewrite(contents, table, u64::MAX)?,
+            Merge::Whole(_) => {}
         }
         contents.end_merge();
+    }
+    Ok(())
+}
+
+fn merge_levels(contents: &Contents, table: Table) -> Result<(), KvError> {
+    let keyspace = &contents.tables[table as usize];
+    let tree = &keyspace.tree;
+    let before = tree.current_version().id();
+    // No older version of a row is needed: each reader holds its own files.
+    (tree.compact(strategy(table), SeqNo::MAX)).map_err(|error| translate(keyspace.path(), error))?;
+    if tree.current_version().id() != before {
+        contents.read_runs(table, Vec::new());
     }
     Ok(())
 }

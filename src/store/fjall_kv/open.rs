@@ -7,11 +7,11 @@ use fjall::compaction::Leveled;
 use fjall::config::{BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy};
 use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, SeqNo};
 
-use crate::store::fjall_kv::checkpoint;
 use crate::store::fjall_kv::contents::Contents;
 use crate::store::fjall_kv::creation::Creation;
 use crate::store::fjall_kv::errors::{damaged, refused, translate};
 use crate::store::fjall_kv::journal::{self, JournalError};
+use crate::store::fjall_kv::{checkpoint, stamp, verify};
 use crate::store::key::Table;
 use crate::store::kv::KvError;
 
@@ -22,9 +22,19 @@ const TABLES_OPEN_MIN: usize = 10;
 /// One of a hundred reads of a file that lacks the row gets past such a filter.
 const FILTER_BITS_PER_KEY: f32 = 10.0;
 
-pub(super) fn open(path: &Path, cache_bytes: u64, tables_open_max: u32) -> Result<Contents, KvError> {
+/// Up to `whole_bytes_max` of the files are checked as a whole.
+pub(super) fn open(
+    path: &Path,
+    cache_bytes: u64,
+    tables_open_max: u32,
+    whole_bytes_max: u64,
+) -> Result<Contents, KvError> {
     let fail = |error: std::io::Error| refused(path, &error);
     let creation = Creation::begin(path).map_err(fail)?;
+    let mut checkpoint = match creation {
+        Some(_) => None,
+        None => checkpoint::read(path, &verify::check(path, whole_bytes_max)?)?,
+    };
     let has_batches = journal::check(path).map_err(|error| match error {
         JournalError::Io { .. } => refused(path, &error),
         JournalError::OutOfLine { .. } | JournalError::Damaged { .. } | JournalError::Missing { .. } => {
@@ -39,6 +49,7 @@ pub(super) fn open(path: &Path, cache_bytes: u64, tables_open_max: u32) -> Resul
     database.supervisor.seqno.fetch_max(highest.map_or(0, |last| last + 1));
     if has_batches {
         // That release has gone on from the tables, without the checkpoint.
+        checkpoint = None;
         checkpoint::remove(path).map_err(fail)?;
         for table in &tables {
             (table.tree.flush_active_memtable(SeqNo::MAX)).map_err(|error| translate(path, error))?;
@@ -46,8 +57,11 @@ pub(super) fn open(path: &Path, cache_bytes: u64, tables_open_max: u32) -> Resul
         journal::clear(path).map_err(|error| refused(path, &error))?;
     }
     let memtable_bytes = usize::try_from(cache_bytes.min(MEMTABLE_BYTES_MAX)).expect("the bound fits");
-    let checkpoint = checkpoint::read(path, &tables)?.filter(|rows| !rows.is_empty());
-    Ok(Contents::new(path, (database, tables), checkpoint, memtable_bytes))
+    let checkpoint = checkpoint.filter(|rows| !rows.is_empty());
+    let contents = Contents::new(path, (database, tables), checkpoint, memtable_bytes);
+    let layers = contents.layers();
+    layers.sealed.iter().try_for_each(|rows| stamp::check(rows, &layers))?;
+    Ok(contents)
 }
 
 pub(super) fn open_tables(
@@ -56,7 +70,6 @@ pub(super) fn open_tables(
     cache_bytes: u64,
     tables_open_max: u32,
 ) -> Result<(Database, [Keyspace; Table::ALL.len()]), KvError> {
-    check_lists(path)?;
     let fail = |error| translate(path, error);
     let database = Database::builder(path)
         .cache_size(cache_bytes)
@@ -83,18 +96,6 @@ pub(super) fn open_tables(
         open(Table::Facet)?,
     ];
     Ok((database, tables))
-}
-
-/// Refuses a table without the file that names its list of files. fjall would take it for one that was never finished, and delete it.
-fn check_lists(path: &Path) -> Result<(), KvError> {
-    let tables = std::fs::read_dir(path.join("keyspaces"))
-        .into_iter()
-        .flatten()
-        .flatten();
-    let tables = tables.map(|table| table.path()).filter(|table| table.is_dir());
-    let mut lists = tables.map(|table| table.join("current"));
-    let lost = lists.find(|list| matches!(list.try_exists(), Ok(false)));
-    lost.map_or(Ok(()), |lost| Err(damaged(&lost, &"the file is missing")))
 }
 
 /// The settings of a new table. A policy has a value for each level; the last one also stands for all further levels.

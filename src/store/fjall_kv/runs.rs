@@ -12,6 +12,7 @@ use lsm_tree::{InternalValue, Table as File, TableId};
 
 use crate::store::fjall_kv::errors::translate;
 use crate::store::fjall_kv::filter::{Filter, KeyHash};
+use crate::store::fjall_kv::tombstones::RowCount;
 use crate::store::kv::KvError;
 
 /// Rows in the order of their keys, and the versions of one key from the newest to the oldest.
@@ -70,10 +71,12 @@ impl Runs {
         files.map(|file| file.metadata.file_size).sum()
     }
 
-    /// Number of rows that only hide older ones.
-    pub(super) fn removals(&self) -> u64 {
-        let files = self.all.iter().flat_map(|run| &run.files);
-        files.map(File::tombstone_count).sum()
+    pub(super) fn count(&self) -> RowCount {
+        let count = |file: &File| RowCount {
+            all: file.metadata.item_count,
+            tombstones: file.tombstone_count(),
+        };
+        self.all.iter().flat_map(|run| &run.files).map(count).sum()
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Slice>, KvError> {

@@ -7,10 +7,13 @@ use std::time::Duration;
 use fjall::{Database, KeyspaceCreateOptions};
 use proptest::prelude::*;
 
-use super::contents::{UNMERGED_FULL, UNMERGED_URGENT};
+use super::contents::{Merge, UNMERGED_FULL, UNMERGED_URGENT};
 use super::creation::Creation;
 use super::*;
 use crate::store::BACKLOG_FULL;
+
+mod damage;
+mod removed;
 
 const ROWS: u64 = 2_000;
 
@@ -42,10 +45,11 @@ fn opened(path: &Path) -> FjallKv {
 /// A store whose threads are started by the test.
 fn without_threads(path: &Path) -> FjallKv {
     FjallKv {
-        contents: Arc::new(open::open(path, 1 << 20, 100).expect("it opens")),
+        contents: Arc::new(open::open(path, 1 << 20, 100, u64::MAX).expect("it opens")),
         threads: Vec::new(),
         shares: &merger::SHARES,
         removed: AtomicU64::new(0),
+        tombstones: Mutex::default(),
     }
 }
 
@@ -131,6 +135,8 @@ proptest! {
                 }
             }
             expect_same(&kv, &model);
+            let whole = kv.scan(Table::State, &[], &[99], usize::MAX).expect("readable");
+            assert!((1..4).all(|skipped_max| removed::in_steps(&kv, Table::State, skipped_max).0 == whole));
             if let Some((view, model)) = &view {
                 expect_same(view.as_ref(), model);
             }
@@ -213,7 +219,7 @@ fn few_rows_are_saved_without_new_files() {
         kv.contents.save(false).expect("there is room");
     }
     assert_eq!((kv.table_bytes(), kv.contents.layers().sealed.len()), (0, 1));
-    let saved = checkpoint::read(directory.path(), &kv.contents.tables).expect("undamaged");
+    let saved = checkpoint::read(directory.path(), &verify::Lists::new()).expect("undamaged");
     let row = saved.and_then(|rows| rows.get(Table::Due, &RowKey::new(&1_u64.to_be_bytes()))?.clone());
     assert_eq!(row.as_deref(), Some(&[4][..]));
 }
@@ -277,6 +283,7 @@ fn unsaved_memtables_are_a_backlog_and_then_stop_commits() {
         assert!(eventually(|| contents.layers().sealed.len() >= 3));
         std::thread::sleep(Duration::from_millis(200));
         let has_waited = !more.is_finished();
+        kv.commit_fact(write(0, None)).expect("it does not wait");
         kv.start("flush", flusher::flush).expect("a thread");
         assert_eq!((more.join().expect("no panic"), has_waited), (Ok(()), true));
     });
@@ -324,7 +331,10 @@ fn a_second_merge_begins_only_when_the_merges_are_behind() {
     let mut kv = without_threads(directory.path());
     kv.start("flush", flusher::flush).expect("a thread");
     // A merge that never ends.
-    assert_eq!(kv.contents.begin_merge(|_| Some(Table::Task)), Some(Table::Task));
+    assert_eq!(
+        kv.contents.begin_merge(&[], |_| Some(Table::Task)),
+        Some(Merge::Levels(Table::Task))
+    );
     kv.start("merge", |contents| merger::merge(contents, &[Table::State]))
         .expect("a thread");
     let unmerged = || kv.contents.layers().runs[Table::State as usize].unmerged;

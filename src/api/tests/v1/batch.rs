@@ -121,3 +121,42 @@ async fn a_stopping_node_refuses_the_rest_of_an_array() {
     let answer = send(&app_with(FakeTasks::default()).0, request).await;
     assert_eq!(answer.json()["results"][0]["problem"]["certainty"], "not_done");
 }
+
+const LIMIT: Duration = Duration::from_secs(10);
+
+/// Sends so many deletes with the time limit [`LIMIT`]. Returns the status of the first, unless the answer takes longer than `within`.
+async fn deletes(app: &Router, items: usize, within: Duration) -> Option<u64> {
+    let body = format!("[{}]", vec![r#"{"delete":"x"}"#; items].join(","));
+    let mut sent = request(Method::POST, "/v1/tasks:batch")
+        .body(Body::from(body))
+        .expect("a request");
+    let context = Context {
+        limit: Some(LIMIT),
+        ..Context::of(&sent, &CountingEntropy::default())
+    };
+    sent.extensions_mut().insert(context);
+    let answer = tokio::time::timeout(within, send(app, sent)).await.ok()?;
+    answer.json()["results"][0]["status"].as_u64()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_pauses_of_large_batches_end_within_the_time_limit_and_hold_up_no_small_one() {
+    let (app, _ready) = app_with(FakeTasks {
+        pause: Duration::from_millis(50),
+        ..FakeTasks::default()
+    });
+    let large = join_all((0..24).map(|_| deletes(&app, 40, LIMIT)));
+    let (large, small) = tokio::join!(biased; large, deletes(&app, 1, LIMIT / 5));
+    assert_eq!((large, small), (vec![Some(404); 24], Some(404)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn items_that_get_no_place_are_refused_within_the_time_limit() {
+    let (app, _ready) = app_with(FakeTasks {
+        silent: true,
+        ..FakeTasks::default()
+    });
+    let statuses = join_all((0..40).map(|_| deletes(&app, 1, LIMIT / 10 * 11))).await;
+    let count = |status| statuses.iter().filter(|other| **other == Some(status)).count();
+    assert_eq!((count(504), count(429)), (24, 16), "{statuses:?}");
+}

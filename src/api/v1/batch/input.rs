@@ -71,6 +71,22 @@ pub(super) struct Lines {
 }
 
 impl Input {
+    /// About how many items [`Self::take`] would return, without the work of reading them. If 0, it returns none.
+    pub(super) fn ready(&self) -> usize {
+        match self {
+            Self::Array(array) => {
+                let (lengths, mut before) = (array.lengths.as_slice().iter(), 0);
+                let fits = |Length(bytes): &&Length| {
+                    let fits = before < BATCH_BYTES_AT_ONCE;
+                    before += *bytes as usize;
+                    fits
+                };
+                lengths.take(BATCH_ITEMS_AT_ONCE).take_while(fits).count()
+            }
+            Self::Lines(lines) => lines.whole.min(BATCH_ITEMS_AT_ONCE).max(lines.fault.is_some().into()),
+        }
+    }
+
     /// The next items; `None` if there are none yet, or none any more.
     pub(super) fn take(&mut self, namespace: &Namespace, now_ms: u64) -> Option<Items> {
         match self {

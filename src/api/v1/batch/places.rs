@@ -1,6 +1,7 @@
 //! Bounds how many parts of batches a node reads and writes at a time, so that outcomes of fires wait behind few. Used by `batch.rs`.
 
 use std::num::NonZero;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
@@ -17,8 +18,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub struct BatchPlaces {
     /// Only half of the processors read items. If all did, batches would move in step: the runtime and the apply thread would wait for
     /// each other in turns.
-    pub(super) reading: Semaphore,
+    reading: Semaphore,
     writing: Semaphore,
+    /// Number of parts that pause at the moment.
+    pausing: AtomicU32,
 }
 
 impl Default for BatchPlaces {
@@ -27,11 +30,34 @@ impl Default for BatchPlaces {
         Self {
             reading: Semaphore::new(processors.div_ceil(2)),
             writing: Semaphore::new(WRITTEN_AT_ONCE),
+            pausing: AtomicU32::new(0),
         }
     }
 }
 
+/// Counts a part while it pauses.
+struct Pausing<'a>(&'a AtomicU32);
+
+impl Drop for Pausing<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 impl BatchPlaces {
+    /// How long a part must pause, if the store needs `own` for it, and what counts it meanwhile. All parts that pause share the store's
+    /// time, so more clients do not get more through. There is no queue, so a small part is never behind large ones.
+    pub(super) fn pause(&self, own: Duration) -> (Duration, impl Sized) {
+        let parts = self.pausing.fetch_add(1, Ordering::Relaxed) + 1;
+        (own * parts, Pausing(&self.pausing))
+    }
+
+    /// Reads items. `read` cannot wait, so a place is free again within milliseconds.
+    pub(super) async fn read<T>(&self, read: impl FnOnce() -> T) -> T {
+        let _place = self.reading.acquire().await;
+        read()
+    }
+
     pub(super) async fn to_write(&self, is_firing: bool) -> impl Sized {
         self.writing
             .acquire_many(if is_firing { BESIDE_FIRES } else { 1 })
@@ -74,6 +100,20 @@ mod tests {
         };
         let part = async |_| hold(places.to_write(is_firing).await, || lacks_leader, write()).await;
         join_all((0..100).map(part)).await.into_iter().max()
+    }
+
+    #[test]
+    fn parts_that_pause_share_the_time_of_the_store() {
+        let (places, second) = (BatchPlaces::default(), Duration::from_secs(1));
+        let large: Vec<_> = (0..3).map(|_| places.pause(second)).collect();
+        assert_eq!(large[2].0, 3 * second);
+        assert_eq!(
+            places.pause(second / 1_000).0,
+            second / 250,
+            "a small part is behind none"
+        );
+        drop(large);
+        assert_eq!(places.pause(second).0, second);
     }
 
     #[tokio::test(start_paused = true)]

@@ -65,3 +65,19 @@ fn pages_are_bounded_by_number_and_age() {
     let pages = model.pages.borrow();
     assert!(pages.len() <= 2, "{} pages", pages.len());
 }
+
+#[test]
+fn a_trim_removes_the_oldest_pages_and_nothing_else() {
+    let model = led_with_task();
+    model.apply(&(0..31).map(|n| deliver(n, 200)).collect::<Vec<_>>());
+    let (dues, mut state) = (all_dues(&model), model.state_of("a"));
+    let trim = |id, first| model.one(Op::Trim { key: key(id), first });
+    assert_eq!(trim("a", 3), Reply::Done);
+    for (id, first) in [("a", 3), ("a", 1), ("a", state.pages.end + 1), ("other", 1)] {
+        assert_eq!(trim(id, first), Reply::Changed, "{id} {first}");
+    }
+    model.check();
+    state.pages.first = 3;
+    assert_eq!(model.state_of("a"), state);
+    assert_eq!(all_dues(&model), dues[3 * HISTORY_PAGE_OUTCOMES..]);
+}

@@ -243,6 +243,7 @@ fn fires() -> Vec<Frozen> {
             "06 K 01020304",
         ),
         (Op::Expire { key: KEY, at_ms: 10 }, "07 K 0a"),
+        (Op::Trim { key: KEY, first: 9 }, "13 K 09"),
         (Op::Edit(Edit::Replicas(Some(5))), "0c 00 0105"),
     ]
 }
