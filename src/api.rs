@@ -140,6 +140,7 @@ fn routes() -> Routes {
         .on(&waiting::INIT, cluster::init)
         .on(&cluster::REPLICAS, cluster::replicas)
         .on(&cluster::DRAIN, cluster::drain)
+        .on(&cluster::REMOVE, cluster::remove)
         .on(&cluster::ACCEPT_CLOCK, cluster::accept_clock)
         .on(&health::ALIVE, health::alive)
         .on(&health::READY, health::ready)

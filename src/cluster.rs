@@ -6,10 +6,14 @@
 
 pub mod activity;
 mod clocks;
+mod health;
 pub mod init;
+mod links;
 mod metrics;
 mod node_log;
 mod observe;
+mod publish;
+mod relay;
 pub mod status;
 
 use std::collections::BTreeMap;
@@ -20,13 +24,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::clock::Clock;
 use crate::core::directory::Directory;
 use crate::core::release::RELEASE;
 use crate::id::{GroupId, NodeId};
-use crate::membership::{ClusterView, DuplicateNode, Facts, Membership};
+use crate::membership::{ClusterView, DuplicateNode, Facts, Health, Member, Membership};
 use crate::net::{AddressBook, Peers, Service};
 use crate::peer::{BoxFuture, Call};
 use crate::placement;
@@ -39,6 +44,7 @@ use activity::Observation;
 pub use metrics::Metrics;
 pub use node_log::log_nodes;
 pub use observe::{Observing, OwnActivity};
+pub use relay::Routes;
 use status::{Answer, ClusterStatus, Report, Request};
 
 /// Deadline for a node's report.
@@ -82,7 +88,9 @@ pub struct ClusterParts {
     /// Whether this node's disk has room for something new.
     pub space: Space,
     /// The way to the other nodes.
-    pub call: Arc<dyn Call>,
+    pub routes: Routes,
+    /// This node's health at the last sample.
+    pub health: Arc<Mutex<Health>>,
     /// Compares clocks with other nodes; `None` for a single node.
     pub peers: Option<Peers>,
     pub metrics: Arc<Metrics>,
@@ -114,6 +122,23 @@ pub enum DrainError {
     NoAnswer { node: String, what: String },
 }
 
+/// Why a node cannot be removed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RemoveError {
+    #[error("no node {0} is in this cluster; GET /v1/cluster lists them")]
+    NotFound(String),
+    #[error("node {0} is alive, and only a dead node can be removed: drain it instead")]
+    Alive(String),
+}
+
+/// A node that may be removed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Removable {
+    pub node: NodeId,
+    /// What the cluster gives up without it.
+    pub warning: Option<String>,
+}
+
 /// The API's calls about the cluster.
 pub trait ClusterCalls: Send + Sync + 'static {
     /// The id of the cluster.
@@ -130,6 +155,12 @@ pub trait ClusterCalls: Send + Sync + 'static {
 
     /// Asks a node to hand over everything and to stop. `node` is its id in hexadecimal digits.
     fn drain(&self, node: String) -> BoxFuture<'_, Result<(), DrainError>>;
+
+    /// Checks that a node may be removed. `node` is its id in hexadecimal digits.
+    fn removable(&self, node: String) -> BoxFuture<'_, Result<Removable, RemoveError>>;
+
+    /// The number of replicas that every group should have.
+    fn wanted_replicas(&self) -> usize;
 }
 
 impl ClusterCalls for Cluster {
@@ -152,6 +183,14 @@ impl ClusterCalls for Cluster {
     fn drain(&self, node: String) -> BoxFuture<'_, Result<(), DrainError>> {
         Box::pin(self.drain(node))
     }
+
+    fn removable(&self, node: String) -> BoxFuture<'_, Result<Removable, RemoveError>> {
+        Box::pin(self.removable(node))
+    }
+
+    fn wanted_replicas(&self) -> usize {
+        self.wanted_replicas()
+    }
 }
 
 impl Cluster {
@@ -159,16 +198,23 @@ impl Cluster {
         Self(Arc::new(parts))
     }
 
-    /// The answers of the other live nodes, as far as they come in time.
+    /// The answers of the other nodes, as far as they come in time. A node whose gossip is blocked may still answer.
     async fn ask_all(&self, request: Request) -> Vec<(NodeId, Answer)> {
         let view = self.0.view.borrow().clone();
+        let may_answer = |member: &&Member| member.is_alive || !member.has_left && self.0.routes.links.is_up(member);
         let others = view
-            .live()
+            .members
+            .values()
+            .filter(may_answer)
             .map(|member| member.facts.node)
             .filter(|node| *node != self.0.node);
         let asked = others.map(async |node| {
             let request = status::encode(&request);
-            let answer = self.0.call.call(node, Service::Cluster, request, REPORT_DEADLINE).await;
+            let answer = self
+                .0
+                .routes
+                .call(node, Service::Cluster, request, REPORT_DEADLINE)
+                .await;
             Some((node, status::decode(&answer.ok()?).ok()?))
         });
         join_all(asked).await.into_iter().flatten().collect()
@@ -188,19 +234,49 @@ impl Cluster {
         let now_ms = parts.clock.monotonic_ms();
         let directory = parts.directory.borrow().clone().unwrap_or_default();
         let plan = placement::current_plan(&view, &directory, &parts.groups, now_ms, parts.replace_after_ms);
-        // A single node has no other node for a replica.
-        let copies = if parts.gossip.is_some() {
-            placement::wanted_replicas(&view, &directory).into()
-        } else {
-            1
+        let sources = status::Sources {
+            view: &view,
+            plan: &plan,
+            reports: &reports,
+            removed: &directory.removed_nodes,
         };
-        let count = parts.groups.count();
-        let mut status = status::picture(parts.cluster, count, &view, &plan, &reports, copies, now_ms);
+        let (count, copies) = (parts.groups.count(), self.wanted_replicas());
+        let mut status = status::picture(parts.cluster, count, &sources, copies, now_ms);
         status.problems.extend(directory.hold_problem());
         // A replica's own list of members counts only while no leader is known, because it may be outdated.
         let unled = parts.groups.iter().filter(|group| group.leader().is_none());
-        let members = unled.flat_map(|group| group.members().members.into_keys()).collect();
+        let members = unled.flat_map(|group| group.members().members.into_keys());
+        let members = members.filter(|node| !directory.removed_nodes.contains(node)).collect();
         status.with_unheard(&members, &(parts.remembered)())
+    }
+
+    fn wanted_replicas(&self) -> usize {
+        // A single node has no other node for a replica.
+        if self.0.gossip.is_none() {
+            return 1;
+        }
+        let directory = self.0.directory.borrow().clone().unwrap_or_default();
+        placement::wanted_replicas(&self.0.view.borrow(), &directory).into()
+    }
+
+    async fn removable(&self, text: String) -> Result<Removable, RemoveError> {
+        let Ok(node) = u64::from_str_radix(&text, 16) else {
+            return Err(RemoveError::NotFound(text));
+        };
+        let (status, id) = (self.status().await, status::node_text(node));
+        let directory = self.0.directory.borrow().clone().unwrap_or_default();
+        if status
+            .nodes
+            .iter()
+            .any(|known| known.id == id && (known.alive || known.responds))
+        {
+            return Err(RemoveError::Alive(id));
+        }
+        if !status.node_ids().contains(&id) && !directory.removed_nodes.contains(&node) {
+            return Err(RemoveError::NotFound(text));
+        }
+        let warning = status.removal_warning(&id);
+        Ok(Removable { node, warning })
     }
 
     async fn drain(&self, node: String) -> Result<(), DrainError> {
@@ -221,7 +297,7 @@ impl Cluster {
             return Ok(());
         }
         let request = status::encode(&Request::Drain);
-        let answer = self.0.call.call(id, Service::Cluster, request, REPORT_DEADLINE).await;
+        let answer = self.0.routes.call(id, Service::Cluster, request, REPORT_DEADLINE).await;
         answer.map(drop).map_err(|error| DrainError::NoAnswer {
             node,
             what: error.to_string(),
@@ -244,6 +320,7 @@ impl Cluster {
                 status::encode(&Answer::Settled)
             }
             Ok(Request::Activity) => status::encode(&Answer::Activity(self.own_activity().await)),
+            Ok(Request::Relay(call)) => status::encode(&Answer::Relayed(self.0.routes.pass_on(call).await)),
             // The asking node cannot decode an empty answer, and reports an error.
             Err(_) => Bytes::new(),
         }
@@ -334,7 +411,11 @@ impl Cluster {
             .filter(|node| *node != self.0.node);
         let told = others.map(|node| {
             let deadline = ANNOUNCE_DEADLINE.min(left);
-            self.0.call.call(node, Service::Cluster, request.clone(), deadline)
+            // Not through a relay: the receiver takes the sender for the node that stops.
+            self.0
+                .routes
+                .direct
+                .call(node, Service::Cluster, request.clone(), deadline)
         });
         for error in join_all(told).await.into_iter().filter_map(Result::err) {
             tracing::debug!(%error, "a node could not be told that this one stops");

@@ -61,6 +61,12 @@ pub enum IdentityError {
          return as a new node: it gets its data from the other nodes. If they are lost permanently, use xcron recover", .0.display()
     )]
     Superseded(PathBuf),
+    /// The node has left its cluster.
+    #[error(
+        "data directory {}: this node was drained and has left its cluster, so it does not start. To add it again as a new node, \
+         start it once with --rejoin and --join, or with an empty directory", .0.display()
+    )]
+    Drained(PathBuf),
     /// A restore has begun here, and has not ended.
     #[error("data directory {}: the restore of a backup has not ended. Empty the directory, and restore again", .0.display())]
     HalfRestored(PathBuf),
@@ -116,6 +122,8 @@ pub enum Stage {
     Settled,
     /// The directory is an older copy: other nodes know a later progress of this node. It can never start again.
     Superseded,
+    /// The node was drained, and no group counts on it. It can return only as a new node.
+    Drained,
 }
 
 impl Identity {
@@ -305,6 +313,7 @@ impl DataDirectory {
         match identity.stage {
             Stage::Founding | Stage::Joining => return Ok(identity),
             Stage::Superseded => return Err(self.superseded()),
+            Stage::Drained => return Err(IdentityError::Drained(self.path.clone())),
             Stage::Settled => {}
         }
         let has_files = |path: &Path| fs::read_dir(path).is_ok_and(|mut files| files.next().is_some());

@@ -7,12 +7,15 @@
 mod contacts;
 pub mod facts;
 mod gossip;
+mod health;
 mod metrics;
 mod observe;
 mod readings;
 mod replay;
 mod seal;
 mod seeds;
+#[cfg(test)]
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -27,7 +30,8 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
 pub use contacts::{CONTACTS_PER_ROUND, REMEMBERED_ADDRESSES_MAX, ROUNDS_PER_CONTACT};
-pub use facts::{Facts, FactsError, LED_MAX, VERSION_BYTES_MAX};
+pub use facts::{Facts, FactsError, LED_MAX, UNREACHABLE_MAX, VERSION_BYTES_MAX};
+pub use health::Health;
 pub use metrics::Metrics;
 pub use observe::Dropped;
 pub use replay::{AGE_MS_MAX, REMEMBERED_MAX};

@@ -47,7 +47,7 @@ use crate::failure::Failure;
 use crate::fire::dispatch::Dispatcher;
 use crate::fire::firing::Firing;
 use crate::fire::windows::Windows;
-use crate::identity::IdentityStore;
+use crate::identity::{Identity, IdentityStore, Stage};
 use crate::membership::ClusterView;
 use crate::net;
 use crate::raft::Groups;
@@ -124,7 +124,7 @@ pub async fn run<L: api::Listen, P: net::ListenPeers>(
         never = serving => match never {},
         () = node.cluster.drained() => {
             tracing::info!("this node is drained, and stops");
-            Ok(Reason::Drained)
+            mark_drained(node.identity_store.as_ref()).map(|()| Reason::Drained)
         }
     };
     let why = result
@@ -189,6 +189,15 @@ async fn forgotten(memory: Option<&Memory>, identity_store: &dyn IdentityStore) 
         () = memory.until_superseded() => bootstrap::mark_superseded(identity_store).into(),
         fault = memory.until_failed() => NodeError::Fault(fault),
     }
+}
+
+/// Keeps a supervisor that restarts the process from undoing the drain.
+fn mark_drained(identity_store: &dyn IdentityStore) -> Result<(), NodeError> {
+    if let Some(identity) = identity_store.identity()? {
+        let stage = Stage::Drained;
+        identity_store.save(&Identity { stage, ..identity })?;
+    }
+    Ok(())
 }
 
 /// Why a node stops in order.
@@ -277,6 +286,7 @@ impl Node {
     fn watched(&self) -> Watched {
         Watched {
             windows: self.windows.clone(),
+            cluster: self.cluster.clone(),
             groups: self.groups.clone(),
             router: self.router.clone(),
             view: self.view.clone(),

@@ -7,6 +7,7 @@
 mod leaving;
 mod moves;
 mod plans;
+mod successors;
 #[cfg(test)]
 mod tests;
 
@@ -25,12 +26,13 @@ use crate::core::plan::{DIRECTORY_REPLICAS_MIN, SETTLED_MS};
 use crate::core::walk::{Replica, Situation, Step, next_step};
 use crate::id::{GroupId, NodeId};
 use crate::limits::CLOCK_OFFSET_MS_MAX;
-use crate::membership::{ClusterView, Member};
+use crate::membership::{ClusterView, Health, Member};
 use crate::raft::{ChangeError, DRAIN_TIMEOUT, Group, Groups, Leadership, Members, Standing, TransferMode};
 use crate::trusted_clock::TrustedClock;
 
 use moves::Moves;
 use plans::Plans;
+use successors::{fitness, healthier, sort_by_fitness};
 
 pub use leaving::{hand_everything_over, remove_lost_replicas, settle_members};
 pub use plans::{current_plan, wanted_replicas};
@@ -84,6 +86,17 @@ struct Led {
     transfer_backoff: (u32, u32),
     /// Failed transfers that the plan needs.
     tries: u32,
+}
+
+/// What one pass knows of a group that this node leads.
+struct GroupPass<'a> {
+    view: &'a ClusterView,
+    members: &'a Members,
+    standing: &'a Standing,
+    state: Led,
+    /// Few enough other groups are adding a learner, or transferring their leadership.
+    may_add_learner: bool,
+    may_hand_over: bool,
 }
 
 /// The result of a step.
@@ -159,32 +172,17 @@ impl Placement {
             if self.stepping.contains_key(&group.id()) || is_stopping && !must_finish {
                 continue;
             }
-            let places = plan.places(group.id(), &members.voters());
-            let planned = leading_in_time(&view, &self.parts.trusted_clock, &places);
             let standing = self.standing(&view, &directory, (group.id(), &members), now_ms);
-            let is_planned = planned
-                .iter()
-                .take(plan.voters(group.id()))
-                .any(|node| *node == self.parts.node);
-            let mode = self.mode(&view, is_planned, state);
-            let situation = Situation {
-                me: self.parts.node,
-                members: &replicas(&members, &standing),
-                planned: &planned,
-                planned_voters: plan.voters(group.id()),
-                replicas: standing.replicas,
-                is_joint: members.changing_to.is_some(),
-                may_transfer_snapshot: filling < at_once,
-                may_move_leadership: hand_overs < at_once
-                    && (mode != TransferMode::Opportunistic
-                        || state.passes >= PASSES_LED_MIN && state.transfer_backoff.0 == 0),
+            let seen = GroupPass {
+                view: &view,
+                members: &members,
+                standing: &standing,
+                state,
+                may_add_learner: filling < at_once,
+                may_hand_over: hand_overs < at_once,
             };
-            // A change that another leader has begun is finished first.
-            let step = if members.changing_to.is_some() {
-                Step::FinishChange
-            } else {
-                next_step(&situation)
-            };
+            let places = plan.places(group.id(), &members.voters());
+            let (step, mode) = self.next(&seen, places, plan.voters(group.id()));
             match &step {
                 Step::Wait => continue,
                 // A node that will stop soon has just transferred it.
@@ -194,6 +192,69 @@ impl Placement {
                 Step::SetVoters { .. } | Step::FinishChange | Step::RemoveLearner(_) => {}
             }
             self.begin(group, step, mode, standing);
+        }
+    }
+
+    /// The next step of a group whose first `voters` of `places` should vote.
+    fn next(&self, seen: &GroupPass<'_>, mut places: Vec<NodeId>, voters: usize) -> (Step, TransferMode) {
+        let (view, state, me) = (seen.view, seen.state, self.parts.node);
+        let is_planned = |planned: &[NodeId]| planned.iter().take(voters).any(|node| *node == me);
+        let mode = self.mode(
+            view,
+            is_planned(&leading_in_time(view, &self.parts.trusted_clock, &places)),
+            state,
+        );
+        // A change that another leader has begun is finished first.
+        if seen.members.changing_to.is_some() {
+            return (Step::FinishChange, mode);
+        }
+        if mode != TransferMode::Opportunistic {
+            let voters = voters.min(places.len());
+            sort_by_fitness(view, &mut places[..voters]);
+        }
+        let planned = leading_in_time(view, &self.parts.trusted_clock, &places);
+        let replicas = replicas(seen.members, seen.standing);
+        let is_able = |node: &NodeId| {
+            let is_ready = |it: &Replica| it.is_voter && it.is_alive && it.is_caught_up && !it.is_draining;
+            let is_here =
+                !self.parts.groups.is_departing(*node) && !has_wrong_clock(view, &self.parts.trusted_clock, *node);
+            is_here
+                && replicas
+                    .iter()
+                    .any(|replica| replica.node == *node && is_ready(replica))
+        };
+        if let Some(to) = healthier(view, planned.iter().take(voters).copied().filter(is_able)) {
+            // A stalled node can record no outcome, so it gains nothing by waiting for callbacks.
+            if view.own().facts.health == Health::Stalled {
+                return (Step::TransferLeadership(to), TransferMode::Forced);
+            }
+            if seen.may_hand_over {
+                let is_forced = mode == TransferMode::Forced || self.has_waited_for_callbacks(state);
+                let mode = if is_forced {
+                    TransferMode::Forced
+                } else {
+                    TransferMode::Planned
+                };
+                return (Step::TransferLeadership(to), mode);
+            }
+        }
+        let first = planned.first().and_then(|first| fitness(view, *first));
+        let is_welcome = first.is_some_and(Health::takes_leaderships);
+        let step = next_step(&Situation {
+            me,
+            members: &replicas,
+            planned: &planned,
+            planned_voters: voters,
+            replicas: seen.standing.replicas,
+            is_joint: false,
+            may_transfer_snapshot: seen.may_add_learner,
+            may_move_leadership: seen.may_hand_over
+                && (mode != TransferMode::Opportunistic
+                    || is_welcome && state.passes >= PASSES_LED_MIN && state.transfer_backoff.0 == 0),
+        });
+        match step {
+            Step::TransferLeadership(to) if fitness(view, to).is_none() => (Step::Wait, mode),
+            step => (step, mode),
         }
     }
 
@@ -237,7 +298,7 @@ impl Placement {
         };
         Standing {
             alive: of(&|member| member.is_alive),
-            draining: of(&|member| member.facts.draining),
+            draining: &of(&|member| member.facts.draining) | &directory.removed_nodes.iter().copied().collect(),
             replicas: wanted_replicas(view, directory).max(at_least).max(of_directory),
         }
     }
@@ -246,16 +307,20 @@ impl Placement {
     fn mode(&self, view: &ClusterView, is_planned: bool, state: Led) -> TransferMode {
         let own = &view.own().facts;
         let must_go = own.draining || !is_planned;
-        let drain_wait = (self.parts.callback + DRAIN_TIMEOUT).min(DRAIN_WAIT_MAX);
         // A leader that is only in the wrong place may stay while there are always callbacks in flight: an uneven plan is better
         // than repeated callbacks.
-        if is_clock_off(own.clock_offset_ms) || own.draining && DRAIN_TIMEOUT * state.tries >= drain_wait {
+        if is_clock_off(own.clock_offset_ms) || own.draining && self.has_waited_for_callbacks(state) {
             TransferMode::Forced
         } else if must_go {
             TransferMode::Planned
         } else {
             TransferMode::Opportunistic
         }
+    }
+
+    /// Whether transfers have failed for as long as a callback may take.
+    fn has_waited_for_callbacks(&self, state: Led) -> bool {
+        DRAIN_TIMEOUT * state.tries >= (self.parts.callback + DRAIN_TIMEOUT).min(DRAIN_WAIT_MAX)
     }
 
     fn taken(&mut self, (group, step, mode, taken): Taken) {
@@ -312,14 +377,15 @@ fn is_clock_off(offset_ms: i64) -> bool {
     offset_ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX
 }
 
+fn has_wrong_clock(view: &ClusterView, trusted_clock: &TrustedClock, node: NodeId) -> bool {
+    let member = view.members.get(&node);
+    trusted_clock.is_wrong(node) || member.is_some_and(|member| is_clock_off(member.facts.clock_offset_ms))
+}
+
 /// The planned nodes. Those with a correct clock come first, so that one of them leads.
 fn leading_in_time(view: &ClusterView, trusted_clock: &TrustedClock, planned: &[NodeId]) -> Vec<NodeId> {
-    let is_off = |node: &NodeId| {
-        let member = view.members.get(node);
-        trusted_clock.is_wrong(*node) || member.is_some_and(|member| is_clock_off(member.facts.clock_offset_ms))
-    };
     let mut planned = planned.to_vec();
-    planned.sort_by_key(is_off);
+    planned.sort_by_key(|node| has_wrong_clock(view, trusted_clock, *node));
     planned
 }
 

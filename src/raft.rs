@@ -28,6 +28,7 @@ mod metrics;
 mod outbox;
 mod outlast;
 mod parts;
+mod progress;
 mod promise;
 mod proposal;
 mod proposer;
@@ -49,6 +50,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
+pub use crate::store::BACKLOG_FULL;
 pub use error::{ChangeError, ProposeError, StartError};
 pub use fires::FireGuard;
 pub use group::{Group, Leadership};
@@ -57,5 +59,6 @@ pub use machine::AppliedHook;
 pub use members::{MemberState, Members, Standing};
 pub use metrics::Metrics;
 pub use parts::{LogSteps, RaftParts};
+pub use progress::ApplyProgress;
 pub use shorten::shorten_logs;
 pub use transfer::{DRAIN_TIMEOUT, TransferMode};

@@ -33,6 +33,12 @@ pub struct Observed {
     pub groups: usize,
     /// Groups without a known leader that can act.
     pub unled: usize,
+    /// Groups whose leader no call of this node reaches.
+    pub unreached: usize,
+    /// The ids of these leaders, as text.
+    pub unreached_leaders: String,
+    /// This node's store applies nothing.
+    pub is_stalled: bool,
     /// Known nodes of the cluster, including this one. Those that have left in order do not count.
     pub nodes: usize,
     /// Number of these nodes that are silent.
@@ -53,9 +59,12 @@ pub struct Judge {
 impl Judge {
     /// The result of a check at `now` (monotonic).
     pub fn judge(&mut self, seen: &Observed, now: Duration) -> Readiness {
-        self.unled_since = (seen.unled > 0).then(|| self.unled_since.unwrap_or(now));
+        self.unled_since = (seen.unled + seen.unreached > 0).then(|| self.unled_since.unwrap_or(now));
         if let Some(why) = &seen.clock {
             return Readiness::NotReady(why.clone());
+        }
+        if seen.is_stalled {
+            return Readiness::NotReady("the store is stalled: it applies no log entries. Check the disk".to_owned());
         }
         let grace = if self.has_served { UNLED_GRACE } else { Duration::ZERO };
         if self.unled_since.is_some_and(|since| now >= since + grace) {
@@ -74,6 +83,12 @@ impl Judge {
             ..
         } = seen;
         let begin = if self.has_served { "" } else { "the node is starting: " };
+        if *unled == 0 {
+            return format!(
+                "{begin}no TCP connection to the leaders of {} of {groups} groups, nor through another node: {}",
+                seen.unreached, seen.unreached_leaders
+            );
+        }
         let reason = format!("{begin}no leader for {unled} of {groups} groups");
         if seen.lacks_peer_port {
             return format!(
@@ -97,9 +112,7 @@ mod tests {
             groups: 32,
             unled,
             nodes: 3,
-            silent: 0,
-            clock: None,
-            lacks_peer_port: false,
+            ..Observed::default()
         }
     }
 
@@ -141,6 +154,28 @@ mod tests {
             Readiness::Ready,
             "it becomes ready again"
         );
+    }
+
+    #[test]
+    fn a_node_is_not_ready_if_it_reaches_no_leader_or_its_store_is_stalled() {
+        let (mut judge, at) = (Judge::default(), Duration::from_secs);
+        assert_eq!(judge.judge(&seen(0), at(0)), Readiness::Ready);
+        let cut = Observed {
+            unreached: 9,
+            unreached_leaders: "ab".into(),
+            ..seen(0)
+        };
+        assert_eq!(judge.judge(&cut, at(1)), Readiness::Ready);
+        assert_eq!(
+            reason_of(&judge.judge(&cut, at(1) + UNLED_GRACE)),
+            "no TCP connection to the leaders of 9 of 32 groups, nor through another node: ab"
+        );
+        let stalled = Observed {
+            is_stalled: true,
+            ..seen(0)
+        };
+        assert!(reason_of(&judge.judge(&stalled, at(9))).contains("stalled"));
+        assert_eq!(judge.judge(&seen(0), at(9)), Readiness::Ready);
     }
 
     #[test]

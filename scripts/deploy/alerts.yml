@@ -57,6 +57,46 @@ groups:
         annotations:
           summary: Less than 15 % of a disk is free
           runbook_url: doc/runbooks/disk-low.md
+      - alert: XcronDiskReserve
+        expr: xcron_disk_in_reserve > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Only the reserve of a disk is free
+          runbook_url: doc/runbooks/disk-reserve.md
+      - alert: XcronStoreStalled
+        expr: xcron_store_stalled > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The store of a node is stalled
+          runbook_url: doc/runbooks/store-stalled.md
+      - alert: XcronLinkDown
+        expr: xcron_peers_unreachable > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A node cannot connect to another live node
+          runbook_url: doc/runbooks/link-down.md
+      - alert: XcronApiErrors
+        expr: sum by (job, instance) (rate(xcron_api_answers_total{code=~"5..|1004"}[2m])) / sum by (job, instance) (rate(xcron_api_answers_total[2m])) > 0.01
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: More than 1 % of API responses are server errors
+          runbook_url: doc/runbooks/api-errors.md
+      - alert: XcronReceiversUnreachable
+        expr: sum by (job, instance) (rate(xcron_attempt_answers_total{class="connect"}[5m])) / (sum by (job, instance) (rate(xcron_attempts_total[5m])) > 0) - on (job) group_left () min by (job) (sum by (job, instance) (rate(xcron_attempt_answers_total{class="connect"}[5m])) / (sum by (job, instance) (rate(xcron_attempts_total[5m])) > 0)) > 0.25
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A node cannot reach receivers that other nodes reach
+          runbook_url: doc/runbooks/receivers-unreachable.md
       - alert: XcronSlowDisk
         expr: histogram_quantile(0.99, rate(xcron_log_sync_seconds_bucket[5m])) > 0.1
         for: 5m

@@ -17,10 +17,10 @@ use crate::api::error::ApiError;
 use crate::api::problem::{self, codes, problem};
 use crate::api::reference::{Answer, BODIES, Body, CACHED, Call, Parameter};
 use crate::api::{ApiState, waiting};
-use crate::cluster::DrainError;
 use crate::cluster::activity::Activity;
 use crate::cluster::init::InitError;
-use crate::cluster::status::ClusterStatus;
+use crate::cluster::status::{ClusterStatus, fewer_replicas};
+use crate::cluster::{DrainError, Removable, RemoveError};
 use crate::core::access::Scope;
 use crate::core::directory::Edit;
 use crate::core::form::invalid::malformed;
@@ -62,19 +62,30 @@ pub(super) static REPLICAS: Call = Call {
     ..Call::new("PUT", "/v1/cluster/replicas")
 };
 const ODD_OR_NULL: FieldKind = FieldKind::Json;
+const NODE: Parameter = Parameter::path(
+    "id",
+    FieldKind::Text(64),
+    "The id of the node, as `GET /v1/cluster` shows it",
+    "a",
+);
 pub(super) static DRAIN: Call = Call {
     id: "drain",
     title: "Moves everything away from a node, and then stops it",
-    parameters: &[Parameter::path(
-        "id",
-        FieldKind::Text(64),
-        "The id of the node, as `GET /v1/cluster` shows it",
-        "a",
-    )],
+    parameters: &[NODE],
     answers: &[Answer::json::<Draining>(202, "The node has begun")],
     problems: &[&[&codes::NODE_NOT_FOUND, &codes::NODE_ALONE, &codes::NODE_UNREACHABLE]],
     needs: Some(Scope::Operate),
     ..Call::post("/v1/cluster/nodes/{id}:drain")
+};
+pub(super) static REMOVE: Call = Call {
+    id: "removeNode",
+    title: "Removes a dead node for good",
+    about: "Its replicas are replaced at once. If it starts again, it drains itself.",
+    parameters: &[NODE],
+    answers: &[Answer::json::<Removed>(202, "The other nodes take over its replicas")],
+    problems: &[&[&codes::NODE_NOT_FOUND, &codes::NODE_ALIVE, &codes::UNKNOWN]],
+    needs: Some(Scope::Operate),
+    ..Call::new("DELETE", "/v1/cluster/nodes/{id}")
 };
 pub(super) static ACCEPT_CLOCK: Call = Call {
     id: "acceptClock",
@@ -88,6 +99,14 @@ pub(super) static ACCEPT_CLOCK: Call = Call {
 #[derive(Serialize, JsonSchema)]
 struct Draining {
     draining: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct Removed {
+    removed: bool,
+    /// What the cluster gives up, if too few nodes are left.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -130,20 +149,34 @@ fn json(status: StatusCode, value: &impl Serialize) -> Response {
     respond(status, serde_json::to_vec(value).expect("plain structs always encode"))
 }
 
-/// The body of `PUT /v1/cluster/replicas`, and of its answer.
-#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+/// The body of `PUT /v1/cluster/replicas`.
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Replicas {
+struct ReplicasWanted {
     /// Must be there, though it may be null.
     #[serde(deserialize_with = "Option::deserialize")]
     replicas: Option<u8>,
 }
 
+/// The answer of `PUT /v1/cluster/replicas`.
+#[derive(Serialize, JsonSchema)]
+struct Replicas {
+    replicas: Option<u8>,
+    /// What the cluster gives up, if the number is lower than before.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
+}
+
 /// `PUT /v1/cluster/replicas`.
 pub(super) async fn replicas(State(api): State<Arc<ApiState>>, request: Request) -> Response {
     let context = Context::of(&request, api.entropy.as_ref());
+    let before = api.cluster.wanted_replicas();
     match set_replicas(&api, &context, request).await {
-        Ok(replicas) => json(StatusCode::OK, &Replicas { replicas }),
+        Ok(replicas) => {
+            let after = replicas.map_or_else(|| api.cluster.wanted_replicas(), usize::from);
+            let warning = fewer_replicas(before, after);
+            json(StatusCode::OK, &Replicas { replicas, warning })
+        }
         Err(error) => problem::of(&error),
     }
 }
@@ -153,7 +186,7 @@ async fn set_replicas(api: &ApiState, context: &Context, request: Request) -> Re
         bytes,
         reservation: _reservation,
     } = read(request, context).await?;
-    let body: Result<Replicas, _> = serde_json::from_slice(&bytes);
+    let body: Result<ReplicasWanted, _> = serde_json::from_slice(&bytes);
     let wanted = body.ok().map(|body| body.replicas);
     let is_right = |replicas: u8| !replicas.is_multiple_of(2) && replicas <= REPLICAS_MAX;
     let replicas = wanted.filter(|wanted| wanted.is_none_or(is_right)).ok_or_else(|| {
@@ -176,5 +209,19 @@ pub(super) async fn drain(State(api): State<Arc<ApiState>>, Path(call): Path<Str
         Err(error @ DrainError::NotFound(_)) => problem(&codes::NODE_NOT_FOUND, error.to_string()),
         Err(error @ DrainError::Alone) => problem(&codes::NODE_ALONE, error.to_string()),
         Err(error @ DrainError::NoAnswer { .. }) => problem(&codes::NODE_UNREACHABLE, error.to_string()),
+    }
+}
+
+/// `DELETE /v1/cluster/nodes/{id}`.
+pub(super) async fn remove(State(api): State<Arc<ApiState>>, Path(node): Path<String>, request: Request) -> Response {
+    let limit = Context::of(&request, api.entropy.as_ref()).limit;
+    let Removable { node, warning } = match api.cluster.removable(node).await {
+        Ok(removable) => removable,
+        Err(error @ RemoveError::NotFound(_)) => return problem(&codes::NODE_NOT_FOUND, error.to_string()),
+        Err(error @ RemoveError::Alive(_)) => return problem(&codes::NODE_ALIVE, error.to_string()),
+    };
+    match edit(&api, limit, Edit::RemoveNode(node), "it was not removed").await {
+        Ok(()) => json(StatusCode::ACCEPTED, &Removed { removed: true, warning }),
+        Err(error) => problem::of(&error),
     }
 }

@@ -22,7 +22,7 @@ use super::{ApiState, Metrics, app};
 use crate::clock::Clock;
 use crate::cluster::activity::{Observation, Observer};
 use crate::cluster::status::ClusterStatus;
-use crate::cluster::{ClusterCalls, DrainError};
+use crate::cluster::{ClusterCalls, DrainError, Removable, RemoveError};
 use crate::core::access::{Scope, Token, TokenDigest};
 use crate::core::apply::View;
 use crate::core::directory::{Directory, Edit};
@@ -300,6 +300,23 @@ impl ClusterCalls for FakeCluster {
 
     fn accept_clock(&self) -> Option<i64> {
         self.held_ms.lock().take()
+    }
+
+    fn removable(&self, node: String) -> BoxFuture<'_, Result<Removable, RemoveError>> {
+        Box::pin(async move {
+            match node.as_str() {
+                "a" => Ok(Removable {
+                    node: 0xa,
+                    warning: None,
+                }),
+                "alive" => Err(RemoveError::Alive(node)),
+                _ => Err(RemoveError::NotFound(node)),
+            }
+        })
+    }
+
+    fn wanted_replicas(&self) -> usize {
+        3
     }
 
     fn drain(&self, node: String) -> BoxFuture<'_, Result<(), DrainError>> {

@@ -13,7 +13,7 @@ const CODES: &str = "\
 Exit codes:
   0 OK
   1 WARNING   tasks fire, but 'xcron cluster status' shows a problem, or they are later than --late-p99
-  2 CRITICAL  the node is not ready or does not answer, or some tasks cannot fire
+  2 CRITICAL  the node is not ready or does not answer, or it finds no leader for some groups
   3 UNKNOWN   the question was refused, as without a token";
 
 #[derive(Debug, clap::Args)]

@@ -1,8 +1,9 @@
-//! `xcron cluster`: founds a cluster, shows its state, drains a node, and sets the number of replicas. A client of
+//! `xcron cluster`: founds a cluster, shows its state, drains or removes a node, and sets the number of replicas. A client of
 //! `/v1/cluster`. Called by `cli.rs`.
 
 mod firing;
 mod init;
+mod remove;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -45,6 +46,7 @@ Examples:
   xcron cluster status
   xcron cluster status --api http://10.0.0.1:8000 --groups
   xcron cluster drain 9f3a0c1d5e7b2a48 --wait
+  xcron cluster remove 5c01d2e7 --wait
   xcron cluster replicas 5
   xcron cluster moves";
 
@@ -68,6 +70,15 @@ enum Command {
         #[arg(value_name = "NODE")]
         node: String,
         /// Wait until it has left, and tell how far it is; ask a node that stays
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Remove a dead node for good; its replicas are replaced at once
+    Remove {
+        /// The node's id, or as many of its first digits as tell it apart
+        #[arg(value_name = "NODE")]
+        node: String,
+        /// Wait until no group counts on it
         #[arg(long)]
         wait: bool,
     },
@@ -97,6 +108,12 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
             Command::Init { no_wait } => init::run(&api, !no_wait).await?,
             Command::Status { groups } => status(&api, show, groups).await?,
             Command::Drain { node, wait } => drain(&api, show, &node, wait).await?,
+            Command::Remove { node, wait } => {
+                let status = read(&api.look_up("/v1/cluster").await?)?;
+                // A node that was removed before is no longer listed.
+                let id = find(&status, &node).or_else(|error| whole_id(&node).ok_or(error))?;
+                remove::run(&api, show, id, wait).await?;
+            }
             Command::Replicas { count } => replicas(&api, show, &count).await?,
             Command::ResumeFiring => firing::resume(&api, show).await?,
             Command::Moves { .. } if !show.is_for_people() => status(&api, show, false).await?,
@@ -148,6 +165,7 @@ async fn replicas(api: &Api, show: Show, count: &str) -> anyhow::Result<()> {
     };
     let body = serde_json::json!({ "replicas": replicas }).to_string();
     let answer = api.send(Method::PUT, "/v1/cluster/replicas", body).await?;
+    remove::warn(&answer);
     show.done(
         count,
         &answer,
@@ -192,15 +210,19 @@ pub(super) fn read(body: &[u8]) -> anyhow::Result<ClusterStatus> {
         .context("the answer has another form than that of /v1/cluster: does the node run another release?")
 }
 
+fn whole_id(node: &str) -> Option<&str> {
+    (node.len() == 2 * ID_DIGITS && node.bytes().all(|digit| digit.is_ascii_hexdigit())).then_some(node)
+}
+
 fn find<'a>(status: &'a ClusterStatus, node: &str) -> anyhow::Result<&'a str> {
     let not_one = |exit, text: String| Complaint::new(exit, text).next("'xcron cluster status' lists the nodes");
     if node.is_empty() {
         let text = "name a node by its id, or by the first digits of it";
         return Err(not_one(Exit::Usage, text.to_owned()).into());
     }
-    let mut matching = status.nodes.iter().filter(|known| known.id.starts_with(node));
+    let mut matching = status.node_ids().into_iter().filter(|id| id.starts_with(node));
     match (matching.next(), matching.next()) {
-        (Some(found), None) => Ok(&found.id),
+        (Some(found), None) => Ok(found),
         (Some(_), Some(_)) => {
             let text = format!("several nodes begin with {node}: give more digits");
             Err(not_one(Exit::Usage, text).into())
@@ -237,8 +259,10 @@ pub(super) fn nodes_table(status: &ClusterStatus) -> String {
     for node in &status.nodes {
         let health = match (node.alive, node.left, node.draining) {
             (false, true, _) => "left",
+            (false, false, _) if node.responds => "no gossip",
             (false, false, _) => "dead",
             (true, _, true) => "leaving",
+            (true, _, false) if matches!(&*node.health, "store_behind" | "disk_reserve" | "stalled") => &node.health,
             (true, _, false) => "alive",
         };
         // The offset of a dead node is outdated.
@@ -360,6 +384,9 @@ mod tests {
             led,
             replicas: Some(1),
             disk_reserve: false,
+            health: "healthy".to_owned(),
+            responds: true,
+            unreachable: Vec::new(),
             clock_offset_ms: 0,
         };
         let group = GroupStatus {
@@ -388,7 +415,7 @@ mod tests {
         assert!(nodes.contains("2 nodes, 1 of 1 groups have a leader"), "{nodes}");
         let mut wrong = status();
         wrong.problems.push("no leader for 1 of 1 groups".into());
-        wrong.nodes[0].alive = false;
+        (wrong.nodes[0].alive, wrong.nodes[0].responds) = (false, false);
         wrong.nodes[1].replicas = None;
         let shown = nodes_table(&wrong);
         assert_eq!(shown.lines().nth(1), Some("! no leader for 1 of 1 groups"), "{shown}");

@@ -136,7 +136,8 @@ impl Observer {
         let due = |(at, within_secs): (usize, u64)| DueSoon {
             within_secs,
             tasks: nodes.values().map(|node| node.ahead[at].tasks).sum(),
-            more: groups_without_leader > 0 || nodes.values().any(|node| node.ahead[at].has_more),
+            more: status.groups.iter().any(|group| group.copies.is_none())
+                || nodes.values().any(|node| node.ahead[at].has_more),
         };
         let disk = |(id, node): (&NodeId, &NodeActivity)| NodeDisk {
             id: node_text(*id),

@@ -47,8 +47,15 @@ impl Cluster {
         let live = alive.into_iter().filter(|node| *node != self.0.node).count();
         // This includes nodes that gossip believes dead: after a jump of the clock, all of them look dead. A peer that does not
         // answer does not count.
-        let others: Vec<&NodeId> = view.members.keys().filter(|node| **node != self.0.node).collect();
-        join_all(others.iter().map(|node| peers.ping(**node, PING_DEADLINE))).await;
+        let others: Vec<NodeId> = view
+            .members
+            .keys()
+            .copied()
+            .filter(|node| *node != self.0.node)
+            .collect();
+        let ping = async |node: NodeId| (node, peers.ping(node, PING_DEADLINE).await.is_ok());
+        let pings = join_all(others.iter().copied().map(ping)).await;
+        self.0.routes.links.record(&view, pings);
         let offsets = peers.offsets();
         // Measurements from before a jump do not apply to the present clock.
         let is_fresh = |offset: &&Offset| since.is_none_or(|since| offset.measured >= since);

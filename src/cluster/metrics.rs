@@ -11,5 +11,11 @@ declare! {
         clock_offset_ms: Gauge = "clock_offset_ms";
         /// 1 while a large jump of the wall clock is held that nobody has confirmed.
         clock_held: Gauge = "clock_held";
+        /// 1 while only the reserve of the disk is free.
+        disk_in_reserve: Gauge = "disk_in_reserve";
+        /// 1 while this node applies none of the log entries that wait.
+        store_stalled: Gauge = "store_stalled";
+        /// Live nodes to which this node has no working TCP connection.
+        peers_unreachable: Gauge = "peers_unreachable";
     }
 }

@@ -119,6 +119,8 @@ mod tests {
             draining: false,
             led: Vec::new(),
             ready: false,
+            health: crate::membership::Health::Healthy,
+            unreachable: Vec::new(),
             clock_offset_ms: 0,
         }
     }

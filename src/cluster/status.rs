@@ -3,7 +3,9 @@
 //! Nodes send reports to each other (append-only). The combined status is the JSON of `GET /v1/cluster`, which `xcron cluster`
 //! reads.
 
+mod causes;
 mod problems;
+mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -15,13 +17,15 @@ use crate::core::activity::NodeActivity;
 use crate::core::plan::{Plan, odd};
 use crate::core::stored::{self, RecordError};
 use crate::id::{GroupCount, GroupId, NodeHex, NodeId};
-use crate::membership::ClusterView;
+use crate::membership::{ClusterView, Member};
 use crate::raft::Groups;
+
+pub use warnings::fewer_replicas;
 
 const MESSAGE_V1: u8 = 1;
 
 /// A request from one node to another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Request {
     /// Report the groups that you lead.
     Report,
@@ -32,6 +36,25 @@ pub(super) enum Request {
     Ending { run: u64, within_ms: u64 },
     /// Tell what you have done in the last minutes.
     Activity,
+    /// Pass this call on. Only for nodes of `release::SECOND` or later.
+    Relay(RelayedCall),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct RelayedCall {
+    pub to: NodeId,
+    /// It is a client's call; otherwise a [`Request`].
+    pub is_for_router: bool,
+    pub deadline_ms: u32,
+    pub request: Vec<u8>,
+}
+
+/// The result of a call that was passed on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Relayed {
+    Answered(Vec<u8>),
+    NotSent(String),
+    Unknown(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +63,7 @@ pub(super) enum Answer {
     Draining,
     Settled,
     Activity(NodeActivity),
+    Relayed(Relayed),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,6 +174,15 @@ pub struct NodeStatus {
     /// Whether its disk is so full that it takes no new tasks.
     #[serde(default)]
     pub disk_reserve: bool,
+    /// How fit it is to lead groups: `healthy`, `busy`, `recovering`, `store_behind`, `disk_reserve` or `stalled`.
+    #[serde(default)]
+    pub health: String,
+    /// Whether it has answered the node that was asked, over TCP.
+    #[serde(default)]
+    pub responds: bool,
+    /// The live nodes to which it cannot connect over TCP.
+    #[serde(default)]
+    pub unreachable: Vec<String>,
     /// How far its wall clock is from its peers' median, in milliseconds, as it says itself.
     pub clock_offset_ms: i64,
 }
@@ -166,14 +199,15 @@ pub struct GroupStatus {
     pub planned: Vec<String>,
     /// Log entries that the slowest replica lacks.
     pub lag: u64,
-    /// Replicas that are caught up and on live nodes, as the leader reports; `null` without a leader.
+    /// Replicas that are caught up and on live nodes, as the leader reports; `null` if no leader has answered. Then the members
+    /// are not known either.
     pub copies: Option<usize>,
 }
 
 impl NodeStatus {
     /// Whether it is dead while groups count on it.
     pub fn is_missing(&self) -> bool {
-        !self.alive && !self.left && self.replicas != Some(0)
+        !self.alive && !self.responds && !self.left && self.replicas != Some(0)
     }
 }
 
@@ -197,6 +231,9 @@ impl ClusterStatus {
                 .entry(node_text(*node))
                 .and_modify(|known| *known = Some(*address));
         }
+        if let Some(first) = self.problems.first_mut().filter(|_| !unheard.is_empty()) {
+            *first = first.replace(problems::NOT_FIRING, problems::MAYBE_FIRING);
+        }
         // Comes after the groups without a leader, because it explains them.
         let at = usize::from(self.groups.iter().any(|group| group.leader.is_none()));
         let at = at.min(self.problems.len());
@@ -219,11 +256,30 @@ impl ClusterStatus {
         self.groups.iter().chain(&self.directory)
     }
 
+    /// Whether a link or a store keeps a running node from working.
+    pub fn has_impaired_node(&self) -> bool {
+        !causes::of_links(self).is_empty() || causes::of_stores(self).next().is_some()
+    }
+
+    /// The ids of all nodes, including members of groups that gossip does not show.
+    pub fn node_ids(&self) -> BTreeSet<&String> {
+        let members = self
+            .all_groups()
+            .flat_map(|group| group.voters.iter().chain(&group.learners));
+        self.nodes.iter().map(|node| &node.id).chain(members).collect()
+    }
+
+    /// How many groups have the node as a member, the directory included. `None` unless all leaders have answered.
+    pub fn replicas_on(&self, node: &String) -> Option<usize> {
+        let holds = |group: &GroupStatus| group.holds(node) || group.leader.as_ref() == Some(node);
+        self.all_groups()
+            .map(|group| group.copies.map(|_| usize::from(holds(group))))
+            .sum()
+    }
+
     /// Whether every group has a leader and none of them has the node as a member.
     pub(super) fn does_without(&self, node: NodeId) -> bool {
-        let node = node_text(node);
-        let mut groups = self.all_groups();
-        groups.all(|group| group.leader.as_ref().is_some_and(|leader| *leader != node) && !group.holds(&node))
+        self.replicas_on(&node_text(node)) == Some(0)
     }
 }
 
@@ -236,65 +292,101 @@ fn texts(nodes: &[NodeId]) -> Vec<String> {
     nodes.iter().copied().map(node_text).collect()
 }
 
-/// Combines the reports into the status.
-pub(super) fn picture(
-    cluster: u128,
-    count: GroupCount,
-    view: &ClusterView,
-    plan: &Plan,
-    reports: &BTreeMap<NodeId, Report>,
-    copies_wanted: usize,
-    now_ms: u64,
-) -> ClusterStatus {
-    let is_alive = |node: &&NodeId| view.members.get(*node).is_some_and(|member| member.is_alive);
-    let group_status = |group: GroupId| {
-        let led = reports.iter().flat_map(|(node, report)| {
+/// What the status is made of.
+pub(super) struct Sources<'a> {
+    pub view: &'a ClusterView,
+    pub plan: &'a Plan,
+    pub reports: &'a BTreeMap<NodeId, Report>,
+    /// The nodes that an operator has removed.
+    pub removed: &'a [NodeId],
+}
+
+impl Sources<'_> {
+    fn group(&self, group: GroupId) -> GroupStatus {
+        let runs = |node: &&NodeId| {
+            self.reports.contains_key(*node) || self.view.members.get(*node).is_some_and(|member| member.is_alive)
+        };
+        let led = self.reports.iter().flat_map(|(node, report)| {
             let own = report.led.iter().filter(|led| led.group == group);
             own.map(|led| (*node, led))
         });
         // Two nodes may both report that they lead for a moment. The higher generation is right.
         let led = led.max_by_key(|(_, led)| led.generation);
+        let leader = led
+            .map(|(node, led)| (led.generation, node))
+            .or_else(|| self.gossiped_leader(group));
         let voters = led.map_or(BTreeSet::new(), |(_, led)| led.voters.iter().copied().collect());
         GroupStatus {
             group: group.0,
-            leader: led.map(|(node, _)| node_text(node)),
-            generation: led.map_or(0, |(_, led)| led.generation),
+            leader: leader.map(|(_, node)| node_text(node)),
+            generation: leader.map_or(0, |(generation, _)| generation),
             voters: led.map_or(Vec::new(), |(_, led)| texts(&led.voters)),
             learners: led.map_or(Vec::new(), |(_, led)| texts(&led.learners)),
-            planned: texts(&plan.places(group, &voters)),
+            planned: texts(&self.plan.places(group, &voters)),
             lag: led.map_or(0, |(_, led)| led.lag),
-            copies: led.map(|(_, led)| led.caught_up.iter().filter(is_alive).count()),
+            copies: led.map(|(_, led)| led.caught_up.iter().filter(runs).count()),
         }
-    };
-    let groups: Vec<GroupStatus> = count.iter().map(group_status).collect();
-    let has_tasks = |led: &&Led| led.group != GroupId::DIRECTORY;
-    let is_known = groups.iter().all(|group| group.leader.is_some());
-    let nodes = view.members.values().map(|member| {
-        let report = reports.get(&member.facts.node);
+    }
+
+    /// The generation and the id of a live node that has sent no report, and leads the group by its gossip.
+    fn gossiped_leader(&self, group: GroupId) -> Option<(u64, NodeId)> {
+        let silent = self
+            .view
+            .live()
+            .filter(|member| !self.reports.contains_key(&member.facts.node));
+        let led = silent.flat_map(|member| {
+            let led = member.facts.led.iter().filter(|(led, _)| *led == group);
+            led.map(|(_, generation)| (*generation, member.facts.node))
+        });
+        led.max()
+    }
+
+    fn node(&self, member: &Member, groups: &[GroupStatus], now_ms: u64) -> NodeStatus {
+        let report = self.reports.get(&member.facts.node);
         let id = node_text(member.facts.node);
+        let is_known = groups.iter().all(|group| group.copies.is_some());
         NodeStatus {
             api: member.facts.api.to_string(),
             peer: member.facts.peer.to_string(),
             zone: member.facts.zone.clone(),
             version: member.facts.version.clone(),
             alive: member.is_alive,
-            draining: member.facts.draining,
+            draining: member.facts.draining || self.removed.contains(&member.facts.node),
             left: member.has_left,
             successor: member.successor.map(node_text),
             since_secs: now_ms.saturating_sub(member.since_ms) / 1_000,
-            led: report.map_or(0, |report| report.led.iter().filter(has_tasks).count()),
+            led: groups.iter().filter(|group| group.leader.as_ref() == Some(&id)).count(),
             replicas: is_known.then(|| groups.iter().filter(|group| group.holds(&id)).count()),
             disk_reserve: report.is_some_and(|report| report.is_full),
+            health: member.facts.health.label().to_owned(),
+            responds: report.is_some(),
+            unreachable: texts(&member.facts.unreachable),
             clock_offset_ms: member.facts.clock_offset_ms,
             id,
         }
+    }
+}
+
+/// Combines the reports into the status.
+pub(super) fn picture(
+    cluster: u128,
+    count: GroupCount,
+    sources: &Sources<'_>,
+    copies_wanted: usize,
+    now_ms: u64,
+) -> ClusterStatus {
+    let groups: Vec<GroupStatus> = count.iter().map(|group| sources.group(group)).collect();
+    let nodes = sources.view.members.values().filter_map(|member| {
+        let node = sources.node(member, &groups, now_ms);
+        let is_gone = sources.removed.contains(&member.facts.node) && !node.alive && node.replicas == Some(0);
+        (!is_gone).then_some(node)
     });
     let mut status = ClusterStatus {
         cluster: format!("{cluster:032x}"),
         problems: Vec::new(),
         copies_wanted,
         nodes: nodes.collect(),
-        directory: Some(group_status(GroupId::DIRECTORY)),
+        directory: Some(sources.group(GroupId::DIRECTORY)),
         groups,
     };
     status.problems = problems::of(&status);

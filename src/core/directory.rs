@@ -11,11 +11,14 @@ use crate::core::flow::{FlowLimits, FlowPause, Pace};
 use crate::core::instant::rfc3339_ms;
 use crate::core::quota::Quota;
 use crate::core::release::{FIRST, SECOND};
+use crate::id::NodeId;
 use crate::limits::{FLOWS_MAX, QUOTAS_MAX, TOKENS_MAX};
 
 /// The time of the last backup is stored as the pause of a flow with this key, which no namespace can have. Release 0.1.0 refuses a
 /// directory with a new section, and making a backup must not prevent a downgrade.
 const LAST_BACKUP: &str = "xcron.internal/last-backup";
+/// Most removed nodes that are remembered. A further one replaces the oldest.
+pub const REMOVED_NODES_MAX: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Directory {
@@ -31,6 +34,8 @@ pub struct Directory {
     pub quotas: BTreeMap<String, Quota>,
     /// Since when no node may begin a callback, in milliseconds since the Unix epoch. Only a restore or a recovery sets it.
     pub firing_held_ms: Option<u64>,
+    /// The nodes that an operator has removed, the oldest first. They get no replicas.
+    pub removed_nodes: Vec<NodeId>,
 }
 
 /// A change of the directory. Logs contain it: append-only.
@@ -50,6 +55,8 @@ pub enum Edit {
     LimitNamespace(String, Quota),
     /// Sets [`Directory::firing_held_ms`].
     HoldFiring(Option<u64>),
+    /// Adds a node to [`Directory::removed_nodes`].
+    RemoveNode(NodeId),
 }
 
 impl Edit {
@@ -68,7 +75,7 @@ impl Edit {
             | Self::PaceFlow(..)
             | Self::PauseFlow(..)
             | Self::LimitNamespace(..) => FIRST,
-            Self::HoldFiring(_) => SECOND,
+            Self::HoldFiring(_) | Self::RemoveNode(_) => SECOND,
         }
     }
 }
@@ -107,6 +114,13 @@ impl Directory {
                 put_new(&mut next.tokens, name, token, TOKENS_MAX)?;
             }
             Edit::RemoveToken(name) => drop(next.tokens.remove(name)),
+            Edit::RemoveNode(node) if next.removed_nodes.contains(node) => {}
+            Edit::RemoveNode(node) => {
+                if next.removed_nodes.len() >= REMOVED_NODES_MAX {
+                    next.removed_nodes.remove(0);
+                }
+                next.removed_nodes.push(*node);
+            }
             Edit::PaceFlow(key, pace) => next.limit(key, |limits| limits.pace = *pace)?,
             Edit::LimitNamespace(name, quota) => {
                 next.quotas.remove(name);

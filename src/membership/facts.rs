@@ -9,12 +9,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{GroupCount, GroupId, NodeHex, NodeId};
 use crate::limits::{SHARDS, ZONE_BYTES_MAX};
+use crate::membership::health::Health;
 
 /// Longest version text that a node may send, in bytes.
 pub const VERSION_BYTES_MAX: usize = 64;
 /// Maximum number of led groups that a node sends. For further groups there is no hint, so their replicas must be asked
 /// for the leader. Only small clusters with very many groups reach this limit.
 pub const LED_MAX: usize = 512;
+/// Maximum number of unreachable nodes that a node names.
+pub const UNREACHABLE_MAX: usize = 128;
 /// The value of `commands` for a release that does not send it.
 const COMMANDS_FIRST: u16 = 1;
 /// Longest value that is parsed, in bytes. [`LED_MAX`] groups with the largest numbers fit into it.
@@ -22,7 +25,8 @@ const VALUE_BYTES_MAX: usize = 16 << 10;
 
 /// Facts that are constant while the process runs: `{"api":..,"zone":..,"version":..,"commands":..,"replicas":..}`.
 const ABOUT: &str = "about";
-/// Facts that can change: `{"cluster":..,"groups":..,"draining":..,"ready":..,"left":..}`.
+/// Facts that can change: `{"cluster":..,"groups":..,"draining":..,"ready":..,"left":..}`, and `"health"` and `"unreachable"`
+/// if something is wrong.
 const STATE: &str = "state";
 /// Offset of the wall clock in milliseconds, as a decimal number.
 const CLOCK: &str = "clock";
@@ -55,6 +59,10 @@ pub struct Facts {
     pub draining: bool,
     /// Whether it is ready to serve.
     pub ready: bool,
+    /// How fit it is to lead groups.
+    pub health: Health,
+    /// The live nodes that it cannot reach over TCP, at most [`UNREACHABLE_MAX`].
+    pub unreachable: Vec<NodeId>,
     /// The groups that it leads, with their generations.
     pub led: Vec<(GroupId, u64)>,
     /// The offset of its wall clock from the median of its peers, in milliseconds.
@@ -132,6 +140,10 @@ struct State {
     draining: bool,
     ready: bool,
     left: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    health: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    unreachable: Vec<NodeId>,
 }
 
 /// The name of a node in chitchat.
@@ -178,6 +190,8 @@ impl Facts {
             draining: self.draining,
             ready: self.ready,
             left: has_left,
+            health: (self.health != Health::Healthy).then(|| self.health.label().to_owned()),
+            unreachable: self.unreachable.clone(),
         };
         let led: Vec<String> = self
             .led
@@ -228,6 +242,8 @@ pub fn decode<'a>(
         replicas: about.replicas,
         draining: state.draining,
         ready: state.ready,
+        health: state.health.as_deref().map_or(Health::Healthy, Health::of_label),
+        unreachable: state.unreachable.into_iter().take(UNREACHABLE_MAX).collect(),
         led: led(value(LED)?)?,
         clock_offset_ms: value(CLOCK)?.parse().map_err(|_| FactsError::Clock)?,
     };

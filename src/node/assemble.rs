@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use crate::cluster::{self, Cluster, Nodes};
+use crate::cluster::{self, Cluster, Nodes, Routes};
 use crate::config::Config;
 use crate::failure::Failure;
 use crate::fire::dispatch::{self, Dispatcher};
@@ -54,10 +54,15 @@ impl Node {
         shorten_logs(&groups, space.clone(), &mut watches);
         watches.spawn(trim::trim_history(&groups, &space, &world.view, &failure));
         let replicas = replicas(&config, &world, &groups, space.clone(), &trusted_clock);
-        let router = Arc::new(router(&world, &replicas, &call, &trusted_clock));
+        let routes = Routes {
+            direct: call,
+            links: Arc::default(),
+            view: world.view.clone(),
+        };
+        let router = Arc::new(router(&world, &replicas, &routes, &trusted_clock));
         let directory = follow_directory(&world, &router, &replicas, &dispatcher, &mut watches);
         let known = (directory.watch(), space, dispatcher.clone());
-        let cluster = part_in_cluster(&config, &world, &groups, known, (call, peers), &trusted_clock);
+        let cluster = part_in_cluster(&config, &world, &groups, known, (routes, peers), &trusted_clock);
         let is_alone = world.peers.is_none();
         let (mut loops, moving) = cluster_loops(
             &config,
@@ -177,7 +182,7 @@ fn part_in_cluster<P>(
     world: &World<P>,
     groups: &Groups,
     (directory, space, dispatcher): (router::KnownDirectory, Space, Dispatcher),
-    (call, peers): (Arc<dyn Call>, Option<Peers>),
+    (routes, peers): (Routes, Option<Peers>),
     trusted_clock: &TrustedClock,
 ) -> Cluster {
     let memory = world.peers.as_ref().map(|peers| peers.memory.clone());
@@ -196,7 +201,8 @@ fn part_in_cluster<P>(
         space,
         gossip: world.peers.as_ref().map(|peers| peers.membership.clone()),
         groups: groups.clone(),
-        call,
+        routes,
+        health: Arc::default(),
         peers,
         metrics: world.metrics.cluster.clone(),
         clock: world.clock.clone(),
@@ -219,6 +225,7 @@ fn cluster_loops<P: net::ListenPeers>(
 ) -> (JoinSet<()>, JoinSet<()>) {
     let (mut loops, mut moving) = (JoinSet::new(), JoinSet::new());
     loops.spawn(cluster.clone().watch_clock());
+    loops.spawn(cluster.clone().watch_health());
     let (Some(peers), Some(local)) = (world.peers.take(), local) else {
         return (loops, moving);
     };
@@ -307,12 +314,12 @@ fn replicas<P>(
     })
 }
 
-fn router<P>(world: &World<P>, replicas: &Replicas, call: &Arc<dyn Call>, trusted_clock: &TrustedClock) -> Router {
+fn router<P>(world: &World<P>, replicas: &Replicas, routes: &Routes, trusted_clock: &TrustedClock) -> Router {
     Router::new(router::RouterParts {
         forwarded: world.metrics.node.forwarded.clone(),
         node: world.identity.node,
         replicas: replicas.clone(),
-        call: call.clone(),
+        call: Arc::new(routes.clone()),
         hints: Arc::new(Nodes(world.view.clone())),
         clock: Arc::new(trusted_clock.clone()),
     })

@@ -292,6 +292,8 @@ fn own_facts(config: &Config, node: NodeId, known: Option<&Identity>, api: Socke
         draining: false,
         led: Vec::new(),
         ready: false,
+        health: membership::Health::default(),
+        unreachable: Vec::new(),
         clock_offset_ms: 0,
         replicas: config.replicas,
     }

@@ -1,6 +1,7 @@
 //! Regularly checks whether the node can take requests, and which tasks are not served. Sets `/readyz` and the gauges for alerts.
 //! `readiness.rs` has the rules.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,12 +10,13 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::clock::Clock;
+use crate::cluster::Cluster;
 use crate::core::apply::TimerKind;
 use crate::core::plan::odd;
 use crate::failure::Failure;
 use crate::fire::windows::Windows;
-use crate::id::{GroupId, TaskKey};
-use crate::membership::ClusterView;
+use crate::id::{GroupId, NodeId, TaskKey, nodes_text};
+use crate::membership::{ClusterView, Health};
 use crate::node::metrics::AllMetrics;
 use crate::raft::{Group, Groups};
 use crate::readiness::{Judge, Observed, Readiness};
@@ -40,6 +42,7 @@ pub(super) struct Unserved {
 /// The parts of the node that are checked.
 pub(super) struct Watched {
     pub groups: Groups,
+    pub cluster: Cluster,
     pub windows: Windows,
     pub router: Arc<Router>,
     pub view: watch::Receiver<Arc<ClusterView>>,
@@ -124,7 +127,11 @@ impl Watched {
         metrics.replication_lag.set(lag);
         let known = view.members.values().filter(|member| !member.has_left);
         let has_others = |group: &Group| group.members().members.len() > 1;
+        let unreached = self.unreached_leaders();
         Observed {
+            unreached: unreached.len(),
+            unreached_leaders: nodes_text(&BTreeSet::from_iter(unreached)),
+            is_stalled: self.cluster.health() == Health::Stalled,
             lacks_peer_port: self.is_alone && !unled.is_empty() && self.groups.iter().any(|group| has_others(&group)),
             groups: count.get().into(),
             unled: unled.len(),
@@ -132,6 +139,17 @@ impl Watched {
             silent: known.filter(|member| !member.is_alive).count(),
             clock: self.trusted_clock.hold().map(|hold| held(&hold)),
         }
+    }
+
+    /// The leader of each group whose calls cannot reach it.
+    fn unreached_leaders(&self) -> Vec<NodeId> {
+        let reachable = self.cluster.reachable();
+        let leaders = self
+            .groups
+            .count()
+            .iter()
+            .filter_map(|group| self.router.leader_of(group));
+        leaders.filter(|leader| !reachable.contains(leader)).collect()
     }
 
     /// Whether the group has a leader that can act. A leader on this node that has no majority cannot.

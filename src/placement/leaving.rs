@@ -9,8 +9,9 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::id::{GroupId, NodeId};
-use crate::membership::ClusterView;
+use crate::membership::{ClusterView, Health};
 use crate::placement::is_clock_off;
+use crate::placement::successors::fitness;
 use crate::raft::{Group, Groups, TransferMode};
 
 /// How often a node checks for replicas without a leader.
@@ -140,7 +141,8 @@ fn is_good(groups: &Groups, view: &ClusterView, node: NodeId) -> bool {
     let member = view
         .members
         .get(&node)
-        .filter(|member| member.is_alive && node != view.me && !groups.is_departing(node));
+        .filter(|member| member.is_alive && node != view.me && !groups.is_departing(node))
+        .filter(|_| fitness(view, node).is_some());
     member.is_some_and(|member| !member.facts.draining && !is_clock_off(member.facts.clock_offset_ms))
 }
 
@@ -157,6 +159,10 @@ fn successor(groups: &Groups, group: &Group, view: &ClusterView) -> Option<NodeI
         .members
         .iter()
         .filter(|(node, member)| member.is_voter && member.is_caught_up() && is_good(groups, view, **node));
-    let able: Vec<NodeId> = able.map(|(node, _)| *node).collect();
+    let mut able: Vec<NodeId> = able.map(|(node, _)| *node).collect();
+    let is_fit = |node: &NodeId| fitness(view, *node).is_some_and(Health::takes_leaderships);
+    if able.iter().any(is_fit) {
+        able.retain(is_fit);
+    }
     able.get(usize::from(group.id().0) % able.len().max(1)).copied()
 }

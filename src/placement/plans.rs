@@ -39,7 +39,9 @@ impl Plans {
         replace_after_ms: u64,
     ) -> Arc<Plan> {
         let replicas = wanted_replicas(view, directory);
-        let candidates = candidates(&known(view, groups, now_ms), replicas, replace_after_ms);
+        let mut known = known(view, groups, now_ms);
+        known.retain(|known| !directory.removed_nodes.contains(&known.node));
+        let candidates = candidates(&known, replicas, replace_after_ms);
         let is_same = |last: &&Planned| last.replicas == replicas && last.candidates == candidates;
         if let Some(last) = self.last.as_ref().filter(is_same) {
             return last.plan.clone();
@@ -72,7 +74,9 @@ pub fn wanted_replicas(view: &ClusterView, directory: &Directory) -> u8 {
     if let Some(replicas) = directory.replicas {
         return replicas;
     }
-    let told = view.members.values().filter(|member| member.facts.cluster.is_some());
+    let counts =
+        |member: &&Member| member.facts.cluster.is_some() && !directory.removed_nodes.contains(&member.facts.node);
+    let told = view.members.values().filter(counts);
     told.map(|member| member.facts.replicas).max().unwrap_or(1).max(1)
 }
 

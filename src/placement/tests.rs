@@ -1,51 +1,15 @@
 //! The loop of placement over real replicas in one process. The test sets what gossip shows.
 
-use std::net::SocketAddr;
-
 use super::*;
 use crate::clock::SystemClock;
-use crate::core::directory::Edit;
-use crate::membership::{Facts, Member};
+use crate::core::directory::{Edit, REMOVED_NODES_MAX};
+use crate::core::op::{Op, needs};
+use crate::core::release::SECOND;
+use crate::core::stored::{decode_directory, encode_directory, versioned};
+use crate::membership::testing::view;
 use crate::raft::MemberState;
 use crate::raft::testing::{Cluster, GROUP, eventually};
 use crate::trusted_clock::TrustedClock;
-
-fn member(node: NodeId) -> Member {
-    let address = SocketAddr::from(([127, 0, 0, 1], 1));
-    let facts = Facts {
-        node,
-        peer: address,
-        api: address,
-        zone: String::new(),
-        commands: 2,
-        version: String::new(),
-        cluster: Some(1),
-        groups: None,
-        draining: false,
-        ready: true,
-        led: Vec::new(),
-        clock_offset_ms: 0,
-        replicas: 3,
-    };
-    Member {
-        facts,
-        incarnation: 1,
-        is_alive: true,
-        has_left: false,
-        since_ms: 0,
-        known_since_ms: 0,
-        successor: None,
-    }
-}
-
-/// What gossip shows to `me`: all nodes have been alive for a long time.
-fn view(me: NodeId, nodes: impl Iterator<Item = NodeId>) -> ClusterView {
-    ClusterView {
-        me,
-        members: nodes.map(|node| (node, member(node))).collect(),
-        duplicate: None,
-    }
-}
 
 /// The clock of a node that has been running for an hour.
 #[derive(Debug, Default)]
@@ -219,4 +183,93 @@ fn a_dead_learner_does_not_keep_others_from_being_added() {
     assert!(is_filling(&members, &view));
     view.members.get_mut(&2).expect("it is shown").is_alive = false;
     assert!(!is_filling(&members, &view), "it may never come back");
+}
+
+/// Gossip in which the nodes 1 to 3 have these states.
+fn view_with(me: NodeId, health: impl Fn(NodeId) -> Health) -> ClusterView {
+    let mut view = view(me, 1..=3);
+    for (node, member) in &mut view.members {
+        member.facts.health = health(*node);
+    }
+    view
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unhealthy_leader_hands_over_to_the_voter_that_is_healthier() {
+    let (cluster, mut leader, first) = led_elsewhere().await;
+    let third = 6 - leader - first;
+    // The first of the plan is passed over while it is no better, and gives its own leadership away too.
+    for (own, rest, to) in [
+        (Health::StoreBehind, Health::Busy, third),
+        (Health::DiskReserve, Health::DiskReserve, first),
+        (Health::Stalled, Health::Stalled, third),
+    ] {
+        let _fire = (own == Health::Stalled).then(|| cluster.copy(leader).begin_fire());
+        let health = |node| match node {
+            _ if node == leader => own,
+            _ if node == to => Health::Healthy,
+            _ => rest,
+        };
+        let _running = placement(&cluster, view_with(leader, health));
+        eventually("the healthy voter leads", || cluster.copy(to).may_act().then_some(())).await;
+        leader = to;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_leadership_moves_to_an_unhealthy_node_or_over_a_cut_link() {
+    let (cluster, leader, first) = led_elsewhere().await;
+    let only_first = |health| view_with(leader, |node| if node == first { health } else { Health::Healthy });
+    let mut views: Vec<ClusterView> = Health::ALL[2..].iter().map(|health| only_first(*health)).collect();
+    views.extend([Health::StoreBehind, Health::DiskReserve].map(|all| view_with(leader, |_| all)));
+    for (from, to) in [(leader, first), (first, leader)] {
+        let mut cut = view(leader, 1..=3);
+        cut.members.get_mut(&from).expect("shown").facts.unreachable = vec![to];
+        views.push(cut);
+    }
+    let leadership = cluster.copy(leader).leads().expect("it leads");
+    let running: Vec<_> = views.into_iter().map(|view| placement(&cluster, view)).collect();
+    tokio::time::sleep((PASSES_LED_MIN + 4) * PASS).await;
+    assert_eq!(cluster.copy(leader).leads(), Some(leadership));
+    drop(running);
+    let _running = placement(&cluster, only_first(Health::Busy));
+    eventually("it returns to the plan", || cluster.copy(first).may_act().then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_elections_are_delayed_stands_last_but_stands() {
+    let cluster = Cluster::start(3, 3).await;
+    let votes = |node| {
+        let members = cluster.copy(node).members();
+        members.changing_to.is_none() && members.committed.contains(&node)
+    };
+    eventually("both know that they vote", || (votes(2) && votes(3)).then_some(())).await;
+    cluster.groups[&2].delay_elections(Duration::from_hours(1));
+    cluster.groups[&3].delay_elections(Duration::from_hours(1));
+    cluster.net.only(|from, to, _| from != 1 && to != 1);
+    tokio::time::sleep(4 * PASS).await;
+    assert!(!cluster.copy(2).may_act() && !cluster.copy(3).may_act());
+    cluster.groups[&2].delay_elections(PASS);
+    cluster.groups[&3].delay_elections(PASS);
+    let is_led = || (cluster.copy(2).may_act() || cluster.copy(3).may_act()).then_some(());
+    eventually("one of them leads", is_led).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_node_is_in_no_plan_and_the_directory_keeps_a_bounded_number() {
+    let cluster = Cluster::start(3, 3).await;
+    let remove = |directory: Directory, node| directory.edited(&Edit::RemoveNode(node)).expect("always possible");
+    let removed = remove(Directory::default(), 3);
+    assert_eq!(remove(removed.clone(), 3), removed);
+    let bytes = [1, 1, 1, 6, 2, 1, 3];
+    assert_eq!(encode_directory(&removed), bytes);
+    assert_eq!(decode_directory(&bytes), Ok(removed.clone()));
+    assert_eq!(versioned(1, &Edit::RemoveNode(3)), [1, 7, 3]);
+    assert_eq!(needs(&Op::Edit(Edit::RemoveNode(3))), SECOND);
+    for shown in [2, 3] {
+        let plan = current_plan(&view(1, 1..=shown), &removed, &cluster.groups[&1], 1 << 40, 300_000);
+        assert_eq!(BTreeSet::from_iter(plan.replicas(GROUP)), [&1, &2].into());
+    }
+    let many = (4..1_000).fold(removed, remove).removed_nodes;
+    assert_eq!((many.len(), many.last()), (REMOVED_NODES_MAX, Some(&999)));
 }

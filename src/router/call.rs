@@ -65,6 +65,11 @@ impl Router {
         self.leader(group, None).is_some()
     }
 
+    /// The node to which a call for the group would be sent.
+    pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        self.leader(group, None)
+    }
+
     /// Sends the call to the leader until there is an answer or the time is over. If the result of one try is unknown, it is
     /// repeated: a write is done once, however often it is sent.
     pub(super) async fn search(&self, group: GroupId, call: &GroupCall) -> CallResult<GroupReply> {

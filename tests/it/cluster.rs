@@ -2,6 +2,8 @@
 //! lost or early, and only callbacks in flight may be repeated.
 
 mod founding;
+mod health;
+mod leaving;
 mod load;
 mod lost_majority;
 mod moves;

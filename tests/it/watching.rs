@@ -10,6 +10,7 @@ use tokio::net::UnixDatagram;
 use crate::flows::call;
 use crate::harness::cluster::{Cluster, free_address};
 use crate::harness::command::{ends, xcron};
+use crate::harness::namespace::not_run;
 use crate::harness::node::Place;
 use crate::harness::sink::Sink;
 use crate::harness::{PATIENCE, eventually};
@@ -58,6 +59,18 @@ fn every_expression_parses_and_every_alert_has_its_runbook() {
     {
         Ok(checked) => assert!(checked.status.success(), "{checked:?}"),
         Err(error) => println!("NOT RUN: promtool: {error}"),
+    }
+}
+
+#[test]
+fn alerts_fire_for_the_node_that_has_the_fault() {
+    let cases = format!("{ROOT}/tests/it/watching/alerts.yml");
+    match Command::new("promtool").args(["test", "rules", &cases]).output() {
+        Ok(tested) => assert!(tested.status.success(), "{tested:?}"),
+        Err(_) => not_run(
+            "watching::alerts_fire_for_the_node_that_has_the_fault",
+            "needs promtool",
+        ),
     }
 }
 

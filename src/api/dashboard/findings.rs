@@ -33,7 +33,7 @@ pub(super) fn of_cluster(v: &Visit, status: &ClusterStatus) -> Vec<Finding> {
     let able: Vec<&NodeStatus> = status
         .nodes
         .iter()
-        .filter(|node| node.alive && !node.draining)
+        .filter(|node| (node.alive || node.responds) && !node.draining)
         .collect();
     let peers: Vec<&str> = able.iter().map(|node| node.peer.as_str()).collect();
     found.push(if able.len() < status.copies_wanted {
@@ -47,6 +47,12 @@ pub(super) fn of_cluster(v: &Visit, status: &ClusterStatus) -> Vec<Finding> {
                 "xcron serve --peer-listen IP:PORT --secret-file FILE --join {}",
                 peers.join(",")
             )),
+        }
+    } else if let Some(problem) = status.problems.first().filter(|_| status.has_impaired_node()) {
+        Finding {
+            what: v.t("The cluster reports: {}.").with(problem),
+            advice: v.t("This lists all problems:"),
+            remedy: Remedy::Command(format!("xcron cluster status {}", v.api_flag())),
         }
     } else {
         Finding {

@@ -91,6 +91,9 @@ codes! {
     NODE_ALONE: CONFLICT "node_alone" "no node can take over"
         "The node is the only one that could hold its groups."
         "Add a node first, or stop this one with a signal.";
+    NODE_ALIVE: CONFLICT "node_alive" "the node is alive"
+        "Only a dead node can be removed."
+        "Drain the node instead.";
     CLOCK_NOT_HELD: CONFLICT "clock_not_held" "nothing to accept"
         "The node holds no jump of its clock."
         "If the node is not ready, `/readyz` has the reason.";

@@ -43,6 +43,31 @@ async fn a_drain_succeeds_or_returns_a_problem() {
 }
 
 #[tokio::test]
+async fn only_a_dead_node_is_removed() {
+    let (app, _readiness) = app_with(FakeTasks::default());
+    for (node, status, part) in [
+        ("a", StatusCode::ACCEPTED, r#"{"removed":true}"#),
+        ("alive", StatusCode::CONFLICT, "node_alive"),
+        ("b", StatusCode::NOT_FOUND, "node_not_found"),
+    ] {
+        let request = request(Method::DELETE, &format!("/v1/cluster/nodes/{node}"));
+        let answer = send(&app, request.body(Body::empty()).expect("a request")).await;
+        assert!(
+            answer.status == status && answer.text.contains(part),
+            "{node}: {}",
+            answer.text
+        );
+    }
+}
+
+#[tokio::test]
+async fn fewer_replicas_are_answered_with_a_warning() {
+    let answer = set_replicas(r#"{"replicas":1}"#).await.json();
+    let warning = answer["warning"].as_str().unwrap_or_default();
+    assert!(warning.contains("from 3 to 1"), "{answer}");
+}
+
+#[tokio::test]
 async fn a_held_clock_is_accepted_once() {
     let (app, _readiness) = app_with(FakeTasks::default());
     for (status, field) in [(StatusCode::OK, "moved_ms"), (StatusCode::CONFLICT, "code")] {

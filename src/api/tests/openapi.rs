@@ -37,9 +37,10 @@ fn fits(template: &str, path: &str) -> bool {
 /// Panics if the document does not have this answer.
 pub(super) fn check(method: &Method, path: &str, answer: &Answer) {
     let path = path.split('?').next().unwrap_or_default();
-    let mut paths = DOCUMENT["paths"].as_object().expect("an object").iter();
-    let call = paths.find(|(template, _)| fits(template, path));
-    let Some(call) = call.and_then(|(_, methods)| methods.get(method.as_str().to_lowercase())) else {
+    let paths = DOCUMENT["paths"].as_object().expect("an object").iter();
+    // `{id}` also fits the path of `{id}:drain`.
+    let mut fitting = paths.filter(|(template, _)| fits(template, path));
+    let Some(call) = fitting.find_map(|(_, methods)| methods.get(method.as_str().to_lowercase())) else {
         // The pages of the dashboard are no calls.
         let is_page = answer
             .headers

@@ -20,6 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::cli::client;
 use crate::entropy::{Entropy, SystemEntropy};
+use crate::identity::{DataDirectory, IdentityError, IdentityStore};
 
 /// Longest time a node may take until it serves: the others have to be found, and groups to be led.
 const READY: Duration = Duration::from_mins(1);
@@ -156,6 +157,9 @@ impl DevNodes {
         if !is_founder && !others.is_empty() {
             command.args(["--join", &others.join(",")]);
         }
+        if was_drained(&node.data) {
+            command.arg("--rejoin");
+        }
         // Settings of the surroundings are for another node.
         let names = std::env::vars_os().map(|(name, _)| name);
         for name in names.filter(|name| name.to_string_lossy().starts_with("XCRON_")) {
@@ -252,6 +256,12 @@ impl DevNodes {
             }
         }
     }
+}
+
+/// A drained node returns only as a new one.
+fn was_drained(data: &Path) -> bool {
+    let identity = || DataDirectory::open(data)?.identity();
+    DataDirectory::is_in(data) && matches!(identity(), Err(IdentityError::Drained(_)))
 }
 
 /// The log of the node whose data is in `data`.

@@ -40,7 +40,7 @@ pub(super) fn between(before: &ClusterStatus, after: &ClusterStatus, now_ms: u64
             _ => {}
         }
         // Only a leader tells the members of its group.
-        if old.leader.is_some() && new.leader.is_some() {
+        if !old.voters.is_empty() && !new.voters.is_empty() {
             for (change, with, without) in [("added", new, old), ("removed", old, new)] {
                 let members = with.voters.iter().chain(&with.learners);
                 members

@@ -3,14 +3,21 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use crate::cluster::status::{ClusterStatus, GroupStatus, NodeStatus};
+use crate::cluster::status::{ClusterStatus, GroupStatus, NodeStatus, causes};
 use crate::core::plan::odd;
 use crate::limits::CLOCK_OFFSET_MS_MAX;
+
+/// What it means that no leader has answered: if all nodes have answered, and if not.
+pub(super) const NOT_FIRING: &str = ": their tasks do not fire";
+pub(super) const MAYBE_FIRING: &str =
+    " among the nodes that respond: their tasks fire only if the other nodes still run and have a majority";
 
 /// All problems, the worst first.
 pub(super) fn of(status: &ClusterStatus) -> Vec<String> {
     let mut problems = Vec::new();
     problems.extend(without_leader(status));
+    problems.extend(causes::of_links(status));
+    problems.extend(causes::of_stores(status));
     let dead = || status.nodes.iter().filter(|node| node.is_missing());
     problems.extend(dead().map(|node| match &node.successor {
         None => format!("node {} has been dead for {}", node.id, time(node.since_secs)),
@@ -89,7 +96,8 @@ fn of_machines(status: &ClusterStatus) -> Vec<String> {
     let full = status.nodes.iter().filter(|node| node.alive && node.disk_reserve);
     problems.extend(full.map(|node| {
         format!(
-            "the disk of node {} is nearly full: creates in the groups that it leads are refused until there is room",
+            "the disk of node {} is nearly full: creates in the groups that it leads are refused until there is room, and other \
+             voters take these groups over if they have room",
             node.id
         )
     }));
@@ -108,8 +116,11 @@ fn without_leader(status: &ClusterStatus) -> Option<String> {
     let groups = status.groups.len();
     let unled = status.groups.iter().filter(|group| group.leader.is_none()).count();
     if unled > 0 {
+        // A node that has not answered may only be cut off from this one, and may lead.
+        let has_all = status.nodes.iter().all(|node| node.responds || node.left);
         return Some(format!(
-            "no leader for {unled} of {groups} groups: their tasks do not fire"
+            "no leader for {unled} of {groups} groups{}",
+            if has_all { NOT_FIRING } else { MAYBE_FIRING }
         ));
     }
     let directory = status.directory.as_ref().filter(|group| group.leader.is_none());
@@ -146,12 +157,16 @@ pub(super) fn hidden(status: &ClusterStatus) -> impl Iterator<Item = String> + '
 
 /// Whether a dead node may come back to its replicas.
 fn may_return(node: &NodeStatus) -> bool {
-    !node.alive && node.successor.is_none() && node.replicas != Some(0)
+    !node.alive && !node.draining && node.successor.is_none() && node.replicas != Some(0)
 }
 
 /// Number of nodes that may hold replicas.
 pub(super) fn able(status: &ClusterStatus) -> usize {
-    status.nodes.iter().filter(|node| node.alive && !node.draining).count()
+    status
+        .nodes
+        .iter()
+        .filter(|node| (node.alive || node.responds) && !node.draining)
+        .count()
 }
 
 fn time(secs: u64) -> String {
@@ -183,6 +198,9 @@ mod tests {
             led: 0,
             replicas: None,
             disk_reserve: false,
+            health: "healthy".into(),
+            responds: true,
+            unreachable: Vec::new(),
             clock_offset_ms: 0,
         };
         let groups = copies.iter().enumerate().map(|(number, copies)| GroupStatus {
@@ -210,6 +228,7 @@ mod tests {
         let mut status = status(&[Some(3), Some(4)]);
         let gone = NodeStatus {
             alive: false,
+            responds: false,
             left: true,
             ..status.nodes[0].clone()
         };
@@ -220,11 +239,11 @@ mod tests {
     #[test]
     fn the_worst_comes_first() {
         let mut status = status(&[Some(1), None, Some(2), Some(3)]);
-        status.nodes[1].alive = false;
+        (status.nodes[1].alive, status.nodes[1].responds) = (false, false);
         status.nodes[2].clock_offset_ms = -900;
         let found = of(&status);
         assert_eq!(found.len(), 4, "{found:?}");
-        assert_eq!(found[0], "no leader for 1 of 4 groups: their tasks do not fire");
+        assert_eq!(found[0], format!("no leader for 1 of 4 groups{MAYBE_FIRING}"));
         assert_eq!(found[1], "node bbbbbbbbbbbbbbbb has been dead for 10 min");
         assert_eq!(
             found[2],
@@ -261,7 +280,7 @@ mod tests {
             "no group counts on it"
         );
         let found = status.with_unheard(&BTreeSet::from([0xab, 0xcd]), &known).problems;
-        assert!(found[0].starts_with("no leader for 1 of 1"), "{found:?}");
+        assert_eq!(found[0], format!("no leader for 1 of 1 groups{MAYBE_FIRING}"));
         for part in [
             "00000000000000ab at 10.0.0.2:8100, 00000000000000cd.",
             "--join",
@@ -278,6 +297,7 @@ mod tests {
         let old = NodeStatus {
             id: "d".repeat(16),
             alive: false,
+            responds: false,
             successor: Some("a".repeat(16)),
             replicas: Some(1),
             ..status.nodes[0].clone()
@@ -310,7 +330,7 @@ mod tests {
         let mut status = status(&[Some(2)]);
         status.nodes[0].draining = true;
         assert!(!of(&status).iter().any(|problem| problem.contains("drains")));
-        status.nodes[1].alive = false;
+        (status.nodes[1].alive, status.nodes[1].responds) = (false, false);
         let found = of(&status);
         assert!(
             found[1].starts_with("node aaaaaaaaaaaaaaaa drains, and may have to wait"),
@@ -318,5 +338,41 @@ mod tests {
         );
         status.nodes[0].replicas = Some(0);
         assert!(!of(&status).iter().any(|problem| problem.contains("drains")));
+    }
+
+    #[test]
+    fn tasks_are_said_not_to_fire_only_if_every_node_has_answered() {
+        let mut status = status(&[None]);
+        assert_eq!(of(&status), ["no leader for 1 of 1 groups: their tasks do not fire"]);
+        status.nodes[1].responds = false;
+        assert!(!of(&status).concat().contains("do not fire"), "{:?}", of(&status));
+    }
+
+    #[test]
+    fn the_cause_is_named_with_its_protocol_and_its_link() {
+        let only = |change: &dyn Fn(&mut NodeStatus)| {
+            let mut status = status(&[Some(3)]);
+            change(&mut status.nodes[0]);
+            let found = of(&status);
+            assert_eq!(found.len(), 1, "{found:?}");
+            found.concat()
+        };
+        let cut = only(&|node| node.unreachable = vec!["c".repeat(16)]);
+        assert!(
+            cut.starts_with("node aaaaaaaaaaaaaaaa cannot connect over TCP to node cccccccccccccccc"),
+            "{cut}"
+        );
+        assert!(only(&|node| node.alive = false).contains("its gossip (UDP) does not reach"));
+        assert!(only(&|node| (node.responds, node.led) = (false, 1)).contains("has not responded over TCP"));
+        assert!(only(&|node| node.health = "stalled".into()).contains("is stalled"));
+        assert!(only(&|node| node.health = "store_behind".into()).contains("is behind"));
+    }
+
+    #[test]
+    fn a_leader_that_has_not_answered_does_not_end_a_drain() {
+        let mut status = status(&[Some(3), Some(3)]);
+        assert!(status.does_without(0xd));
+        (status.groups[1].copies, status.groups[1].voters) = (None, Vec::new());
+        assert!(!status.does_without(0xd));
     }
 }

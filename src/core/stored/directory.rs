@@ -17,7 +17,8 @@ const TOKENS: u8 = 2;
 const FLOWS: u8 = 3;
 const QUOTAS: u8 = 4;
 const FIRING_HELD: u8 = 5;
-const SECTIONS: [u8; 5] = [REPLICAS, TOKENS, FLOWS, QUOTAS, FIRING_HELD];
+const REMOVED_NODES: u8 = 6;
+const SECTIONS: [u8; 6] = [REPLICAS, TOKENS, FLOWS, QUOTAS, FIRING_HELD, REMOVED_NODES];
 
 #[derive(Serialize, Deserialize)]
 struct DirectoryV1<'a> {
@@ -33,6 +34,8 @@ pub fn encode_directory(directory: &Directory) -> Vec<u8> {
     sections.put(FLOWS, unless_empty(&directory.flows));
     sections.put(QUOTAS, unless_empty(&directory.quotas));
     sections.put(FIRING_HELD, directory.firing_held_ms);
+    let removed_nodes = Some(&directory.removed_nodes).filter(|nodes| !nodes.is_empty());
+    sections.put(REMOVED_NODES, removed_nodes);
     let record = DirectoryV1 {
         revision: directory.revision,
         sections,
@@ -55,5 +58,6 @@ pub fn decode_directory(bytes: &[u8]) -> Result<Directory, RecordError> {
         flows: record.sections.get(WHAT, FLOWS)?.unwrap_or_default(),
         quotas: record.sections.get(WHAT, QUOTAS)?.unwrap_or_default(),
         firing_held_ms: record.sections.get(WHAT, FIRING_HELD)?,
+        removed_nodes: record.sections.get(WHAT, REMOVED_NODES)?.unwrap_or_default(),
     })
 }

@@ -204,6 +204,8 @@ pub fn facts(node: u16, cluster: Option<u128>) -> Facts {
         groups: cluster.map(|_| groups()),
         draining: false,
         ready: false,
+        health: crate::membership::Health::Healthy,
+        unreachable: Vec::new(),
         led: Vec::new(),
         clock_offset_ms: 0,
         replicas: 3,

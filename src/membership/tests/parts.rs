@@ -27,6 +27,19 @@ fn read(facts: &Facts, received: &[(&'static str, String)]) -> Result<Received, 
 }
 
 #[test]
+fn health_and_cut_links_are_sent() {
+    let facts = Facts {
+        health: crate::membership::Health::Stalled,
+        unreachable: vec![7, u64::MAX],
+        ..full()
+    };
+    let sent = facts.encode(false);
+    let end = r#""left":false,"health":"stalled","unreachable":[7,18446744073709551615]}"#;
+    assert!(sent[1].1.ends_with(end), "{sent:?}");
+    assert_eq!(read(&facts, &sent).expect("readable").facts, facts);
+}
+
+#[test]
 fn the_key_values_are_frozen() {
     let expected = [
         (

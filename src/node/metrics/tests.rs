@@ -158,6 +158,12 @@ HELP xcron_clock_offset_ms This node's wall clock against the median of its peer
 TYPE xcron_clock_offset_ms gauge
 HELP xcron_clock_held 1 while a large jump of the wall clock is held that nobody has confirmed.
 TYPE xcron_clock_held gauge
+HELP xcron_disk_in_reserve 1 while only the reserve of the disk is free.
+TYPE xcron_disk_in_reserve gauge
+HELP xcron_store_stalled 1 while this node applies none of the log entries that wait.
+TYPE xcron_store_stalled gauge
+HELP xcron_peers_unreachable Live nodes to which this node has no working TCP connection.
+TYPE xcron_peers_unreachable gauge
 HELP xcron_clock_jumps_accepted Large jumps of the wall clock that were accepted, by who confirmed them.
 TYPE xcron_clock_jumps_accepted counter
 HELP xcron_disk_free_bytes Bytes free on the disk of the data directory.

@@ -25,6 +25,8 @@ pub(super) struct Timer {
     /// When this replica began or ceased to lead.
     pub changed: Duration,
     stands_at: Duration,
+    /// An unhealthy node stands this much later.
+    delay: Duration,
     jitter: Duration,
     /// Tries since there was a leader.
     pre_votes: u32,
@@ -42,6 +44,7 @@ impl Timer {
             heard: now,
             changed: now,
             stands_at: now + LEASE + jitter,
+            delay: Duration::ZERO,
             jitter,
             pre_votes: 0,
             elections: 0,
@@ -99,7 +102,7 @@ impl Replica {
 
     /// Stands for election if the time has come.
     pub fn check_election(&mut self, now: Duration) {
-        let is_due = self.leader.is_none() && now >= self.timer.stands_at;
+        let is_due = self.leader.is_none() && now >= self.timer.stands_at + self.timer.delay;
         if is_due && self.may_stand() && self.vote() == self.writes.synced_vote(self.log()) && !self.writes.is_full() {
             self.stand(now);
         }
@@ -107,11 +110,12 @@ impl Replica {
 
     /// When that time comes, if it is still ahead.
     pub fn stands_after(&self, now: Duration) -> Duration {
-        if self.timer.stands_at > now {
-            self.timer.stands_at
-        } else {
-            Duration::MAX
-        }
+        let stands_at = self.timer.stands_at + self.timer.delay;
+        if stands_at > now { stands_at } else { Duration::MAX }
+    }
+
+    pub fn delay_elections(&mut self, delay: Duration) {
+        self.timer.delay = delay;
     }
 
     fn stand(&mut self, now: Duration) {

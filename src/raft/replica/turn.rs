@@ -149,6 +149,14 @@ impl Replica {
         }
     }
 
+    /// Whether entries wait to be synced or applied. A replica that catches up, or gets a snapshot, waits on purpose.
+    pub fn waits_for_disk(&self) -> bool {
+        let log = &self.raft.raft_log;
+        let is_current = self.leader.is_some() || self.raft.promotable() && !self.following.is_catching_up();
+        let has_work = log.persisted < log.last_index() || self.machine.applied_index() < log.committed;
+        has_work && is_current && self.machine.is_open() && !self.is_installing && !self.is_stopped()
+    }
+
     fn apply(&mut self, priority: Priority, turn: &mut Turn) {
         let (target, writes) = (self.machine.target(), &mut self.writes);
         if target > writes.scheduled {

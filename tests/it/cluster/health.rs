@@ -1,0 +1,144 @@
+//! Nodes that run but cannot work: cut links, and a disk that hangs. `faults.c` makes the faults.
+
+use std::path::PathBuf;
+
+use hyper::{Method, StatusCode};
+
+use crate::harness::client::one_shot;
+use crate::harness::cluster::Cluster;
+use crate::harness::command::xcron;
+use crate::harness::node::Place;
+use crate::harness::{eventually, namespace, shim};
+
+use super::{FAR_SECS, NODES};
+
+struct Faults {
+    shim: PathBuf,
+    place: Place,
+}
+
+impl Faults {
+    fn new(test: &str) -> Option<Self> {
+        let place = Place::new();
+        let Some(shim) = shim::build("cluster/faults.c", &place.path("")) else {
+            namespace::not_run(test, "needs a C compiler (cc)");
+            return None;
+        };
+        Some(Self { shim, place })
+    }
+
+    /// Restarts a node with `variables`, without waiting for it.
+    async fn restart(&self, cluster: &mut Cluster, index: usize, variables: &str) {
+        cluster.stop(index).await;
+        let before = format!("export LD_PRELOAD='{}' {variables}", self.shim.display());
+        cluster.spawn_as(index, &cluster.launch_again(index).before(&before));
+    }
+}
+
+/// The variable that cuts the links to these nodes.
+fn cut(cluster: &Cluster, protocol: &str, to: &[usize]) -> String {
+    let ports: Vec<String> = to.iter().map(|to| cluster.peer(*to).port().to_string()).collect();
+    format!("CUT_{protocol}=,{},", ports.join(","))
+}
+
+/// Waits until `xcron check` warns of `cause`.
+async fn check_warns(cluster: &Cluster, index: usize, cause: &str) {
+    let check = format!("check --api {}", cluster.apis()[index]);
+    let line = eventually(cause, async || {
+        let (code, line, _) = xcron(&check, &[]);
+        (code == 1 && line.contains(cause)).then_some(line)
+    })
+    .await;
+    assert!(!line.contains("do not fire") && !line.contains("dead"), "{line}");
+}
+
+async fn is_not_ready(cluster: &Cluster, index: usize, reason: &str) {
+    eventually(reason, async || {
+        let reply = cluster.client(index).request(Method::GET, "/readyz", "").await.ok()?;
+        (reply.status == StatusCode::SERVICE_UNAVAILABLE && reply.text().contains(reason)).then_some(())
+    })
+    .await;
+}
+
+/// How many groups `leader` leads, as `asked` reports it. `None` while some group has no leader.
+async fn led(cluster: &Cluster, asked: usize, leader: usize) -> Option<usize> {
+    let view = cluster.view(asked).await?;
+    let id = &view.node_at(cluster.apis()[leader])?.id;
+    let led = view.led();
+    (led.values().sum::<usize>() == view.groups.len()).then(|| led.get(id.as_str()).copied().unwrap_or(0))
+}
+
+async fn create_in_all_groups(cluster: &Cluster, index: usize) {
+    for number in 0..48 {
+        let task = one_shot(&format!("task-{number}"), FAR_SECS, "http://127.0.0.1:9/", "{}");
+        cluster.client(index).create(task).await.done();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_go_around_a_cut_link_and_a_node_without_any_link_is_not_ready() {
+    let Some(faults) = Faults::new("cluster::health: cut links") else {
+        return;
+    };
+    let mut cluster = Cluster::start(NODES).await;
+    for (from, to) in [(0, 1), (1, 0)] {
+        let variable = cut(&cluster, "TCP", &[to]);
+        faults.restart(&mut cluster, from, &variable).await;
+        cluster.ready(from).await;
+    }
+    let link = format!("at {}, although gossip (UDP)", cluster.peer(1));
+    check_warns(&cluster, 0, &link).await;
+    eventually("node 1 leads", async || {
+        led(&cluster, 0, 1).await.filter(|led| *led > 0)
+    })
+    .await;
+    create_in_all_groups(&cluster, 0).await;
+
+    let variable = cut(&cluster, "TCP", &[1, 2]);
+    faults.restart(&mut cluster, 0, &variable).await;
+    is_not_ready(&cluster, 0, "no TCP connection to the leaders of 16 of 16 groups").await;
+    let view = cluster.view(0).await.expect("it answers");
+    assert!(view.groups.iter().all(|group| group.leader.is_some()), "{view:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_gossip_is_blocked_is_not_called_dead() {
+    let Some(faults) = Faults::new("cluster::health: blocked gossip") else {
+        return;
+    };
+    let mut cluster = Cluster::start(NODES).await;
+    // Killed, so that the others remember it as a member that has not left.
+    cluster.kill(0);
+    let before = format!(
+        "export LD_PRELOAD='{}' {}",
+        faults.shim.display(),
+        cut(&cluster, "UDP", &[1, 2])
+    );
+    cluster.spawn_as(0, &cluster.launch_again(0).before(&before));
+    check_warns(&cluster, 1, "responds over TCP, but its gossip (UDP)").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_disk_hangs_is_not_ready_and_leads_nothing() {
+    let Some(faults) = Faults::new("cluster::health: a hung disk") else {
+        return;
+    };
+    let (mut cluster, flag) = (Cluster::start(NODES).await, faults.place.path("hung"));
+    faults
+        .restart(&mut cluster, 0, &format!("HUNG_DISK='{}'", flag.display()))
+        .await;
+    cluster.ready(0).await;
+    cluster.at_rest().await;
+    std::fs::write(&flag, "").expect("writable");
+    let task = one_shot("first", FAR_SECS, "http://127.0.0.1:9/", "{}");
+    drop(cluster.client(1).create(task).await);
+    is_not_ready(&cluster, 0, "the store is stalled").await;
+    eventually("it leads nothing", async || {
+        led(&cluster, 1, 0).await.filter(|led| *led == 0)
+    })
+    .await;
+    check_warns(&cluster, 1, "is stalled").await;
+    create_in_all_groups(&cluster, 1).await;
+    std::fs::remove_file(&flag).expect("it is there");
+    cluster.ready(0).await;
+}

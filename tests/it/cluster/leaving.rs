@@ -1,0 +1,56 @@
+//! Nodes that leave for good: a drained node stays out, and a dead one can be removed.
+
+use crate::harness::client::one_shot;
+use crate::harness::cluster::Cluster;
+use crate::harness::command::{ends, xcron};
+use crate::harness::eventually;
+
+use super::{FAR_SECS, NODES};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drained_node_returns_only_with_rejoin() {
+    let mut cluster = Cluster::start(2).await;
+    cluster.drain(1, 0).await;
+    cluster.spawn(1);
+    let ended = cluster.ended(1).await;
+    assert!(
+        !ended.status.success() && ended.to_string().contains("was drained"),
+        "{ended}"
+    );
+    cluster.spawn_as(1, &cluster.launch_again(1).argument("--rejoin"));
+    cluster.ready(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_node_is_removed_and_stays_out_when_it_starts_again() {
+    let mut cluster = Cluster::start(NODES + 1).await;
+    let task = one_shot("kept", FAR_SECS, "http://127.0.0.1:9/", "{}");
+    cluster.client(0).create(task).await.done();
+    let view = cluster.view(0).await.expect("it answers");
+    let api = cluster.apis()[0];
+    // The first one is replaced. For the second one no node is left.
+    for (index, voters) in [(3, 3), (2, 1)] {
+        let id = &view.node_at(cluster.apis()[index]).expect("it is known").id;
+        let remove = format!("cluster remove {id} --wait --api {api}");
+        ends(&remove, 4, "drain it instead");
+        cluster.kill(index);
+        let removed = async || Some(xcron(&remove, &[])).filter(|(code, ..)| *code == 0);
+        let (_, _, errors) = eventually("it is removed", removed).await;
+        assert_eq!(errors.contains("single disk"), voters == 1, "{errors}");
+        eventually("the others have its votes", async || {
+            let view = cluster.view(0).await.filter(|view| !view.ids().contains(id))?;
+            let mut groups = view.groups.iter().chain(&view.directory);
+            groups
+                .all(|group| group.voters.len() == voters && !group.voters.contains(id))
+                .then_some(())
+        })
+        .await;
+    }
+    cluster.client(0).query("kept").await.done();
+    cluster.spawn(2);
+    let ended = cluster.ended(2).await;
+    assert!(
+        ended.status.success() && ended.to_string().contains("was removed"),
+        "{ended}"
+    );
+}
