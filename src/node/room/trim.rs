@@ -16,7 +16,7 @@ use crate::core::release::SECOND;
 use crate::failure::Failure;
 use crate::id::NodeId;
 use crate::limits::HISTORY_PAGE_OUTCOMES;
-use crate::membership::ClusterView;
+use crate::membership::{ClusterView, Health};
 use crate::raft::{Group, Groups};
 use crate::space::Space;
 use crate::store::StoreError;
@@ -34,13 +34,25 @@ pub(in crate::node) fn trim_history(
     view: &watch::Receiver<Arc<ClusterView>>,
     failure: &Failure,
 ) -> impl Future<Output = ()> + use<> {
-    run(groups.clone(), space.clone(), view.clone(), failure.clone())
+    run(
+        groups.clone(),
+        space.clone(),
+        view.clone(),
+        failure.clone(),
+        POLL_INTERVAL,
+    )
 }
 
-async fn run(groups: Groups, space: Space, view: watch::Receiver<Arc<ClusterView>>, failure: Failure) {
+pub(in crate::node) async fn run(
+    groups: Groups,
+    space: Space,
+    view: watch::Receiver<Arc<ClusterView>>,
+    failure: Failure,
+    interval: Duration,
+) {
     let mut before = BTreeSet::new();
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep(interval).await;
         let view = view.borrow().clone();
         let now = in_reserve(&view, &space);
         let short = &now & &before;
@@ -72,7 +84,10 @@ async fn run(groups: Groups, space: Space, view: watch::Receiver<Arc<ClusterView
 
 /// The nodes whose disks are in their reserve.
 fn in_reserve(view: &ClusterView, space: &Space) -> BTreeSet<NodeId> {
-    (!space.takes_more()).then_some(view.me).into_iter().collect()
+    let told = view.live().filter(|member| member.facts.health == Health::DiskReserve);
+    // A node without gossip tells nothing.
+    let own = (!space.takes_more()).then_some(view.me);
+    told.map(|member| member.facts.node).chain(own).collect()
 }
 
 /// Whether a replica is short of space, and all of them are known to read the operation. One that cannot would stop.

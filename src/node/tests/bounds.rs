@@ -4,7 +4,10 @@ use super::*;
 use crate::core::facet::{Facet, FoundBy};
 use crate::id::{GroupId, TaskKey};
 use crate::limits::SCAN_SKIPPED_ROWS_MAX;
-use crate::router::{Cursor, DueCursor};
+use crate::membership::{ClusterView, Health};
+use crate::node::room::trim;
+use crate::router::{Cursor, DueCursor, EndedFire};
+use crate::space::Space;
 use crate::store::key::{self, Table};
 use crate::store::kv::Write;
 use crate::store::testing::Failing;
@@ -120,26 +123,54 @@ async fn a_task_behind_many_removed_due_times_fires_after_a_start() {
     assert!(fired.is_ok());
 }
 
+async fn fires(node: &Node, id: &str) -> Vec<EndedFire> {
+    let fires = Tasks::fires(node.router.as_ref(), id_of(id), u64::MAX, 100).await;
+    fires.expect("there").fires
+}
+
+/// Creates a task with four pages of four fires, and three fires in its state.
+async fn with_history(fixture: &Fixture, node: &Node, id: &str) {
+    create(&node.router, id, fixture.task(id, 1_000_000, "ok")).await;
+    for runs in 1..=19 {
+        write(&node.router, id, Intent::Run).await.expect("accepted");
+        while fires(node, id).await.len() < runs {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_trim_removes_the_older_half_of_the_history_of_each_task() {
     let fixture = Fixture::new();
     let (node, _) = start(&fixture).await;
-    let (tasks, ids): (&dyn Tasks, _) = (node.router.as_ref(), ["a", "b", "c"]);
-    let fires = async |id| tasks.fires(id_of(id), u64::MAX, 100).await.expect("there").fires;
-    for id in ids {
-        create(&node.router, id, fixture.task(id, 1_000_000, "ok")).await;
-        for runs in 1..=19 {
-            write(&node.router, id, Intent::Run).await.expect("accepted");
-            while fires(id).await.len() < runs {
-                tokio::time::sleep(Duration::from_millis(2)).await;
-            }
-        }
+    for id in ["a", "b", "c"] {
+        with_history(&fixture, &node, id).await;
     }
-    let (group, before) = (node.groups.get(GROUP).expect("hosted"), fires("c").await);
-    // Each task has four pages of four fires, and three fires in its state.
+    let (group, before) = (node.groups.get(GROUP).expect("hosted"), fires(&node, "c").await);
     for (pages, left) in [(2, 11), (1, 7), (1, 3), (0, 3)] {
-        assert_eq!(super::super::room::trim::halve(&group).await, Ok(3 * pages));
-        assert_eq!(fires("a").await.len(), left);
-        assert_eq!(fires("c").await, before[..left]);
+        assert_eq!(trim::halve(&group).await, Ok(3 * pages));
+        assert_eq!(fires(&node, "a").await.len(), left);
+        assert_eq!(fires(&node, "c").await, before[..left]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn history_is_trimmed_once_gossip_tells_of_a_replica_in_its_reserve() {
+    let (fixture, interval) = (Fixture::new(), Duration::from_millis(1));
+    let (node, _) = start(&fixture).await;
+    let mut facts = node.view.borrow().own().facts.clone();
+    let (gossip, view) = watch::channel(Arc::new(ClusterView::alone(facts.clone())));
+    let (groups, failure) = (node.groups.clone(), node.failure.clone());
+    tokio::spawn(trim::run(groups, Space::default(), view, failure, interval));
+    with_history(&fixture, &node, "a").await;
+    tokio::time::sleep(20 * interval).await;
+    assert_eq!(fires(&node, "a").await.len(), 19, "there is space");
+    facts.health = Health::DiskReserve;
+    gossip.send_replace(Arc::new(ClusterView::alone(facts)));
+    let trimmed = async {
+        while fires(&node, "a").await.len() > 3 {
+            tokio::time::sleep(interval).await;
+        }
+    };
+    assert!(tokio::time::timeout(PATIENCE, trimmed).await.is_ok());
 }
