@@ -11,7 +11,7 @@ use anyhow::Context;
 use serde_json::Value;
 
 use crate::cli::complain;
-use crate::cli::exit::{Exit, usage};
+use crate::cli::exit::{Complaint, Exit, usage};
 use crate::cli::online::{Api, Online};
 use crate::config::Config;
 use crate::core::export::{GroupSet, LimitLine, is_exported, limit_lines, text};
@@ -75,17 +75,16 @@ async fn of_cluster(args: &Args, out: &mut impl Write) -> anyhow::Result<()> {
     if args.all {
         api.refuse_curl()?;
     }
+    let mut are_limits_known = true;
     if !api.only_prints() {
         match limits_of_cluster(&api).await {
             Ok((lines, tokens)) => write_limits(&lines, tokens, args.all, out)?,
-            Err(error) if Exit::of_error(&error) == Exit::NotFound && args.all => {
-                return Err(error.context("--all needs a node of release 0.2.0 or later"));
+            Err(error) if args.all && Exit::of_error(&error) == Exit::NotFound => {
+                return Err(Complaint::new(Exit::NotFound, "--all needs a node of release 0.2.0 or later").into());
             }
             Err(error) if args.all => return Err(error),
             // If the node cannot be used at all, the next request says so.
-            Err(_) => {
-                complain("not exported: any flows with their pauses, quotas and tokens. The node did not list them")
-            }
+            Err(_) => are_limits_known = false,
         }
     }
     let mut next = Some(format!("/v1/export?finished={}", args.finished));
@@ -93,6 +92,9 @@ async fn of_cluster(args: &Args, out: &mut impl Write) -> anyhow::Result<()> {
         let (lines, following) = api.page(&path).await?;
         out.write_all(&lines)?;
         next = following;
+    }
+    if !are_limits_known {
+        complain("not exported: any flows with their pauses, quotas and tokens. The node did not list them");
     }
     Ok(())
 }

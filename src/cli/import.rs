@@ -207,7 +207,7 @@ fn in_words(loss: Loss) -> &'static str {
         Loss::MissedRun => {
             "periodic runs that were due before the import are not made up for; 'xcron task backfill' runs them"
         }
-        Loss::DisplacedRun => "a run that was put off takes the place of the next run of its schedule",
+        Loss::DisplacedRun => "a postponed run replaces the next regular run of its schedule",
         Loss::EndedInPause => "paused tasks whose schedule has ended are not imported",
     }
 }

@@ -195,11 +195,15 @@ pub(super) async fn explained(
     Ok(json(&explanation))
 }
 
-/// The limits of the task's flow in words, if it has any.
+/// A hold on all firing, or the limits of the task's flow, in words.
 fn limits(api: &ApiState, view: &TaskView, language: Language) -> Option<String> {
     let definition = &view.task.definition;
     let key = flow_key_of(&view.task.id, definition.flow.as_deref(), &definition.callback.url);
     let (directory, (_, name)) = (api.directory.known()?, parts_of(&key));
+    if directory.firing_held_ms.is_some() {
+        let told = language.t("The cluster holds all firing: no callback begins until an operator resumes it.");
+        return Some(told.into());
+    }
     Some(directory.flows.get(&key)?.in_words(name, language))
 }
 

@@ -68,11 +68,14 @@ pub(super) async fn create(api: &Api, location: &str) -> anyhow::Result<Manifest
 /// Notifies the cluster of a finished backup, for its metric. The backup is good without that, so a failure is only a warning.
 pub(super) async fn record(api: &Api) {
     let url = api.url("/v1/backup/complete");
-    if let Err(error) = api.client().send(&url, Method::POST, bytes::Bytes::new()).await {
-        complain(&format!(
-            "warning: the backup is complete, but the cluster has not recorded its time: {error:#}"
-        ));
-    }
+    let why = match api.client().send(&url, Method::POST, bytes::Bytes::new()).await {
+        Ok(_) => return,
+        Err(error) if Exit::of_error(&error) == Exit::NotFound => "that needs release 0.2.0 or later".to_owned(),
+        Err(error) => format!("{error:#}"),
+    };
+    complain(&format!(
+        "warning: the backup is complete, but the cluster has not recorded its time: {why}"
+    ));
 }
 
 /// Returns the check with this group, and the names of its parts.

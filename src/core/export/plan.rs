@@ -29,7 +29,7 @@ pub enum Loss {
     OpenRuns,
     /// The next due time of a periodic task has passed.
     MissedRun,
-    /// A run was put off beyond its own due time, which has passed. The API can only move the following run there.
+    /// A moved run comes before the next regular one, and does not replace it. A touch can only replace it.
     DisplacedRun,
     /// The schedule ended while the task was paused.
     EndedInPause,

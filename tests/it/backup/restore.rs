@@ -84,6 +84,8 @@ async fn a_hold_lasts_through_joins_and_restarts_until_firing_is_resumed() {
             "firing has been held",
         );
     }
+    let explained = get(&mut client, "/v1/tasks/t0/explain").await.to_string();
+    assert!(explained.contains("holds all firing"), "{explained}");
     ends(
         &format!("cluster resume-firing --api {}", cluster.apis()[2]),
         0,

@@ -281,9 +281,10 @@ proptest! {
             }
             [] => {}
             [Loss::DisplacedRun] => {
-                prop_assert!(source.0.state.moved_from_ms <= now_ms || source.0.state.next_due_ms < Some(source.0.state.moved_from_ms));
+                let timetable = source.0.task.timetable().expect("valid").expect("periodic");
                 if wanted.len() > 1 {
-                    wanted.remove(1);
+                    let displaced_ms = wanted.remove(1) - delay_ms;
+                    prop_assert_eq!(Some(displaced_ms), timetable.next_after(now_ms), "only the next regular run");
                 }
                 runs.truncate(wanted.len());
             }
