@@ -11,7 +11,7 @@ mod plan;
 
 pub use groups::GroupSet;
 pub use limits::{FlowLine, LimitLine, QuotaLine, limit_lines};
-pub use plan::{Loss, Overdue, Plan, PlannedTask, plan};
+pub use plan::{ImportPlan, Loss, Overdue, PlannedTask, plan};
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

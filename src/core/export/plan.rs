@@ -36,7 +36,7 @@ pub enum Loss {
 }
 
 #[derive(Debug)]
-pub struct Plan {
+pub struct ImportPlan {
     /// The id, after its namespace unless that is the default.
     pub name: String,
     /// `None`: the task has no run left.
@@ -92,9 +92,9 @@ struct TouchOutline {
 }
 
 /// Plans the import of one line at `now_ms`.
-pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Plan, serde_json::Error> {
+pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<ImportPlan, serde_json::Error> {
     let (outline, state): (Outline, _) = (serde_json::from_str(line.task.get())?, &line.state);
-    let mut plan = Plan {
+    let mut plan = ImportPlan {
         name: match &outline.namespace {
             Some(namespace) => format!("{namespace}/{}", outline.id),
             None => outline.id.clone(),

@@ -108,7 +108,7 @@ impl Alone {
         runs.take(RUNS_COMPARED).collect()
     }
 
-    fn planned(&self, overdue: Overdue, now_ms: u64) -> Plan {
+    fn planned(&self, overdue: Overdue, now_ms: u64) -> ImportPlan {
         let text = text(&self.0.task, &self.0.state).expect("JSON");
         assert_eq!(text.find(LINE_BREAKS), Some(text.len() - 1), "one line: {text}");
         plan(&serde_json::from_str(&text).expect("a line"), overdue, now_ms).expect("a plan")
