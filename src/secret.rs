@@ -4,6 +4,8 @@
 //! A secret can have several keys, so that it can be changed without downtime: add the new key as the second line on
 //! every node, then make it the first line, then remove the old key. A running node reads its file again (`node/secret.rs`).
 
+mod checksum;
+
 use std::fmt;
 use std::sync::Arc;
 
@@ -49,6 +51,14 @@ pub enum SecretError {
     /// A key has a control character. The file is probably not a secret.
     #[error("line {line} of the file holds a control character: it must be text, one key a line")]
     Control {
+        /// Line number, from 1.
+        line: usize,
+    },
+    /// A key that xcron has generated was changed.
+    #[error(
+        "line {line} of the file: the key is damaged, its checksum is wrong. Copy the file from another node or from a backup"
+    )]
+    Damaged {
         /// Line number, from 1.
         line: usize,
     },
@@ -99,9 +109,8 @@ impl ClusterSecret {
     /// Creates a secret with one random key. Returns the text of its file too.
     pub fn generate(entropy: &dyn Entropy) -> (String, Self) {
         let [a, b, c, d]: [u64; 4] = std::array::from_fn(|_| entropy.next_u64());
-        let key = format!("{a:016x}{b:016x}{c:016x}{d:016x}");
-        let text =
-            format!("# The secret of an xcron cluster. Every node has the same; whoever has it is a node.\n{key}\n");
+        // Without a comment, which one changed bit would turn into a key.
+        let text = checksum::with_checksum(&format!("{a:016x}{b:016x}{c:016x}{d:016x}")) + "\n";
         let secret = Self::parse(&text).expect("a generated key is long enough");
         (text, secret)
     }
@@ -170,6 +179,9 @@ pub(crate) fn key_lines(text: &str) -> Result<Vec<&str>, SecretError> {
         }
         if key.chars().any(char::is_control) {
             return Err(SecretError::Control { line });
+        }
+        if checksum::is_damaged(key) {
+            return Err(SecretError::Damaged { line });
         }
         let characters = key.chars().count();
         if characters < KEY_CHARACTERS_MIN {

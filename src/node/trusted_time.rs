@@ -89,10 +89,13 @@ mod tests {
             file.keep(wall_ms).await.expect("written");
             assert_eq!(file.load(), Some(wall_ms));
         }
-        let mut bytes = fs::read(&file.0).expect("there");
-        bytes[3] ^= 1;
-        fs::write(&file.0, &bytes[..]).expect("written");
-        assert_eq!(file.load(), None);
+        let bytes = fs::read(&file.0).expect("there");
+        for bit in 0..bytes.len() * 8 {
+            let mut changed = bytes.clone();
+            changed[bit / 8] ^= 1 << (bit % 8);
+            fs::write(&file.0, changed).expect("written");
+            assert_eq!(file.load(), None, "bit {bit}");
+        }
         fs::write(&file.0, &bytes[..7]).expect("written");
         assert_eq!(file.load(), None);
     }

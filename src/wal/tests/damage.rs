@@ -123,6 +123,34 @@ fn a_flipped_bit_is_always_detected() {
     trials(Target::Watermark, flip);
 }
 
+/// The log that is found after this bit of this file has changed.
+fn with_flipped(files: &MemFiles, name: &str, bit: usize) -> Result<View, OpenError> {
+    let files = files.killed();
+    files.damage(name, |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
+    let (wal, _writer) = open(&files, small())?;
+    Ok(view(&wal, usize::MAX).expect("all is readable"))
+}
+
+#[test]
+fn every_changed_bit_of_a_segment_header_is_refused() {
+    let (files, _) = killed_log(&mut Dice(1));
+    for name in files.names().iter().filter(|name| segment::number(name).is_some()) {
+        for bit in 0..36 * 8 {
+            let found = with_flipped(&files, name, bit);
+            assert!(matches!(found, Err(OpenError::Damaged { .. })), "{name}, bit {bit}");
+        }
+    }
+}
+
+#[test]
+fn no_changed_bit_of_a_slot_of_the_watermark_changes_the_log() {
+    let (files, expected) = killed_log(&mut Dice(1));
+    for bit in (0..44 * 8).flat_map(|bit| [bit, 4096 * 8 + bit]) {
+        let found = with_flipped(&files, watermark::NAME, bit).expect("the other slot is whole");
+        assert_eq!(found, expected, "bit {bit}");
+    }
+}
+
 #[test]
 fn a_zeroed_sector_is_always_detected() {
     for target in [Target::Newest, Target::Any] {

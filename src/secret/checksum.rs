@@ -1,0 +1,47 @@
+//! The checksum in a generated key: `xcron-key-`, the random part, and the CRC-32 of that part in eight hexadecimal digits.
+//!
+//! It is part of the key, so it goes wherever the key is copied. A key that somebody has chosen has none. Used by `secret.rs`.
+
+const PREFIX: &str = "xcron-key-";
+const RANDOM_DIGITS: usize = 64;
+
+pub(super) fn with_checksum(random: &str) -> String {
+    format!("{PREFIX}{random}{:08x}", crc32fast::hash(random.as_bytes()))
+}
+
+/// Whether this was a generated key, and is changed. A change leaves either its checksum right, or its prefix and its digits nearly so.
+pub(super) fn is_damaged(key: &str) -> bool {
+    let Some((prefix, rest)) = key.split_at_checked(PREFIX.len()) else {
+        return false;
+    };
+    let whole = with_checksum(rest.get(..RANDOM_DIGITS).unwrap_or_default());
+    let digits = rest.bytes().filter(u8::is_ascii_hexdigit).count();
+    key != whole && (prefix == PREFIX && digits >= RANDOM_DIGITS || whole[PREFIX.len()..] == *rest)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::entropy::SystemEntropy;
+    use crate::secret::ClusterSecret;
+
+    #[test]
+    fn no_changed_bit_of_a_generated_file_gives_another_key() {
+        let (text, secret) = ClusterSecret::generate(&SystemEntropy::default());
+        for bit in 0..text.len() * 8 {
+            let mut bytes = text.clone().into_bytes();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            let read = String::from_utf8(bytes).ok();
+            if let Some(read) = read.and_then(|text| ClusterSecret::parse(&text).ok()) {
+                assert_eq!(read.peer_keys(), secret.peer_keys(), "bit {bit}");
+            }
+        }
+    }
+
+    #[test]
+    fn other_keys_may_stand_beside_a_generated_one() {
+        let (text, _) = ClusterSecret::generate(&SystemEntropy::default());
+        let hex = "0123456789abcdef".repeat(4);
+        let file = format!("# Ours\r\nxcron-key-chosen-by-hand\r\n{hex}\r\n {}\r\n", text.trim());
+        assert_eq!(ClusterSecret::parse(&file).expect("valid").peer_keys().len(), 3);
+    }
+}
