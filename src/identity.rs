@@ -22,24 +22,28 @@ use crate::wal::DirFiles;
 
 pub use peers::{KNOWN_PEERS_MAX, KnownPeer};
 
-const IDENTITY_FILE: &str = "identity";
+pub const IDENTITY_FILE: &str = "identity";
 const LOCK_FILE: &str = "lock";
 /// Subdirectory of the log stream.
-const LOG_DIRECTORY: &str = "log";
+pub const LOG_DIRECTORY: &str = "log";
 /// Subdirectory of the state.
-const STATE_DIRECTORY: &str = "state";
+pub const STATE_DIRECTORY: &str = "state";
 /// File with the cluster's secret, unless a setting names another file.
 pub const SECRET_FILE: &str = "secret";
 /// Subdirectory of snapshots that other nodes send.
-const SPOOL_DIRECTORY: &str = "incoming";
+pub const SPOOL_DIRECTORY: &str = "incoming";
 /// File with the remembered data of the other nodes.
 const PEERS_FILE: &str = "peers";
 /// File with the damage that a failed start has found.
 const DAMAGE_FILE: &str = "damage";
 /// This file exists while a backup is being restored.
 const RESTORING_FILE: &str = "restoring";
-/// The version of the file, which is read before anything else. Beside earlier ones lies a log of the former consensus engine.
+/// The version of the file, which is read before anything else.
 const IDENTITY_V4: u8 = 4;
+/// That of data format 1.
+pub const IDENTITY_V1: u8 = 1;
+/// Stands for the version while the files of a verified migration replace those of format 1. No release runs on such a directory.
+pub const IDENTITY_MIGRATED: u8 = 0x81;
 
 /// Why the data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -80,10 +84,16 @@ pub enum IdentityError {
          To remove a healthy node, use xcron cluster drain", .0.display()
     )]
     Healthy(PathBuf),
+    /// The directory still has to be migrated.
+    #[error(
+        "data directory {} has format 1. `xcron serve` migrates it when it starts, also without the other nodes; after that, \
+         other commands can read it. There is no way back, so copy the directory first", .0.display()
+    )]
+    Format1(PathBuf),
     /// A file has a correct checksum and an unknown version.
     #[error(
         "data directory {} was written by another release, in a format that this one does not read. Nothing was changed: start \
-         that release again, or run its `xcron export --data` and give the output to `xcron import`", .0.display()
+         that release again, or a newer one", .0.display()
     )]
     OtherRelease(PathBuf),
     /// The identity is damaged, or missing although there is data.
@@ -261,14 +271,34 @@ impl DataDirectory {
 
     /// The stored identity, without any check of the other data.
     pub fn stored(&self) -> Result<Option<Identity>, IdentityError> {
-        self.read(IDENTITY_FILE, |name, body| stored::decode(name, IDENTITY_V4, body))
+        let identity = self.read(IDENTITY_FILE, |name, body| match body.first() {
+            Some(&(IDENTITY_V1 | IDENTITY_MIGRATED)) => Ok(Err(IdentityError::Format1(self.path.clone()))),
+            _ => stored::decode(name, IDENTITY_V4, body).map(Ok),
+        });
+        identity?.transpose()
+    }
+
+    /// The record in the identity file, of whatever version.
+    pub fn identity_record(&self) -> Result<Option<Vec<u8>>, IdentityError> {
+        self.read(IDENTITY_FILE, |_, body| Ok(body.to_vec()))
+    }
+
+    /// Replaces that record. It is atomic, and on disk when this returns.
+    pub fn save_identity_record(&self, record: &[u8]) -> Result<(), IdentityError> {
+        let path = self.path.join(IDENTITY_FILE);
+        write_whole(&path, &with_checksum(record)).map_err(|error| io_error(&path, "cannot be written", error))
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
     }
 
     /// Whether `--rejoin` may set the content aside. This is allowed if a start has found it damaged or superseded, if
     /// the identity cannot be read, or if the directory is empty.
     pub fn may_be_set_aside(&self) -> bool {
+        use IdentityError::{Format1, OtherRelease};
         self.path.join(DAMAGE_FILE).exists()
-            || !matches!(self.identity(), Ok(Some(_)) | Err(IdentityError::OtherRelease(_)))
+            || !matches!(self.identity(), Ok(Some(_)) | Err(Format1(_) | OtherRelease(_)))
     }
 
     /// Records why a start has failed, so that `--rejoin` is allowed.
@@ -309,7 +339,7 @@ impl DataDirectory {
 
     /// Checks that the data belongs to the identity. A settled node without its log has forgotten its votes, and must
     /// not return with its old id.
-    fn with_its_data(&self, identity: Identity) -> Result<Identity, IdentityError> {
+    pub fn with_its_data(&self, identity: Identity) -> Result<Identity, IdentityError> {
         match identity.stage {
             Stage::Founding | Stage::Joining => return Ok(identity),
             Stage::Superseded => return Err(self.superseded()),
@@ -369,9 +399,7 @@ impl IdentityStore for DataDirectory {
     }
 
     fn save(&self, identity: &Identity) -> Result<(), IdentityError> {
-        let path = self.path.join(IDENTITY_FILE);
-        let written = write_whole(&path, &with_checksum(IDENTITY_V4, identity));
-        written.map_err(|error| io_error(&path, "cannot be written", error))
+        self.save_identity_record(&stored::versioned(IDENTITY_V4, identity))
     }
 
     fn peers(&self) -> Result<Vec<KnownPeer>, IdentityError> {
@@ -380,7 +408,7 @@ impl IdentityStore for DataDirectory {
 
     fn keep_peers(&self, peers: Vec<KnownPeer>) -> BoxFuture<'_, Result<(), IdentityError>> {
         let path = self.path.join(PEERS_FILE);
-        let bytes = with_checksum(peers::VERSION, &peers);
+        let bytes = with_checksum(&stored::versioned(peers::VERSION, &peers));
         Box::pin(async move {
             let file = path.clone();
             let written = tokio::task::spawn_blocking(move || write_whole(&file, &bytes)).await;
@@ -402,10 +430,8 @@ impl IdentityStore for DataDirectory {
     }
 }
 
-fn with_checksum(version: u8, value: &impl Serialize) -> Vec<u8> {
-    let mut bytes = stored::versioned(version, value);
-    bytes.extend(crc32fast::hash(&bytes).to_be_bytes());
-    bytes
+fn with_checksum(record: &[u8]) -> Vec<u8> {
+    [record, &crc32fast::hash(record).to_be_bytes()].concat()
 }
 
 /// Writes a new file and then renames it. This is atomic, and the file is on disk when this returns.
@@ -437,148 +463,4 @@ fn create_private(path: &Path) -> io::Result<()> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::entropy::SystemEntropy;
-
-    fn groups() -> GroupCount {
-        GroupCount::new(32).expect("a divisor")
-    }
-
-    fn founded(directory: &DataDirectory) -> Identity {
-        let identity = Identity::founding(groups(), &SystemEntropy::default());
-        directory.save(&identity).expect("writable");
-        identity
-    }
-
-    fn refusal(directory: &DataDirectory) -> String {
-        directory.identity().expect_err("damaged").to_string()
-    }
-
-    #[test]
-    fn an_identity_is_kept() {
-        let temporary = tempfile::tempdir().expect("a temporary directory");
-        let directory = DataDirectory::open(temporary.path()).expect("free");
-        assert_eq!(directory.identity().expect("undamaged"), None);
-        let kept = founded(&directory);
-        assert_eq!(directory.identity().expect("undamaged"), Some(kept.clone()));
-        for directory in [directory.log(), directory.state()] {
-            fs::create_dir(&directory).expect("free");
-            fs::write(directory.join("file"), "").expect("writable");
-        }
-        let born = Identity {
-            stage: Stage::Settled,
-            ..kept
-        };
-        directory.save(&born).expect("writable");
-        assert_eq!(directory.identity().expect("undamaged"), Some(born));
-        fs::remove_file(directory.log().join("file")).expect("there");
-        assert!(refusal(&directory).contains("the log is missing"));
-    }
-
-    #[test]
-    fn the_bytes_are_frozen_and_the_first_start_makes_the_key() {
-        let old = Identity {
-            stage: Stage::Settled,
-            start: Start { counter: 3, nonce: 9 },
-            ..Identity::joining(7, 5, groups())
-        };
-        let body = [7, 5, 32, 2, 3, 9];
-        let no_key = [&[IDENTITY_V4], &body[..], &[0; 32]].concat();
-        assert_eq!(stored::versioned(IDENTITY_V4, &old), no_key);
-        let started = old.started(&SystemEntropy::default());
-        assert_ne!(started.key, NodeKey::default());
-        let again = started.clone().started(&SystemEntropy::default());
-        assert_eq!(again.key, started.key, "it never changes");
-    }
-
-    #[test]
-    fn a_directory_of_another_release_is_not_taken_for_damaged() {
-        let temporary = tempfile::tempdir().expect("a temporary directory");
-        let directory = DataDirectory::open(temporary.path()).expect("free");
-        let bytes = with_checksum(3, &founded(&directory));
-        fs::write(temporary.path().join(IDENTITY_FILE), bytes).expect("writable");
-        assert!(refusal(&directory).contains("another release") && !directory.may_be_set_aside());
-    }
-
-    #[test]
-    fn a_second_process_is_kept_out() {
-        let temporary = tempfile::tempdir().expect("a temporary directory");
-        let _first = DataDirectory::open(temporary.path()).expect("free");
-        assert!(matches!(
-            DataDirectory::open(temporary.path()),
-            Err(IdentityError::InUse(_))
-        ));
-    }
-
-    #[test]
-    fn a_damaged_or_missing_identity_is_refused_and_can_be_set_aside() {
-        let temporary = tempfile::tempdir().expect("a temporary directory");
-        let directory = DataDirectory::open(temporary.path()).expect("free");
-        founded(&directory);
-        let file = temporary.path().join(IDENTITY_FILE);
-        let mut bytes = fs::read(&file).expect("there");
-        bytes[3] ^= 1;
-        fs::write(&file, bytes).expect("writable");
-        assert!(refusal(&directory).contains("checksum"));
-        fs::remove_file(&file).expect("there");
-        fs::create_dir(directory.log()).expect("free");
-        assert!(refusal(&directory).contains("--rejoin"));
-        let aside = directory.set_aside(7).expect("works").expect("there was data");
-        assert!(aside.join(LOG_DIRECTORY).exists() && !directory.log().exists());
-        assert_eq!(
-            directory.identity().expect("undamaged"),
-            None,
-            "the old id is not used again"
-        );
-    }
-
-    #[test]
-    fn only_what_is_damaged_or_superseded_may_be_set_aside() {
-        let temporary = tempfile::tempdir().expect("a temporary directory");
-        let directory = DataDirectory::open(temporary.path()).expect("free");
-        assert!(directory.may_be_set_aside(), "an empty directory has no data to lose");
-        let identity = founded(&directory);
-        assert!(!directory.may_be_set_aside());
-        DataDirectory::note_damage(temporary.path(), "the log is damaged").expect("writable");
-        assert!(directory.may_be_set_aside());
-        directory.note_sound().expect("removable");
-        directory.note_sound().expect("it is already removed");
-        assert!(!directory.may_be_set_aside());
-        let superseded = Identity {
-            stage: Stage::Superseded,
-            ..identity
-        };
-        directory.save(&superseded).expect("writable");
-        assert!(refusal(&directory).contains("--rejoin"));
-        assert!(directory.may_be_set_aside());
-    }
-
-    #[tokio::test]
-    async fn remembered_peers_are_stored_and_damage_is_detected() {
-        let temporary = tempfile::tempdir().expect("a temporary directory");
-        let directory = DataDirectory::open(temporary.path()).expect("free");
-        assert_eq!(directory.peers().expect("undamaged"), []);
-        let peer = peers::tests::sample();
-        directory.keep_peers(vec![peer.clone()]).await.expect("writable");
-        assert_eq!(directory.peers().expect("undamaged"), [peer]);
-        let file = temporary.path().join(PEERS_FILE);
-        let mut bytes = fs::read(&file).expect("there");
-        bytes[2] ^= 1;
-        fs::write(&file, bytes).expect("writable");
-        assert!(directory.peers().expect_err("damaged").to_string().contains("--rejoin"));
-    }
-
-    #[test]
-    fn every_start_is_counted_and_has_its_own_nonce() {
-        let entropy = SystemEntropy::default();
-        let first = Identity::founding(groups(), &entropy).started(&entropy);
-        let second = first.clone().started(&entropy);
-        let again = first.clone().started(&entropy);
-        assert_eq!(
-            (first.start.counter, second.start.counter, again.start.counter),
-            (1, 2, 2)
-        );
-        assert_ne!(second.start.nonce, again.start.nonce);
-    }
-}
+mod tests;

@@ -16,6 +16,7 @@ pub mod entropy;
 pub mod events;
 pub mod failure;
 pub mod fire;
+pub mod format1;
 pub mod header_keys;
 pub mod id;
 pub mod identity;

@@ -360,7 +360,12 @@ fn each_limited_crate_is_found_outside_its_place() {
         }
     }
     breaks("src/raft/library.rs", "use protobuf::Message;", "protobuf may be named");
-    assert_eq!(rules::ONLY.len(), 27, "each row has its sample above");
+    breaks(
+        "src/node/recover.rs",
+        "use crate::format1::X;",
+        "crate::format1 may be named",
+    );
+    assert_eq!(rules::ONLY.len(), 28, "each row has its sample above");
     breaks(
         "src/api/a.rs",
         "use std::{collections::BTreeMap, fs::File};",

@@ -11,7 +11,7 @@ use crate::cli::{print, process};
 use crate::clock::{Clock, SystemClock};
 use crate::config::{Config, Flags};
 use crate::core::instant::rfc3339_ms;
-use crate::identity::{DataDirectory, IdentityStore};
+use crate::identity::{DataDirectory, IdentityError, IdentityStore};
 use crate::node;
 use crate::space::{DISK_BYTES_MIN, Disk, DiskOf, LOW_BYTES};
 
@@ -90,11 +90,12 @@ pub(super) fn run(flags: Flags) -> anyhow::Result<ExitCode> {
 }
 
 fn disk(data: &Path, clock: &dyn Clock) -> io::Result<Finding> {
-    if DataDirectory::is_in(data)
-        && let Err(error) = DataDirectory::open(data).and_then(|data| data.identity())
-    {
-        return Ok(Problem(error.to_string()));
-    }
+    let identity = DataDirectory::is_in(data).then(|| DataDirectory::open(data)?.identity());
+    let migration = match identity {
+        Some(Err(error @ IdentityError::Format1(_))) => Some(error),
+        Some(Err(error)) => return Ok(Problem(error.to_string())),
+        Some(Ok(_)) | None => None,
+    };
     let existing = data.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
     let (mut file, began) = (tempfile::tempfile_in(existing)?, clock.monotonic());
     for _ in 0..SYNCS {
@@ -107,6 +108,8 @@ fn disk(data: &Path, clock: &dyn Clock) -> io::Result<Finding> {
     let facts = format!("{} MiB free, a sync takes {sync:.1?}", free_bytes >> 20);
     Ok(if free_bytes < DISK_BYTES_MIN {
         Problem(format!("{facts}; make room for at least {} MiB", DISK_BYTES_MIN >> 20))
+    } else if let Some(migration) = migration {
+        Warning(format!("{facts}; {migration}"))
     } else if let Some((_, name)) = UNFIT.iter().find(|(number, _)| *number == kind) {
         Warning(format!(
             "{facts}; tasks may be lost on {name}: use a local disk or a volume"

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::directory::Directory;
 use crate::core::op::{Op, Reply};
+use crate::core::stored::decode_state;
 use crate::core::task::{HistoryPage, Life, Task, TaskState};
 use crate::id::{NodeId, TaskKey};
 
@@ -141,6 +142,7 @@ impl<'v, V: View> Batch<'v, V> {
             Op::Reschedule(moved) => self.reschedule(moved),
             Op::Expire { key, at_ms } => self.expire(*key, *at_ms),
             Op::Trim { key, first } => self.trim(*key, *first),
+            Op::Migrated { key, task, state } => self.migrated(*key, task.as_deref(), state.as_deref()),
             Op::Pause(pause) => self.pause(pause),
             Op::Resume(resume) => self.resume(resume),
             Op::Run(run) => self.run(run),
@@ -197,6 +199,21 @@ impl<'v, V: View> Batch<'v, V> {
             self.group.digest = changes::collect_directory(&before, &after, &mut changes, self.group.digest);
         }
         (self.group, changes)
+    }
+
+    /// Sets the rows of a task. Such operations come before all others of a log, so the task has no pages of history yet.
+    fn migrated(&mut self, key: TaskKey, task: Option<&[u8]>, state: Option<&[u8]>) -> Result<Reply, V::Error> {
+        let Ok(state) = state.map(decode_state).transpose() else {
+            return Ok(Reply::Changed);
+        };
+        let (touched, _) = self.touch(key)?;
+        if let Some(task) = task {
+            touched.task = TaskChange::Put(task.to_vec());
+        } else if state.as_ref().is_none_or(|state| state.life == Life::Deleted) {
+            touched.task = TaskChange::Drop;
+        }
+        touched.after = state;
+        Ok(Reply::Done)
     }
 
     /// Removes the record of a task whose retention has passed.

@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 mod entry;
@@ -71,6 +72,14 @@ pub enum Op<'a> {
         key: TaskKey,
         first: u32,
     },
+    /// Sets the rows of a task to what an entry of data format 1 has made of them. Only the migration writes it.
+    Migrated {
+        key: TaskKey,
+        /// The encoded task, if the entry has stored one.
+        task: Option<Bytes>,
+        /// The encoded state. `None` removes the task.
+        state: Option<Bytes>,
+    },
 }
 
 impl<'a> Op<'a> {
@@ -107,6 +116,7 @@ impl<'a> Op<'a> {
             Self::Lead { .. }
             | Self::Create(_)
             | Self::CreateDelayed(..)
+            | Self::Migrated { .. }
             | Self::Reschedule(_)
             | Self::Expire { .. }
             | Self::Pause(_)
@@ -125,6 +135,7 @@ impl<'a> Op<'a> {
 pub fn needs(op: &Op<'_>) -> u16 {
     let own = match op {
         Op::Edit(edit) => edit.needs(),
+        Op::Migrated { .. } => SECOND,
         Op::Lead { .. }
         | Op::Create(_)
         | Op::Replace(_)

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use crate::fire::deliver::DeliverBuildError;
+use crate::format1::MigrationError;
 use crate::id::NodeId;
 use crate::identity::IdentityError;
 use crate::membership::{DuplicateNode, MembershipError};
@@ -19,6 +20,8 @@ use crate::wal;
 pub enum NodeError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Migration(#[from] MigrationError),
     /// The node cannot join its cluster.
     #[error(transparent)]
     Enter(#[from] BootstrapError),

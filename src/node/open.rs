@@ -15,7 +15,8 @@ use crate::blocking::Threads;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::fire::deliver::{DeliverOptions, HttpDeliver, PeerNames};
-use crate::identity::DataDirectory;
+use crate::format1;
+use crate::identity::{DataDirectory, IdentityError};
 use crate::limits::{ACCEPT_BACKLOG, IDLE_PER_TARGET_MAX};
 use crate::membership::{self, Membership, UdpNetwork};
 use crate::metrics::Counter;
@@ -66,6 +67,7 @@ impl World<TcpListener> {
         let data = open_data(config, clock.as_ref())?;
         let (secret_path, secret) = secret::secret(config, &data, entropy.as_ref())?;
         secret::warn_about_readable(config, &secret_path);
+        format1::migrate(data.clone(), DiskOf(config.data.clone())).await?;
         // A process opens one world.
         let _ = known_secret.set(secret.clone());
         let known_secret = secret.clone();
@@ -154,17 +156,20 @@ fn open_data(config: &Config, clock: &dyn Clock) -> Result<Arc<DataDirectory>, N
         }
     }
     // A directory of another release is refused before a secret or an audit log is made in it.
-    data.stored()?;
-    refuse_small_disk(config, &data)?;
+    match data.stored() {
+        Ok(None) => refuse_small_disk(config)?,
+        Ok(Some(_)) | Err(IdentityError::Format1(_)) => {}
+        Err(error) => return Err(error.into()),
+    }
     Ok(data)
 }
 
 /// Refuses a small disk for a new node. A node that has tasks continues with the space that there is.
-fn refuse_small_disk(config: &Config, data: &DataDirectory) -> Result<(), NodeError> {
+fn refuse_small_disk(config: &Config) -> Result<(), NodeError> {
     let room = DiskOf(config.data.clone()).room();
     // Some file systems report no size.
     let total_bytes = room.map_or(0, |room| room.total_bytes);
-    if total_bytes == 0 || total_bytes >= DISK_BYTES_MIN || data.stored()?.is_some() {
+    if total_bytes == 0 || total_bytes >= DISK_BYTES_MIN {
         return Ok(());
     }
     let data = config.data.clone();
@@ -207,11 +212,14 @@ pub fn note_damage(config: &Config, error: &NodeError) {
     if !is_advice || !text.contains(REJOIN) {
         return;
     }
-    tracing::warn!(
-        "{REJOIN} gives up the tasks in this directory. If no other node has them, first save those that can be read: \
-         xcron export --data {} > tasks.ndjson",
-        config.data.display()
-    );
+    // An export cannot read what a migration cannot.
+    if !matches!(error, NodeError::Migration(_)) {
+        tracing::warn!(
+            "{REJOIN} gives up the tasks in this directory. If no other node has them, first save those that can be read: \
+             xcron export --data {} > tasks.ndjson",
+            config.data.display()
+        );
+    }
     if let Err(error) = DataDirectory::note_damage(&config.data, &text) {
         tracing::warn!(%error, "cannot note the damage in the data directory: --rejoin will be refused until this works");
     }

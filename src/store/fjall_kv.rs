@@ -138,6 +138,11 @@ impl FjallKv {
     }
 }
 
+/// Checks the journals of a fjall database that is opened elsewhere, and cuts the last one after its last complete batch.
+pub fn check_journals(path: &Path) -> Result<(), String> {
+    journal::check(path).map(drop).map_err(|error| error.to_string())
+}
+
 fn spawn<T: Send + 'static>(
     path: &Path,
     name: &str,

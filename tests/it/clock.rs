@@ -16,14 +16,14 @@ use crate::harness::{eventually, namespace, shim, wall_secs};
 const DAY_SECS: i64 = 86_400;
 
 /// The wall clock of one process.
-struct WrongClock {
+pub struct WrongClock {
     shim: PathBuf,
     file: PathBuf,
 }
 
 impl WrongClock {
     /// A clock that is right at first. `None` if there is no C compiler; the test reports that.
-    fn new(place: &Place, test: &str) -> Option<Self> {
+    pub fn new(place: &Place, test: &str) -> Option<Self> {
         let (directory, file) = (place.path("clock"), place.path("wrong-ms"));
         fs::create_dir(&directory).expect("a fresh directory");
         let Some(shim) = shim::build("clock/shim.c", &directory) else {
@@ -36,7 +36,7 @@ impl WrongClock {
     }
 
     /// Sets the error of the clock in seconds.
-    fn set(&self, wrong_secs: i64) {
+    pub fn set(&self, wrong_secs: i64) {
         let bytes = (wrong_secs * 1_000).to_ne_bytes();
         // Written in place, because the process has mapped the file.
         let options = fs::OpenOptions::new()
@@ -47,7 +47,7 @@ impl WrongClock {
         std::io::Write::write_all(&mut options.expect("the file can be opened"), &bytes).expect("and written");
     }
 
-    fn before(&self, launch: Launch) -> Launch {
+    pub fn before(&self, launch: Launch) -> Launch {
         launch.before(&format!(
             "export LD_PRELOAD={} CLOCK_FILE={}",
             self.shim.display(),
@@ -61,7 +61,7 @@ async fn accept(client: &mut Client) -> StatusCode {
     reply.expect("the node answers").status
 }
 
-async fn becomes_ready(client: &mut Client) {
+pub async fn becomes_ready(client: &mut Client) {
     eventually("the node is ready", async || {
         let reply = client.request(Method::GET, "/readyz", Bytes::new()).await.ok()?;
         (reply.status == StatusCode::OK).then_some(())

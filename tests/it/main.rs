@@ -30,5 +30,6 @@ mod power;
 mod process;
 mod readme;
 mod receivers;
+mod releases;
 mod targets;
 mod watching;

@@ -72,6 +72,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "store",
         ],
     ),
+    ("format1", &["core", "identity", "raft", "space", "store", "wal"]),
     ("router", &["core", "net", "peer", "raft", "space", "store"]),
     ("placement", &["core", "membership", "raft", "trusted_clock"]),
     (
@@ -114,6 +115,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "core",
             "failure",
             "fire",
+            "format1",
             "header_keys",
             "identity",
             "membership",
@@ -159,7 +161,11 @@ pub struct Only {
 pub const ONLY: &[Only] = &[
     Only {
         path: "fjall",
-        within: &["src/store/fjall_kv"],
+        within: &["src/format1/state", "src/store/fjall_kv"],
+    },
+    Only {
+        path: "crate::format1",
+        within: &["src/format1", "src/node/error", "src/node/open"],
     },
     Only {
         path: "lsm_tree",
@@ -274,6 +280,7 @@ pub const ONLY: &[Only] = &[
             "src/config",
             "src/fire/deliver/credentials",
             "src/fire/deliver/names/",
+            "src/format1/files",
             "src/identity",
             "src/metrics/process",
             "src/node",

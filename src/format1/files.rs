@@ -1,0 +1,57 @@
+//! Copies, moves and removes the directories of a migration.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use crate::format1::error::MigrationError;
+
+/// The unit of `MetadataExt::blocks`.
+const BLOCK_BYTES: u64 = 512;
+
+pub(super) fn refused(path: &Path) -> impl FnOnce(io::Error) -> MigrationError + use<> {
+    let path = path.to_owned();
+    move |error| MigrationError::Io { path, error }
+}
+
+/// Removes a directory with its content, if it exists.
+pub(super) fn remove(path: &Path) -> Result<(), MigrationError> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(refused(path)(error)),
+        _ => Ok(()),
+    }
+}
+
+/// Moves `name` from one directory to another. It is on disk when this returns.
+pub(super) fn rename(from: &Path, to: &Path, name: &str) -> Result<(), MigrationError> {
+    let moved = fs::rename(from.join(name), to.join(name))
+        .and_then(|()| File::open(to)?.sync_all())
+        .and_then(|()| File::open(from)?.sync_all());
+    moved.map_err(refused(&from.join(name)))
+}
+
+/// Copies a store, because fjall deletes and rewrites files when it opens one. The files of tables never change, so they are linked.
+pub(super) fn copy(from: &Path, to: &Path) -> Result<(), MigrationError> {
+    fs::create_dir(to).map_err(refused(to))?;
+    for entry in fs::read_dir(from).map_err(refused(from))? {
+        let name = entry.map_err(refused(from))?.file_name();
+        let (source, target) = (from.join(&name), to.join(&name));
+        if source.is_dir() {
+            copy(&source, &target)?;
+        } else if !from.ends_with("tables") || fs::hard_link(&source, &target).is_err() {
+            fs::copy(&source, &target).map_err(refused(&source))?;
+        }
+    }
+    Ok(())
+}
+
+/// The space that a directory takes on the disk, as far as it can be read.
+pub(super) fn allocated_bytes(path: &Path) -> u64 {
+    let entries = fs::read_dir(path).into_iter().flatten().flatten();
+    let bytes = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(file) if file.is_dir() => allocated_bytes(&entry.path()),
+        file => file.map_or(0, |file| file.blocks() * BLOCK_BYTES),
+    };
+    entries.map(bytes).sum()
+}

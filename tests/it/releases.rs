@@ -1,0 +1,131 @@
+//! What a release has stored opens, whole: its data directories, its backups and its exports.
+//!
+//! `tests/releases` has them, with the answers that the release gave. A new release adds a folder there, and its lines here.
+
+mod fixture;
+
+use std::fs;
+use std::os::unix::process::ExitStatusExt;
+
+use crate::harness::client::{CallResult, one_shot};
+use crate::harness::command::ends;
+use crate::harness::node::Launch;
+use crate::harness::{eventually, shim};
+use fixture::Fixture;
+
+/// Seconds since the Unix epoch, long after every fixture was written.
+const FAR_SECS: u64 = 4_000_000_000;
+
+/// Every node gives the saved answers, also after a crash; and the cluster takes a write.
+async fn opens(test: &str, name: &str) {
+    let Some(fixture) = Fixture::new(test, name) else {
+        return;
+    };
+    fixture.unpack(name);
+    let mut nodes = Vec::new();
+    for _ in 0..2 {
+        nodes.clear();
+        nodes = fixture.start().await;
+        for node in &nodes {
+            fixture.is_answered_by(node).await;
+        }
+    }
+    if let Some(secret) = fixture.saved["signing_secret_billing"].as_str() {
+        ends(&format!("secret billing --secret-file {}", fixture.secret()), 0, secret);
+    }
+    let mut client = nodes[0].client();
+    eventually("a create is acknowledged", async || {
+        let task = one_shot("after-the-upgrade", FAR_SECS, "http://127.0.0.1:9/", "{}");
+        matches!(client.create(task).await, CallResult::Done(_)).then_some(())
+    })
+    .await;
+}
+
+macro_rules! directories {
+    ($($test:ident: $name:literal,)*) => {$(
+        #[tokio::test(flavor = "multi_thread")]
+        async fn $test() {
+            opens(stringify!($test), $name).await;
+        }
+    )*};
+}
+
+directories! {
+    a_stopped_node_of_d25d430_opens: "d25d430/one-clean",
+    a_killed_node_of_d25d430_opens: "d25d430/one-kill9",
+    a_node_of_d25d430_with_a_purged_log_opens: "d25d430/one-purged",
+    a_stopped_cluster_of_d25d430_opens: "d25d430/three-clean",
+    a_killed_cluster_of_d25d430_opens: "d25d430/three-kill9",
+    a_stopped_node_of_0742030_opens: "0742030/one-clean",
+    a_killed_node_of_0742030_opens: "0742030/one-kill9",
+    a_stopped_cluster_of_0742030_opens: "0742030/three-clean",
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_0742030_is_restored() {
+    let Some(fixture) = Fixture::new("a_backup_of_0742030_is_restored", "0742030/one-clean") else {
+        return;
+    };
+    fixture.unpack("0742030/backup");
+    let (backup, data) = (fixture.place.path("backup"), fixture.place.path("n1"));
+    ends(&format!("backup verify {}", backup.display()), 0, "");
+    ends(
+        &format!("backup restore {} --data {}", backup.display(), data.display()),
+        0,
+        "",
+    );
+    fixture.is_answered_by(&fixture.start().await[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crash_at_any_step_of_a_migration_is_harmless() {
+    let name = "d25d430/one-kill9";
+    let Some(fixture) = Fixture::new("a_crash_at_any_step_of_a_migration_is_harmless", name) else {
+        return;
+    };
+    let (data, log) = (fixture.place.path("n1"), fixture.place.path("crash.log"));
+    let shim = shim::build("releases/crash.c", &fixture.place.path("")).expect("the clock has needed a compiler too");
+    let mut versions = Vec::new();
+    // Up to the first crash after the migration has ended.
+    while versions.last() != Some(&(4, false)) {
+        fixture.unpack(name);
+        let step = versions.len() + 1;
+        let preload = format!("export LD_PRELOAD={} CRASH_AT={step}", shim.display());
+        let ended = Launch::new(&data, &log).before(&preload).spawn().ended().await;
+        assert_eq!(ended.status.signal(), Some(9), "step {step}: {ended}");
+        let (identity, work) = (data.join("identity"), data.join("format1-migration"));
+        versions.push((fs::read(identity).expect("there")[0], work.exists()));
+        fixture.is_answered_by(&fixture.start().await[0]).await;
+        assert!(!work.exists());
+        fs::remove_dir_all(&data).expect("removable");
+    }
+    println!("{versions:?}");
+    versions.dedup();
+    let phases = [(1, true), (0x81, true), (4, true), (4, false)];
+    assert!(versions.ends_with(&phases), "each phase has had a crash");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_say_how_a_directory_of_d25d430_becomes_readable() {
+    let name = "d25d430/three-clean";
+    let Some(fixture) = Fixture::new("commands_say_how_a_directory_of_d25d430_becomes_readable", name) else {
+        return;
+    };
+    fixture.unpack(name);
+    let data = format!("--data {}", fixture.place.path("n2").display());
+    let (export, recover) = (
+        format!("export {data}"),
+        format!("recover --as-sole-voter --yes {data}"),
+    );
+    let advice = "`xcron serve` migrates it";
+    ends(&export, 1, advice);
+    ends(&recover, 1, advice);
+    ends(&format!("doctor {data}"), 0, advice);
+    let alone = fixture.launches()[1].spawn();
+    let is_migrated = async || alone.stderr().contains("the migration is finished").then_some(());
+    eventually("a node migrates without the others", is_migrated).await;
+    alone.kill();
+    ends(&export, 0, "last-write");
+    ends(&recover, 0, "its only node");
+    fixture.is_answered_by(&fixture.launches()[1].start().await).await;
+}

@@ -1,0 +1,162 @@
+//! The stored data of a release (`tests/releases`), unpacked, and the answers that the release gave for it.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use bytes::Bytes;
+use hyper::Method;
+use serde_json::{Value, json};
+
+use crate::clock::{WrongClock, becomes_ready};
+use crate::harness::client::Client;
+use crate::harness::node::{Launch, Node, Place};
+use crate::harness::{eventually, namespace, wall_secs};
+
+/// Fields that are different in each answer, or texts for people.
+const NOT_COMPARED: [&str; 4] = ["uuid", "message", "detail", "title"];
+
+/// Values that d25d430 and 0742030 show differently, as the changelog says: a verdict, and the rounded `format` of one task.
+const CHANGED: [(&str, &str); 2] = [
+    (r#""verdict": "skipped_misfire""#, r#""verdict": "skipped""#),
+    (r#""format": "2114380800""#, r#""format": "2114380801""#),
+];
+
+pub fn stored(name: &str) -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/releases")
+        .join(name)
+}
+
+pub struct Fixture {
+    pub place: Place,
+    pub saved: Value,
+    /// It shows the time at which the data was written, so nothing in it comes due or expires as the years pass.
+    clock: WrongClock,
+}
+
+impl Fixture {
+    /// Reads `NAME.json`. `None` unless the caller is `test` in a network of its own, where the stored addresses are free.
+    pub fn new(test: &str, name: &str) -> Option<Self> {
+        let (test, needs) = (
+            format!("releases::{test}"),
+            "needs user and network namespaces (unshare -rn)",
+        );
+        if !namespace::is_inside(&["--map-root-user", "--net"], &test, needs) {
+            return None;
+        }
+        let up = Command::new("ip").args(["link", "set", "lo", "up"]).status();
+        assert!(up.expect("the program ip is there").success());
+        let text = std::fs::read_to_string(stored(&format!("{name}.json"))).expect("a fixture");
+        let text = CHANGED.iter().fold(text, |text, (old, new)| text.replace(old, new));
+        let (saved, place): (Value, _) = (serde_json::from_str(&text).expect("JSON"), Place::new());
+        let written: jiff::Timestamp = text_of(&saved["written_at"]).parse().expect("an instant");
+        let clock = WrongClock::new(&place, &test)?;
+        clock.set(written.as_second() + 10 - wall_secs().cast_signed());
+        Some(Self { place, saved, clock })
+    }
+
+    /// Unpacks `NAME.tar.gz`.
+    pub fn unpack(&self, name: &str) {
+        let mut tar = Command::new("tar");
+        tar.arg("xzf").arg(stored(&format!("{name}.tar.gz")));
+        tar.args(["--no-same-owner", "-C"]).arg(self.place.path(""));
+        assert!(tar.status().expect("the program tar is there").success());
+    }
+
+    fn texts(&self, field: &str) -> Vec<&str> {
+        let list = self.saved[field].as_array().expect("a list");
+        list.iter().map(text_of).collect()
+    }
+
+    pub fn secret(&self) -> String {
+        let shared = Some(self.place.path("secret")).filter(|path| path.exists());
+        let path = shared.unwrap_or_else(|| self.place.path("n1/secret"));
+        path.display().to_string()
+    }
+
+    /// The nodes with their old command lines.
+    pub fn launches(&self) -> Vec<Launch> {
+        let addresses = self.texts("addresses");
+        let launch = |(number, address): (usize, &&str)| {
+            let (data, log) = (format!("n{number}"), format!("n{number}.log"));
+            let launch = Launch::new(&self.place.path(&data), &self.place.path(&log));
+            let launch = launch.listen(format!("{address}:8000").parse().expect("an address"));
+            let launch = self.texts("flags").into_iter().fold(launch, Launch::argument);
+            let others = addresses.iter().filter(|other| *other != address);
+            let others: Vec<_> = others.map(|other| format!("{other}:8100")).collect();
+            if others.is_empty() {
+                return self.clock.before(launch);
+            }
+            (self.clock.before(launch))
+                .set_text("peer_listen", &format!("{address}:8100"))
+                .set_text("secret_file", &self.secret())
+                .set_text("join", &others.join(","))
+        };
+        (1..).zip(&addresses).map(launch).collect()
+    }
+
+    /// Starts all nodes, and waits until they are ready.
+    pub async fn start(&self) -> Vec<Node> {
+        let mut nodes: Vec<Node> = self.launches().iter().map(Launch::spawn).collect();
+        for node in &mut nodes {
+            node.ready().await.unwrap_or_else(|ended| panic!("{ended}"));
+            becomes_ready(&mut node.client()).await;
+        }
+        nodes
+    }
+
+    /// Checks that the node gives the saved answers, and knows the saved tokens.
+    pub async fn is_answered_by(&self, node: &Node) {
+        let answers = self.saved["answers"].as_object().expect("answers by path");
+        assert!(answers.len() > 20);
+        let mut wrong = Vec::new();
+        for (path, saved) in answers {
+            differences(path, saved, &answer(&mut node.client(), path).await, &mut wrong);
+        }
+        for (name, token) in self.saved["tokens"].as_object().into_iter().flatten() {
+            let mut client = node.client().with_token(text_of(&token[0]));
+            let found = answer(&mut client, "/v1/whoami").await;
+            differences(name, &json!([token[1], token[2]]), &found, &mut wrong);
+        }
+        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    }
+}
+
+pub fn text_of(value: &Value) -> &str {
+    value.as_str().expect("a text")
+}
+
+/// The status and the body of the first answer that is definite. After a start, leaders are elected and tasks counted.
+async fn answer(client: &mut Client, path: &str) -> Value {
+    eventually(path, async || {
+        let reply = client.request(Method::GET, path, Bytes::new()).await.ok()?;
+        let body: Value = serde_json::from_slice(&reply.body).expect("JSON");
+        let is_counting = body.get("pending").is_some_and(Value::is_null);
+        (reply.status.as_u16() != 503 && body["code"] != 1004 && !is_counting)
+            .then(|| json!([reply.status.as_u16(), body]))
+    })
+    .await
+}
+
+/// Notes each saved value that is not found. Added fields are no difference, nor is the address that explains a kind of problem.
+pub fn differences(at: &str, saved: &Value, found: &Value, wrong: &mut Vec<String>) {
+    match (saved, found) {
+        (Value::Object(fields), Value::Object(others)) => {
+            let is_skipped =
+                |name: &str| NOT_COMPARED.contains(&name) || name == "type" && fields.contains_key("title");
+            for (name, value) in fields.iter().filter(|(name, _)| !is_skipped(name)) {
+                match others.get(name) {
+                    Some(other) => differences(&format!("{at}.{name}"), value, other, wrong),
+                    None => wrong.push(format!("{at}.{name} is missing")),
+                }
+            }
+        }
+        (Value::Array(items), Value::Array(others)) if items.len() == others.len() => {
+            for (index, (item, other)) in items.iter().zip(others).enumerate() {
+                differences(&format!("{at}[{index}]"), item, other, wrong);
+            }
+        }
+        _ if saved == found => {}
+        _ => wrong.push(format!("{at}: {saved} has become {found}")),
+    }
+}
