@@ -7,11 +7,13 @@ mod fixture;
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
 
+use serde_json::Value;
+
 use crate::harness::client::{CallResult, one_shot};
 use crate::harness::command::ends;
 use crate::harness::node::Launch;
 use crate::harness::{eventually, shim};
-use fixture::Fixture;
+use fixture::{Fixture, differences, stored, text_of};
 
 /// Seconds since the Unix epoch, long after every fixture was written.
 const FAR_SECS: u64 = 4_000_000_000;
@@ -75,6 +77,34 @@ async fn a_backup_of_0742030_is_restored() {
         "",
     );
     fixture.is_answered_by(&fixture.start().await[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_of_0742030_is_imported() {
+    let Some(fixture) = Fixture::new("an_export_of_0742030_is_imported", "0742030/one-clean") else {
+        return;
+    };
+    let (nodes, file) = (fixture.start().await, stored("0742030/export.ndjson"));
+    let api = nodes[0].address();
+    ends(&format!("import {} --api {api}", file.display()), 0, "");
+    let lines = |text: &str| -> Vec<Value> { text.lines().map(|line| line.parse().expect("JSON")).collect() };
+    let found = lines(&ends(&format!("export --api {api}"), 0, ""));
+    let saved = lines(&fs::read_to_string(file).expect("a fixture"));
+    let name = |line: &Value| [&line["namespace"], &line["task"]["namespace"], &line["task"]["id"]].map(Value::clone);
+    let mut wrong = Vec::new();
+    assert_eq!(found.len(), saved.len());
+    // That task is due at an instant that is relative to its import.
+    for saved in saved.iter().filter(|line| line["task"]["id"] != "mid-retry") {
+        let id = text_of(&saved["task"]["id"]);
+        let found = found.iter().find(|line| name(line) == name(saved)).expect(id);
+        differences(id, &saved["task"], &found["task"], &mut wrong);
+        let [saved, found] = [saved, found].map(|line| {
+            let state = &line["state"];
+            (&state["next_due_at"], state["paused"].is_null())
+        });
+        assert_eq!(saved, found, "{id}");
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
