@@ -27,7 +27,7 @@ use crate::identity::{
 };
 use crate::raft::recover;
 use crate::space::Disk;
-use crate::store::fjall_kv::FjallKv;
+use crate::store::fjall_kv::{self, FjallKv};
 use crate::store::overlay::Overlay;
 use crate::store::{Kv, KvError};
 use crate::wal::{self, Wal, Writer};
@@ -95,6 +95,7 @@ fn prepare(data: &DataDirectory, work: &Path, identity: &Identity, disk: &dyn Di
     // A node has acknowledged nothing before it was settled.
     if identity.stage == Stage::Settled {
         data.with_its_data(identity.clone())?;
+        fjall_kv::verify(&old_state)?;
         let copy = work.join("old-state");
         files::copy(&old_state, &copy)?;
         let (old_log, _idle) = open_log(data)?;

@@ -11,10 +11,11 @@ use fjall::{Database, Keyspace, KeyspaceCreateOptions};
 
 use super::*;
 use crate::core::apply::GroupState;
+use crate::core::op::Op;
 use crate::core::reason::Reason;
 use crate::core::stored::{self, versioned};
 use crate::core::task::{Phase, TaskState};
-use crate::id::TaskId;
+use crate::id::{TaskId, TaskKey};
 use crate::raft::records::{self as raft, LogId, Vote};
 use crate::space::Room;
 use crate::store::key::{self, Fact, Table};
@@ -176,6 +177,16 @@ fn leaders_of_one_term_get_different_terms_in_their_order() {
 }
 
 #[test]
+fn the_bytes_of_the_operation_are_frozen() {
+    let op = Op::Migrated {
+        key: TaskKey([7; 16]),
+        task: None,
+        state: Some(Bytes::from_static(b"s")),
+    };
+    assert_eq!(versioned(1, &op), [&[1, 0x14][..], &[7; 16], &[0, 1, 1, b's']].concat());
+}
+
+#[test]
 fn too_little_space_is_refused() {
     let refusal = Old::of("one-clean", "n1").refusal(100 << 20);
     assert!(refusal.contains("the disk has 100 MiB") && !refusal.contains("--rejoin"));
@@ -202,7 +213,8 @@ fn a_state_behind_a_purged_log_is_refused() {
 #[test]
 fn a_damaged_file_is_refused_by_its_name() {
     for (file, at, cause) in [
-        ("state/keyspaces/0/current", 0, "state"),
+        ("state/keyspaces/0/current", 0, "keyspaces/0"),
+        ("state/keyspaces/1/v0", 100, "keyspaces/1/v0"),
         ("log/segment-0000000001", 5_000, "segment-0000000001"),
     ] {
         let old = Old::of("one-clean", "n1");

@@ -151,6 +151,9 @@ async fn commands_say_how_a_directory_of_d25d430_becomes_readable() {
     ends(&export, 1, advice);
     ends(&recover, 1, advice);
     ends(&format!("doctor {data}"), 0, advice);
+    let rejoining = fixture.launches().remove(1).argument("--rejoin");
+    let refused = rejoining.spawn().ended().await;
+    assert!(refused.stderr.contains("not set aside"), "{refused}");
     let alone = fixture.launches()[1].spawn();
     let is_migrated = async || alone.stderr().contains("the migration is finished").then_some(());
     eventually("a node migrates without the others", is_migrated).await;

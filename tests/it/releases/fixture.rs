@@ -111,6 +111,12 @@ impl Fixture {
         assert!(answers.len() > 20);
         let mut wrong = Vec::new();
         for (path, saved) in answers {
+            // The tasks of a namespace are counted in the background.
+            if let Some(pending) = saved[1].get("pending") {
+                let is_counted =
+                    async || (answer(&mut node.client(), path).await[1]["pending"] == *pending).then_some(());
+                eventually(&format!("{path} counts {pending} tasks"), is_counted).await;
+            }
             differences(path, saved, &answer(&mut node.client(), path).await, &mut wrong);
         }
         for (name, token) in self.saved["tokens"].as_object().into_iter().flatten() {
@@ -126,14 +132,12 @@ pub fn text_of(value: &Value) -> &str {
     value.as_str().expect("a text")
 }
 
-/// The status and the body of the first answer that is definite. After a start, leaders are elected and tasks counted.
+/// The status and the body of the first answer that is definite. After a start, leaders are still being elected.
 async fn answer(client: &mut Client, path: &str) -> Value {
     eventually(path, async || {
         let reply = client.request(Method::GET, path, Bytes::new()).await.ok()?;
         let body: Value = serde_json::from_slice(&reply.body).expect("JSON");
-        let is_counting = body.get("pending").is_some_and(Value::is_null);
-        (reply.status.as_u16() != 503 && body["code"] != 1004 && !is_counting)
-            .then(|| json!([reply.status.as_u16(), body]))
+        (reply.status.as_u16() != 503 && body["code"] != 1004).then(|| json!([reply.status.as_u16(), body]))
     })
     .await
 }
