@@ -7,13 +7,12 @@
 mod checksum;
 
 use std::fmt;
-use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use parking_lot::RwLock;
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::hmac::{self, HMAC_SHA256};
+use tokio::sync::watch;
 
 use crate::core::access::{TOKEN_PREFIX, TokenDigest};
 use crate::entropy::Entropy;
@@ -76,7 +75,10 @@ pub enum SecretError {
 
 /// Cheap handle to the keys of a cluster. All copies of it change together ([`Self::replace`]).
 #[derive(Clone)]
-pub struct ClusterSecret(Arc<RwLock<Keys>>);
+pub struct ClusterSecret {
+    keys: watch::Sender<Keys>,
+    is_generated: bool,
+}
 
 /// The first key of each kind is used, and the others are accepted too.
 #[derive(Clone, PartialEq, Eq)]
@@ -98,12 +100,16 @@ impl ClusterSecret {
             let digest = TokenDigest::of(&token);
             (token, digest)
         };
-        Ok(Self(Arc::new(RwLock::new(Keys {
+        let keys = watch::Sender::new(Keys {
             operators: keys.iter().map(operator).collect(),
             peer: keys.iter().map(|key| derive(key, PEER)).collect(),
             gossip: keys.iter().map(|key| derive(key, GOSSIP)).collect(),
             signing: keys.iter().map(|key| derive(key, SIGNATURES)).collect(),
-        }))))
+        });
+        Ok(Self {
+            keys,
+            is_generated: false,
+        })
     }
 
     /// Creates a secret with one random key. Returns the text of its file too.
@@ -112,12 +118,29 @@ impl ClusterSecret {
         // Without a comment, which one changed bit would turn into a key.
         let text = checksum::with_checksum(&format!("{a:016x}{b:016x}{c:016x}{d:016x}")) + "\n";
         let secret = Self::parse(&text).expect("a generated key is long enough");
-        (text, secret)
+        (
+            text,
+            Self {
+                is_generated: true,
+                ..secret
+            },
+        )
+    }
+
+    /// Whether this process has made the secret. Then no older cluster has it.
+    pub fn is_generated(&self) -> bool {
+        self.is_generated
+    }
+
+    /// Completes when `key` is not one of [`Self::peer_keys`].
+    pub async fn until_removed(&self, key: Key) {
+        // The sender lives as long as `self`, so waiting cannot fail.
+        drop(self.keys.subscribe().wait_for(|keys| !keys.peer.contains(&key)).await);
     }
 
     /// The keys that authenticate peer connections. The first one is used for new connections.
     pub fn peer_keys(&self) -> Vec<Key> {
-        self.0.read().peer.clone()
+        self.keys.borrow().peer.clone()
     }
 
     /// The secrets that sign the callbacks of this namespace with this name: one for each key, the first key's first. Nobody can
@@ -125,7 +148,7 @@ impl ClusterSecret {
     pub fn signing_secrets(&self, namespace: &str, name: &str) -> Vec<SigningSecret> {
         // Neither has a slash.
         let of = format!("{namespace}/{name}");
-        let keys = self.0.read();
+        let keys = self.keys.borrow();
         let keys = keys.signing.iter().map(|key| hmac::Key::new(HMAC_SHA256, key));
         keys.map(|key| SigningSecret::new(hmac::sign(&key, of.as_bytes()).as_ref()))
             .collect()
@@ -134,38 +157,44 @@ impl ClusterSecret {
     /// The tokens of whoever knows the secret, one for each key. They may do everything, and need no directory: with one, a cluster is
     /// founded, and the first other token is made.
     pub fn operator_tokens(&self) -> Vec<String> {
-        self.0.read().operators.iter().map(|(token, _)| token.clone()).collect()
+        self.keys
+            .borrow()
+            .operators
+            .iter()
+            .map(|(token, _)| token.clone())
+            .collect()
     }
 
     /// Whether it is one of [`Self::operator_tokens`].
     pub fn is_operator(&self, token: TokenDigest) -> bool {
-        self.0.read().operators.iter().any(|(_, digest)| *digest == token)
+        self.keys.borrow().operators.iter().any(|(_, digest)| *digest == token)
     }
 
     /// The keys that seal gossip. The first one is used for sending.
     pub fn gossip_keys(&self) -> Vec<Key> {
-        self.0.read().gossip.clone()
+        self.keys.borrow().gossip.clone()
     }
 
     /// Whether one of the keys is in both. Otherwise nodes with the one do not hear those with the other.
     pub fn has_key_of(&self, other: &Self) -> bool {
-        let own = self.0.read();
-        other.0.read().peer.iter().any(|key| own.peer.contains(key))
+        let own = self.keys.borrow();
+        other.keys.borrow().peer.iter().any(|key| own.peer.contains(key))
     }
 
     /// From now on this handle and all copies of it have the keys of `other`. `false` if they have them already.
     pub fn replace(&self, other: &Self) -> bool {
-        let keys = other.0.read().clone();
-        let mut own = self.0.write();
-        let is_new = *own != keys;
-        *own = keys;
-        is_new
+        let keys = other.keys.borrow().clone();
+        self.keys.send_if_modified(|own| {
+            let is_new = *own != keys;
+            *own = keys;
+            is_new
+        })
     }
 }
 
 impl fmt::Debug for ClusterSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ClusterSecret({} keys, not shown)", self.0.read().peer.len())
+        write!(f, "ClusterSecret({} keys, not shown)", self.keys.borrow().peer.len())
     }
 }
 

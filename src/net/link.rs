@@ -223,7 +223,11 @@ async fn connect(
 async fn run_session(ending: &mut Ending, stream: Box<dyn PeerStream>, session: Session) -> End {
     let (reading, writing) = split(stream);
     let Session {
-        opener, sealer, mark, ..
+        opener,
+        sealer,
+        mark,
+        peer,
+        ..
     } = session;
     let reader = FrameReader::new(reading, opener);
     let writer = FrameWriter::new(writing, sealer);
@@ -232,6 +236,7 @@ async fn run_session(ending: &mut Ending, stream: Box<dyn PeerStream>, session: 
     // after each write, and receiving only when there is nothing left to read. In this order, both make progress.
     let ended = tokio::select! {
         biased;
+        () = local.secret.until_removed(peer.cluster_key) => Err(End::KeyRemoved),
         ended = send(writer, local, calls) => ended,
         ended = receive(reader, local, link, calls, &mark, &mut ending.is_heard) => ended,
         ended = ping(local, calls) => ended,

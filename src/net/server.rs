@@ -25,6 +25,7 @@ use crate::net::requests::{Requests, Running};
 use crate::net::session::respond;
 use crate::net::wire::{End, FrameReader, FrameWriter};
 use crate::net::{Handle, ListenPeers, Local, LogMark, PeerStream, Service};
+use crate::secret::Key;
 
 /// Pause after a failed accept. The usual cause is a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -129,6 +130,7 @@ struct Welcome<S> {
     node: NodeId,
     version: u16,
     mark: LogMark,
+    cluster_key: Key,
     reader: FrameReader<ReadHalf<S>>,
     writer: FrameWriter<tokio::io::WriteHalf<S>>,
 }
@@ -141,6 +143,7 @@ async fn welcome<S: PeerStream>(mut stream: S, local: &Local) -> Result<Welcome<
         node: session.peer.hello.node,
         version: session.version,
         mark: session.mark,
+        cluster_key: session.peer.cluster_key,
         reader: FrameReader::new(reading, session.opener),
         writer: FrameWriter::new(writing, session.sealer),
     })
@@ -152,6 +155,7 @@ async fn run_session<S: PeerStream>(welcome: Welcome<S>, shared: &Shared) -> End
     let Welcome {
         node,
         mark,
+        cluster_key,
         reader,
         writer,
         ..
@@ -160,6 +164,7 @@ async fn run_session<S: PeerStream>(welcome: Welcome<S>, shared: &Shared) -> End
     // progress.
     let ended = tokio::select! {
         biased;
+        () = shared.local.secret.until_removed(cluster_key) => Err(End::KeyRemoved),
         ended = send(writer, &shared.local, &requests) => ended,
         ended = receive((node, mark), reader, shared, &requests) => ended,
     };

@@ -7,6 +7,7 @@
 //! An attacker can record and repeat the first message. So the side that accepts believes nothing of the hello in it before the
 //! third message, which proves the keys.
 
+use std::fmt;
 use std::io;
 use std::sync::Arc;
 
@@ -62,11 +63,22 @@ pub(super) struct Session {
 }
 
 /// Another node after a handshake.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(super) struct Known {
     pub hello: Hello,
     /// The node has proved that it has the private part of this key.
     pub key: PublicKey,
+    /// The key of the cluster's secret that the handshake has used.
+    pub cluster_key: Key,
+}
+
+impl fmt::Debug for Known {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The key of the cluster is never shown.
+        f.debug_struct("Known")
+            .field("hello", &self.hello)
+            .finish_non_exhaustive()
+    }
 }
 
 /// Starts a connection to the node that `own` names.
@@ -95,8 +107,9 @@ async fn exchange<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
+    let cluster_key = credentials.cluster[0];
     let mut noise = credentials
-        .builder(&credentials.cluster[0])
+        .builder(&cluster_key)
         .build_initiator()
         .expect("the pattern needs no more");
     write(stream, &mut noise, &own.encode()).await?;
@@ -106,7 +119,7 @@ where
     }
     let hello = open_hello(&mut noise, &answer)?;
     write(stream, &mut noise, &[]).await?;
-    let peer = credentials.check(hello, &noise)?;
+    let peer = credentials.check(hello, &noise, cluster_key)?;
     Ok((noise, peer))
 }
 
@@ -159,9 +172,9 @@ where
             .builder(key)
             .build_responder()
             .expect("the pattern needs no more");
-        Some((open_hello(&mut noise, &first).ok()?, noise))
+        Some((open_hello(&mut noise, &first).ok()?, noise, *key))
     });
-    let Some((hello, mut noise)) = opened else {
+    let Some((hello, mut noise, cluster_key)) = opened else {
         // The empty answer tells the other side that the secrets differ. It does not matter whether it arrives.
         drop(stream.write_all(&[0, 0]).await);
         return Err(HelloRefusal::Secret);
@@ -170,7 +183,7 @@ where
     write(stream, &mut noise, &own.encode()).await?;
     let proof = read(stream).await?;
     open(&mut noise, &proof)?;
-    let peer = credentials.check(hello, &noise)?;
+    let peer = credentials.check(hello, &noise, cluster_key)?;
     Ok((noise, own, peer))
 }
 
@@ -186,13 +199,17 @@ impl Credentials {
 
     /// Compares the key that the other node has proved with the one that belongs to its id. This comes before anything else of the
     /// hello is believed.
-    fn check(&self, hello: Hello, noise: &HandshakeState) -> Result<Known, HelloRefusal> {
+    fn check(&self, hello: Hello, noise: &HandshakeState, cluster_key: Key) -> Result<Known, HelloRefusal> {
         let key = noise.get_remote_static().and_then(|key| key.try_into().ok());
         let key = key.expect("the pattern exchanges the keys of both nodes");
         if self.memory.key(hello.node).is_some_and(|known| known != key) {
             return Err(HelloRefusal::Key(hello.node));
         }
-        Ok(Known { hello, key })
+        Ok(Known {
+            hello,
+            key,
+            cluster_key,
+        })
     }
 }
 

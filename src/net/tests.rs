@@ -132,6 +132,7 @@ struct Node {
 
 struct Running {
     peers: Peers,
+    secret: ClusterSecret,
     counters: Counted,
     book: Arc<Book>,
     stop: oneshot::Sender<()>,
@@ -174,6 +175,7 @@ impl Node {
             ConnectionsMax::of_files(u32::MAX),
             shutdown,
         ));
+        let secret = local.secret.clone();
         let peers = Peers::new(PeerParts {
             local,
             addresses: book.clone(),
@@ -181,6 +183,7 @@ impl Node {
         });
         Running {
             peers,
+            secret,
             counters,
             book,
             stop,

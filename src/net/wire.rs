@@ -29,6 +29,9 @@ pub(super) enum End {
     /// Nothing could be received or sent for too long.
     #[error("the peer was silent for {} s", SILENCE.as_secs())]
     Silent,
+    /// The key of its handshake is not in the cluster's secret any more.
+    #[error("the key of the connection was removed from the cluster's secret")]
+    KeyRemoved,
     /// An error of the network.
     #[error("the connection broke: {0}")]
     Io(#[from] io::Error),

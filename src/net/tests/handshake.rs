@@ -129,6 +129,40 @@ async fn a_secret_can_be_changed_without_downtime() {
     refusal(fresh, Node::new(&net, 2), "secret").await;
 }
 
+/// Two nodes that have called each other.
+async fn connected() -> (Running, Running) {
+    let net = MemoryNet::default();
+    let (one, two) = (Node::new(&net, 1).start(), Node::new(&net, 2).start());
+    one.call(2, "who").await.expect("they share a key");
+    two.call(1, "who").await.expect("they share a key");
+    (one, two)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_key_ends_its_connections_in_both_directions() {
+    let (one, two) = connected().await;
+    one.secret.replace(&secret(NEW));
+    sleep(DEADLINE).await;
+    for (from, to) in [(&one, 2), (&two, 1)] {
+        let answer = from.call(to, "who").await;
+        let is_refused = matches!(&answer, Err(CallError::NotSent(why)) if why.contains("secret"));
+        assert!(is_refused, "to node {to}: {answer:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn connections_last_while_their_key_stays_and_come_back_with_the_new_one() {
+    let (one, two) = connected().await;
+    for (keys, closed) in [(format!("{NEW}\n{SECRET}"), 0), (NEW.to_owned(), 2)] {
+        one.secret.replace(&secret(&keys));
+        two.secret.replace(&secret(&keys));
+        sleep(DEADLINE).await;
+        one.call(2, "who").await.expect("they share a key");
+        two.call(1, "who").await.expect("they share a key");
+        assert_eq!([one.counters.get("closed"), two.counters.get("closed")], [closed; 2]);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_recorded_handshake_cannot_be_repeated() {
     let net = MemoryNet::default();
