@@ -106,9 +106,17 @@ up() {
     find_program build
     # Existing nodes start first and together, because one of them alone has no majority.
     for ((number = 1; number <= count; number++)); do is_running "$number" || spawn_node "$number"; done
+    [ "$count" -eq 0 ] || have_data || found_cluster
     for ((number = 1; number <= count; number++)); do await_ready "$number"; done
     make_nodes $((count + 1)) "$wanted"
     for ((number = 1; number <= wanted; number++)); do api_address "$number"; done
+}
+
+# Starts node $1. If every node was wiped, it founds a new cluster.
+start() {
+    spawn_node "$1"
+    have_data || found_cluster "$1"
+    await_ready "$1"
 }
 
 add() {
@@ -117,7 +125,7 @@ add() {
     [ "$number" -le "$NODES_MAX" ] || fail "at most $NODES_MAX nodes"
     take_arguments "$@"
     find_program
-    start_node "$number"
+    start "$number"
     api_address "$number"
 }
 
@@ -154,7 +162,7 @@ down) end_all_nodes ;;
 status) status ;;
 kill) one_number "$@" && kill_node "$1" ;;
 stop) one_number "$@" && stop_node "$1" ;;
-start) one_number "$@" && find_program && start_node "$1" ;;
+start) one_number "$@" && find_program && start "$1" ;;
 pause) one_number "$@" && signal_node "$1" STOP ;;
 resume) one_number "$@" && signal_node "$1" CONT ;;
 wipe) one_number "$@" && wipe "$1" ;;

@@ -176,12 +176,12 @@ start_node() {
     await_ready "$1"
 }
 
-# Founds the cluster with node 1, which waits for that.
+# Founds the cluster with node $1 (default 1), which waits for that.
 found_cluster() {
-    local deadline=$((SECONDS + XCRON_READY_SECS)) said
-    until said=$(with_node 1 "$XCRON" cluster init --api "http://$(api_address 1)" 2>&1); do
-        is_running 1 || fail "node 1 has ended: $(tail -n 5 "$(node_dir 1)/log")"
-        [ "$SECONDS" -lt "$deadline" ] || fail "node 1 does not found the cluster: $said"
+    local deadline=$((SECONDS + XCRON_READY_SECS)) said number=${1:-1}
+    until said=$(with_node "$number" "$XCRON" cluster init --api "http://$(api_address "$number")" 2>&1); do
+        is_running "$number" || fail "node $number has ended: $(tail -n 5 "$(node_dir "$number")/log")"
+        [ "$SECONDS" -lt "$deadline" ] || fail "node $number does not found the cluster: $said"
         sleep 0.2
     done
 }

@@ -6,6 +6,7 @@
 
 pub mod activity;
 mod clocks;
+pub mod foreign;
 mod health;
 pub mod init;
 mod links;
@@ -101,6 +102,8 @@ pub struct ClusterParts {
     pub replace_after_ms: u64,
     /// The last known addresses of other nodes.
     pub remembered: Remembered,
+    /// Set if this node may have founded its cluster by itself.
+    pub foreign: Option<foreign::ForeignTraffic>,
     pub observing: Arc<Observing>,
     /// Set when this node stops: then it begins no further change of members.
     pub stopping: Arc<AtomicBool>,
@@ -247,7 +250,10 @@ impl Cluster {
         let unled = parts.groups.iter().filter(|group| group.leader().is_none());
         let members = unled.flat_map(|group| group.members().members.into_keys());
         let members = members.filter(|node| !directory.removed_nodes.contains(node)).collect();
-        status.with_unheard(&members, &(parts.remembered)())
+        let mut status = status.with_unheard(&members, &(parts.remembered)());
+        let foreign = parts.foreign.as_ref().and_then(foreign::ForeignTraffic::problem);
+        status.problems.splice(0..0, foreign);
+        status
     }
 
     fn wanted_replicas(&self) -> usize {

@@ -62,7 +62,7 @@ settings! {
         compat_without_token: Networks = Networks::default(), "NET[,NET]";
         /// Directory of everything the node stores; made when missing
         data: PathBuf = PathBuf::from("./xcron-data"), "DIR";
-        /// Raft groups of a new cluster, a divisor of 10240 and at most 1024; without effect on data that exists
+        /// Raft groups of a new cluster, a divisor of 10240, best at most 1024; without effect on data that exists
         #[arg(value_parser = cluster::parse_groups)]
         #[serde(deserialize_with = "cluster::deserialize_groups")]
         groups: GroupCount = GroupCount::new(GROUPS_DEFAULT).expect("limits.rs asserts that it divides SHARDS"), "COUNT";
@@ -72,6 +72,8 @@ settings! {
         peer_advertise: OptionalAddress = OptionalAddress::default(), "IP:PORT";
         /// Peer addresses (host:port) of all other nodes of the cluster
         join: Seeds = Seeds::default(), "ADDR[,ADDR]";
+        /// Whether a node without data founds a cluster by itself. auto: if it has neither `join` nor a given secret; never: only by `xcron cluster init`
+        found: Found = Found::Auto, "CHOICE";
         /// What fails together with this node (a rack, a site): copies of a task are kept in different zones where possible
         zone: String = String::new(), "NAME";
         /// File with the cluster's secret, a key on each line; empty: the file `secret` of the data directory
@@ -185,6 +187,16 @@ settings! {
     }
 }
 
+/// Whether a node without data may found a cluster by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum Found {
+    /// If no setting refers to other nodes, and none of them calls.
+    Auto,
+    /// Only `xcron cluster init` founds one.
+    Never,
+}
+
 /// Whether callbacks may go to private addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -213,6 +225,11 @@ impl Config {
             PrivateTargets::Allow => true,
             PrivateTargets::Deny => false,
         }
+    }
+
+    /// Whether these are the settings of a first node, which founds a cluster by itself if it has no data.
+    pub fn may_found_by_itself(&self) -> bool {
+        self.found == Found::Auto && self.join.0.is_empty() && self.secret_file.as_os_str().is_empty()
     }
 
     /// How clients speak with the API: `http` or `https`.

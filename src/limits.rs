@@ -6,7 +6,7 @@
 pub const SHARDS: u16 = 10_240;
 /// Default number of Raft groups of a new cluster. A divisor of [`SHARDS`]. See doc/decisions/003-groups.md.
 pub const GROUPS_DEFAULT: u16 = 64;
-/// Most groups of a new cluster. Each of them has a part in every heartbeat and in every list, whatever it holds.
+/// With more groups than this a node warns at its start. Each of them has a part in every heartbeat and in every list, whatever it holds.
 pub const GROUPS_MAX: u16 = 1_024;
 
 /// Default number of replicas of every group. Smaller clusters have fewer.

@@ -35,7 +35,7 @@ pub use health::Health;
 pub use metrics::Metrics;
 pub use observe::Dropped;
 pub use replay::{AGE_MS_MAX, REMEMBERED_MAX};
-pub use seal::{DATAGRAM_BYTES_MAX, KeysError, SEAL_BYTES, Sealer};
+pub use seal::{DATAGRAM_BYTES_MAX, DatagramSender, KeysError, SEAL_BYTES, Sealer};
 pub use transport::{Datagrams, Names, Network, UdpNetwork};
 pub use view::{ClusterView, DUPLICATE_OLDER_MS, DuplicateNode, Member};
 

@@ -18,6 +18,7 @@ x-node: &node
     nofile: 65536
   environment:
     XCRON_ALLOW_REMOTE: "true"
+    XCRON_FOUND: never
     XCRON_JOIN: node1:8100,node2:8100,node3:8100
     XCRON_SECRET_FILE: /run/secrets/cluster
 

@@ -71,6 +71,7 @@ spec:
               valueFrom:
                 fieldRef: {fieldPath: status.podIP}
             - {name: XCRON_PEER_LISTEN, value: "$(POD_IP):8100"}
+            - {name: XCRON_FOUND, value: never}
             - {name: XCRON_JOIN, value: "xcron-0.xcron-peers:8100,xcron-1.xcron-peers:8100,xcron-2.xcron-peers:8100"}
             - {name: XCRON_SECRET_FILE, value: /etc/xcron/secret}
             - {name: XCRON_TLS_CERT_FILE, value: /etc/xcron/tls.crt}

@@ -22,7 +22,7 @@ use crate::api::health;
 use crate::api::rate::{RequestClient, RequestRate};
 use crate::api::reference::Call;
 use crate::clock::Clock;
-use crate::core::access::{Scope, TokenDigest};
+use crate::core::access::{Scope, TOKEN_PREFIX, TokenDigest};
 use crate::core::instant::rfc3339_ms;
 use crate::id::Namespace;
 use crate::networks::Networks;
@@ -143,6 +143,7 @@ impl Access {
         let token = self.token(headers);
         let caller = match token {
             Some(token) => self.owner(TokenDigest::of(token)),
+            None if bearer(headers).is_some() => self.without_token(path, client).or(Err(Unidentified::Unknown)),
             None => self.without_token(path, client),
         };
         if health::is_monitoring(path) {
@@ -175,10 +176,12 @@ impl Access {
         }
     }
 
-    /// The token of a request. An old cookie does not keep anybody from a node that needs no token.
+    /// The token of a request. An old cookie does not keep anybody from a node that needs no token. Neither does the token of
+    /// another service, such as a proxy.
     fn token<'h>(&self, headers: &'h HeaderMap) -> Option<&'h str> {
         let is_good = |token: &&str| !self.0.rules.is_open || self.owner(TokenDigest::of(token)).is_ok();
-        bearer(headers).or_else(|| cookie(headers, COOKIE_NAME).filter(is_good))
+        let own = bearer(headers).filter(|token| token.starts_with(TOKEN_PREFIX));
+        own.or_else(|| cookie(headers, COOKIE_NAME).filter(is_good))
     }
 
     fn without_token(&self, path: &str, client: IpAddr) -> Result<Caller, Unidentified> {

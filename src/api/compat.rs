@@ -7,7 +7,6 @@ use std::sync::LazyLock;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use hyper::StatusCode;
-use hyper::header::{HeaderName, HeaderValue};
 
 use crate::api::body::WholeBody;
 use crate::api::call::{consistency, namespace, random_id, read, show, write};
@@ -15,19 +14,14 @@ use crate::api::context::Context;
 use crate::api::envelope::{self, Data, Envelope};
 use crate::api::error::{ApiError, Kind, Words};
 use crate::api::problem::codes;
-use crate::api::reference::{Answer, Body, CONSISTENCY, Call, NAMESPACE, Parameter};
-use crate::api::request::forms;
+use crate::api::reference::{Answer, Body, CONSISTENCY, Call, NAMESPACE, Parameter, ignored};
+use crate::api::request::{forms, options};
 use crate::api::schedule::in_seconds;
 use crate::api::{self, ApiState, Shared, problem, request};
-use crate::core::form::read::{OPTIONS, add_options};
+use crate::core::form::read::OPTIONS;
 use crate::core::intent::{Condition, Intent};
 use crate::router::Consistency;
 
-/// Lists the fields of a createTask that were ignored.
-const IGNORED_FIELDS: HeaderName = HeaderName::from_static("xcron-ignored-fields");
-/// Limits of that header: number of names, and characters of each name.
-const IGNORED_NAMES_MAX: usize = 8;
-const IGNORED_NAME_CHARS_MAX: usize = 64;
 /// The answer to an unknown path, with all that there are.
 static PATHS: LazyLock<String> = LazyLock::new(|| {
     let calls = api::routes().calls;
@@ -41,7 +35,7 @@ static PATHS: LazyLock<String> = LazyLock::new(|| {
 pub(super) static CREATE: Call = Call {
     id: "createTask",
     title: "Creates a task",
-    about: "Unknown fields are ignored; the header `xcron-ignored-fields` names them.",
+    about: "Unknown fields are ignored, and so are fields that the original API lacks if their value is not valid; the header `xcron-ignored-fields` names them.",
     parameters: &[NAMESPACE],
     body: Some(Body::new(
         &forms::CREATE,
@@ -52,7 +46,7 @@ pub(super) static CREATE: Call = Call {
     )),
     answers: &[
         Answer::json::<Envelope<'_>>(200, "`code` 0 is success, any other a failure")
-            .with_headers(&[("xcron-ignored-fields", "The unknown fields of the request")]),
+            .with_headers(&[("xcron-ignored-fields", "The ignored fields of the request")]),
     ],
     ..Call::post("/xcron/createTask")
 };
@@ -107,7 +101,7 @@ pub(super) async fn create(State(api): Shared, request: Request) -> Response {
         ignored.retain(|name| !OPTIONS.contains(&name.as_str()));
         let mut create = request::create(&bytes, api.clock.wall_ms())?;
         if ignored.len() < all {
-            add_options(&bytes, &mut create.definition)?;
+            ignored.extend(options::add_valid(&bytes, &mut create.definition)?);
         }
         drop(bytes);
         let if_unknown = match &create.id {
@@ -133,23 +127,8 @@ pub(super) async fn create(State(api): Shared, request: Request) -> Response {
         }
     })
     .await;
-    if let Some(names) = ignored_names(&ignored) {
-        response.headers_mut().insert(IGNORED_FIELDS, names);
-    }
+    ignored::name_in(&mut response, ignored::FIELDS, &ignored);
     response
-}
-
-/// Field names as a header value: the first ones only, with a question mark for each character that a header cannot hold.
-fn ignored_names(names: &[String]) -> Option<HeaderValue> {
-    let plain = |name: &String| -> String {
-        let kept = name.chars().take(IGNORED_NAME_CHARS_MAX);
-        kept.map(|c| if c.is_ascii_graphic() && c != ',' { c } else { '?' })
-            .collect()
-    };
-    let names: Vec<String> = names.iter().take(IGNORED_NAMES_MAX).map(plain).collect();
-    HeaderValue::try_from(names.join(", "))
-        .ok()
-        .filter(|_| !names.is_empty())
 }
 
 /// `POST /xcron/deleteTask`.

@@ -15,6 +15,7 @@ use hyper::{Method, Request, Version};
 use uuid::Uuid;
 
 use crate::api::envelope::{self, FORBIDDEN};
+use crate::api::health::{ALIVE, READY};
 use crate::api::problem::{codes, problem};
 
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
@@ -83,8 +84,10 @@ impl Guard {
         if is_foreign_page(headers, host.as_deref()) && !is_visit(request) {
             return Err(Refused::Origin);
         }
+        // Balancers send these with the name of the service, and the answers tell nothing of tasks.
+        let is_probe = [ALIVE.path, READY.path].contains(&request.uri().path());
         match host {
-            Some(host) if self.is_loopback && !self.is_own(&host) => Err(Refused::Name(host)),
+            Some(host) if self.is_loopback && !is_probe && !self.is_own(&host) => Err(Refused::Name(host)),
             _ => Ok(()),
         }
     }
@@ -177,7 +180,7 @@ mod tests {
     }
 
     fn check(is_loopback: bool, headers: &[(&str, &str)]) -> Result<(), Refused> {
-        let mut request = Request::builder().uri("/healthz");
+        let mut request = Request::builder().uri("/metrics");
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
@@ -279,9 +282,21 @@ mod tests {
     }
 
     #[test]
+    fn health_is_answered_under_any_name() {
+        for path in ["/healthz", "/readyz"] {
+            let request = Request::builder().uri(path).header("host", "service.example");
+            assert_eq!(
+                guard(true).check(&request.body(()).expect("a request")),
+                Ok(()),
+                "{path}"
+            );
+        }
+    }
+
+    #[test]
     fn an_absolute_target_has_priority_over_host() {
         let request = Request::builder()
-            .uri("http://evil.example/healthz")
+            .uri("http://evil.example/metrics")
             .header("host", "localhost");
         let request = request.body(()).expect("a request");
         assert_eq!(

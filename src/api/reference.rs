@@ -13,6 +13,7 @@ use crate::limits::{LIST_TASKS_MAX, URL_BYTES_MAX};
 
 pub(super) mod document;
 mod html;
+pub(super) mod ignored;
 mod operations;
 pub(super) mod pages;
 pub(super) mod routes;

@@ -19,6 +19,7 @@ use crate::id::TaskId;
 use crate::limits::BODY_BYTES_MAX;
 
 pub(super) mod forms;
+pub(super) mod options;
 
 /// The callback body if the client has not given one.
 const BODY_DEFAULT: &str = "{}";

@@ -42,7 +42,7 @@ mod stall;
 mod streamed;
 
 /// Buffer of a connection, in bytes. It also limits the header of a request: a larger one gets 431.
-const BUFFER_BYTES_MAX: usize = 16 << 10;
+const BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Pause after an accept that failed for lack of a resource, usually file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Time for an idle connection to close after it was asked to.

@@ -122,6 +122,7 @@ static CREATE: Call = Call {
 static SHOW: Call = Call {
     id: "getTask",
     title: "Shows a task with its state and its latest outcomes",
+    about: "Unknown parameters are ignored; the header `xcron-ignored-parameters` names them.",
     parameters: &[TASK_ID, NAMESPACE, CONSISTENCY],
     answers: &[Answer::json::<TaskFields<'_>>(200, "The task").with_headers(&[REVISION])],
     problems: &[READS, &[&codes::TASK_NOT_FOUND]],

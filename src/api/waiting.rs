@@ -30,6 +30,7 @@ use crate::readiness::Readiness;
 pub(super) static INIT: Call = Call {
     id: "init",
     title: "Tells a waiting node to found the cluster",
+    about: "It also succeeds on a node that has founded its cluster by itself since its start.",
     answers: &[Answer::json::<FoundedFields>(200, "The cluster is founded")],
     problems: &[&[
         &codes::ALREADY_MEMBER,
@@ -60,8 +61,10 @@ impl std::fmt::Debug for WaitingState {
     }
 }
 
-/// The routes of a waiting node. When `whole` is set, every request goes to it.
+/// The routes of a waiting node. When `whole` is set, requests go to it. Only a node that has founded its cluster by itself goes on
+/// answering [`INIT`] here.
 pub fn app_until(state: WaitingState, whole: Arc<OnceLock<Router>>) -> Router {
+    let founding = state.init.clone();
     let waiting = Router::new()
         .route(INIT.path, guarded(&INIT, post(init)))
         .route(health::ALIVE.path, get(health::alive))
@@ -75,7 +78,9 @@ pub fn app_until(state: WaitingState, whole: Arc<OnceLock<Router>>) -> Router {
         .fallback(unavailable)
         .with_state(Arc::new(state));
     let switch = async move |request: Request| {
-        let mut app = whole.get().unwrap_or(&waiting).clone();
+        let is_init = request.method() == INIT.method && request.uri().path() == INIT.path;
+        let stays = is_init && founding.has_founded_by_itself();
+        let mut app = whole.get().filter(|_| !stays).unwrap_or(&waiting).clone();
         app.call(request).await
     };
     Router::new().fallback(switch)

@@ -27,6 +27,9 @@ pub(super) struct Show {
         default_value_t
     )]
     form: Form,
+    /// The same as -o json
+    #[arg(long, global = true, conflicts_with = "form")]
+    json: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -76,12 +79,12 @@ pub(super) struct Listing {
 
 impl Show {
     pub(super) fn form(self) -> Form {
-        self.form
+        if self.json { Form::Json } else { self.form }
     }
 
     /// Whether the output is meant for people, and not for programs.
     pub(super) fn is_for_people(self) -> bool {
-        matches!(self.form, Form::Table | Form::Wide)
+        matches!(self.form(), Form::Table | Form::Wide)
     }
 
     /// Prints several things.
@@ -96,7 +99,7 @@ impl Show {
 
     /// Prints that a write to `id` is done: `sentence` for people, the answer for programs.
     pub(super) fn done(self, id: &str, answer: &[u8], sentence: &str) -> anyhow::Result<()> {
-        match self.form {
+        match self.form() {
             Form::Table | Form::Wide => Ok(print(&format!("{sentence}\n"))?),
             Form::Id => Ok(print(&format!("{id}\n"))?),
             Form::Json | Form::Yaml => self.one(answer, "id"),
@@ -104,7 +107,7 @@ impl Show {
     }
 
     fn list_text(self, items: &[Box<RawValue>], listing: &Listing) -> anyhow::Result<String> {
-        match self.form {
+        match self.form() {
             Form::Json => Ok(items.iter().flat_map(|item| [item.get(), "\n"]).collect()),
             Form::Yaml => yaml::list(items),
             Form::Id => items
@@ -117,7 +120,7 @@ impl Show {
     }
 
     fn table(self, items: &[Box<RawValue>], columns: &[Column]) -> anyhow::Result<String> {
-        let is_shown = |column: &&Column| self.form == Form::Wide || !column.is_wide;
+        let is_shown = |column: &&Column| self.form() == Form::Wide || !column.is_wide;
         let columns: Vec<&Column> = columns.iter().filter(is_shown).collect();
         let mut table = Table::new();
         table
@@ -133,13 +136,13 @@ impl Show {
     fn one_text(self, answer: &[u8], id: &str) -> anyhow::Result<String> {
         let raw: &RawValue =
             serde_json::from_slice(answer).context("the answer is no JSON: is that the API of a node?")?;
-        match self.form {
+        match self.form() {
             Form::Json => Ok(format!("{}\n", raw.get())),
             Form::Yaml => yaml::one(raw),
             Form::Id => id_line(answer, id),
             Form::Table | Form::Wide => {
                 let mut fields = Vec::new();
-                flatten("", raw, self.form == Form::Wide, &mut fields)?;
+                flatten("", raw, self.form() == Form::Wide, &mut fields)?;
                 let width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
                 let lines = fields.iter().map(|(name, value)| format!("{name:<width$}  {value}\n"));
                 Ok(lines.collect())
@@ -208,7 +211,7 @@ mod tests {
 
     #[test]
     fn a_list_has_five_forms() {
-        let list = |form, items: &[_]| Show { form }.list_text(items, &LISTING).expect("JSON");
+        let list = |form, items: &[_]| Show { form, json: false }.list_text(items, &LISTING).expect("JSON");
         assert_eq!(list(Form::Json, &items()), format!("{ITEM}\n"));
         assert_eq!(list(Form::Id, &items()), "b\n");
         let table = list(Form::Table, &items());
@@ -221,7 +224,11 @@ mod tests {
 
     #[test]
     fn one_thing_is_shown_field_by_field() {
-        let one = |form| Show { form }.one_text(ITEM.as_bytes(), "id").expect("JSON");
+        let one = |form| {
+            Show { form, json: false }
+                .one_text(ITEM.as_bytes(), "id")
+                .expect("JSON")
+        };
         assert_eq!(
             one(Form::Table),
             "id   b\nbig  123456789012345678901234567890\na.z  [1]\ne    it: is\n"
@@ -233,7 +240,10 @@ mod tests {
 
     #[test]
     fn yaml_keeps_the_order_and_the_digits() {
-        let yaml = Show { form: Form::Yaml };
+        let yaml = Show {
+            form: Form::Yaml,
+            json: false,
+        };
         let wanted = "id: b\nbig: 123456789012345678901234567890\na:\n  x: null\n  z:\n    - 1\ne: \"it: is\"\n";
         assert_eq!(yaml.one_text(ITEM.as_bytes(), "id").expect("JSON"), wanted);
         let listed = yaml.list_text(&items(), &LISTING).expect("JSON");

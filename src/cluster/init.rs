@@ -47,23 +47,26 @@ pub enum InitError {
 /// A request to found a cluster. The sender returns the result.
 pub type InitRequest = oneshot::Sender<Result<Founded, InitError>>;
 
+/// The answer to all requests after the node has entered a cluster.
+type Entered = Result<Founded, InitError>;
+
 /// Sends requests to a waiting node. A cheap handle.
 #[derive(Clone, Debug)]
 pub struct Init {
     sender: mpsc::Sender<InitRequest>,
-    entered: Arc<OnceLock<u128>>,
+    entered: Arc<OnceLock<Entered>>,
 }
 
 /// Receives the requests until the node is in a cluster.
 #[derive(Debug)]
 pub struct InitRequests {
     receiver: mpsc::Receiver<InitRequest>,
-    entered: Arc<OnceLock<u128>>,
+    entered: Arc<OnceLock<Entered>>,
 }
 
 pub fn channel() -> (Init, InitRequests) {
     let (sender, receiver) = mpsc::channel(REQUESTS_MAX);
-    let entered = Arc::<OnceLock<u128>>::default();
+    let entered = Arc::<OnceLock<Entered>>::default();
     let init = Init {
         sender,
         entered: entered.clone(),
@@ -81,10 +84,12 @@ impl Init {
             return answer;
         }
         // The node does not receive requests any more.
-        Err(self
-            .entered
-            .get()
-            .map_or(InitError::Stopping, |cluster| InitError::Member(*cluster)))
+        self.entered.get().cloned().unwrap_or(Err(InitError::Stopping))
+    }
+
+    /// Whether this process has founded its cluster without a request.
+    pub fn has_founded_by_itself(&self) -> bool {
+        self.entered.get().is_some_and(Result::is_ok)
     }
 }
 
@@ -97,9 +102,15 @@ impl InitRequests {
         }
     }
 
-    /// The node is in `cluster`: all later requests get this answer.
+    /// The node has founded a cluster without a request. All requests succeed: their client cannot know that it comes late.
+    pub fn founded_by_itself(&self, cluster: u128, node: u64) {
+        let silent = Vec::new();
+        // A node founds a cluster once.
+        drop(self.entered.set(Ok(Founded { cluster, node, silent })));
+    }
+
+    /// The node is in `cluster`: all later requests are refused, unless it has founded the cluster by itself.
     pub fn entered(self, cluster: u128) {
-        // It can be set only once, because this consumes the receiver.
-        let _ = self.entered.set(cluster);
+        self.entered.get_or_init(|| Err(InitError::Member(cluster)));
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer};
 
 use crate::config::macros::as_text;
 use crate::id::GroupCount;
-use crate::limits::{GROUPS_MAX, SHARDS};
+use crate::limits::SHARDS;
 
 /// An address that a setting may leave out. Its text is empty then.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,20 +65,16 @@ impl fmt::Display for Seeds {
 
 /// The number of groups is invalid. clap and toml add the name of the setting.
 #[derive(Debug, thiserror::Error)]
-#[error("groups must be a divisor of {SHARDS} and at most {GROUPS_MAX}, for example 16, 32, 64 or 128")]
+#[error("groups must be a divisor of {SHARDS}, for example 16, 32, 64 or 128")]
 pub struct NotADivisor;
 
 pub fn parse_groups(text: &str) -> Result<GroupCount, NotADivisor> {
-    text.parse().ok().and_then(group_count).ok_or(NotADivisor)
-}
-
-fn group_count(count: u16) -> Option<GroupCount> {
-    GroupCount::new(count).filter(|_| count <= GROUPS_MAX)
+    text.parse().ok().and_then(GroupCount::new).ok_or(NotADivisor)
 }
 
 pub(super) fn deserialize_groups<'de, D: Deserializer<'de>>(deserializer: D) -> Result<GroupCount, D::Error> {
     let count = u16::deserialize(deserializer)?;
-    group_count(count).ok_or_else(|| serde::de::Error::custom(NotADivisor))
+    GroupCount::new(count).ok_or_else(|| serde::de::Error::custom(NotADivisor))
 }
 
 as_text!(OptionalAddress);
@@ -98,12 +94,12 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_groups_is_a_divisor_with_a_bound() {
+    fn the_number_of_groups_is_a_divisor_of_the_shards() {
         for (text, count) in [
             ("32", Some(32)),
-            ("1024", Some(1_024)),
+            ("2048", Some(2_048)),
             ("33", None),
-            ("5120", None),
+            ("20480", None),
             ("0", None),
         ] {
             assert_eq!(parse_groups(text).ok().map(GroupCount::get), count, "{text}");

@@ -205,6 +205,28 @@ impl fmt::Debug for Sealer {
     }
 }
 
+/// What the header of a datagram says of its sender. It is not authenticated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DatagramSender {
+    /// `None` if the sender has no cluster yet, or uses another version of the format.
+    pub cluster: Option<u128>,
+    /// Whether the datagram names one of the receiver's keys.
+    pub has_known_key: bool,
+}
+
+impl DatagramSender {
+    /// `None` if the datagram is not in xcron's format.
+    pub fn of(datagram: &[u8], keys: &[[u8; 32]]) -> Option<Self> {
+        match Header::parse(datagram) {
+            Ok(header) => Some(Self {
+                cluster: (header.cluster != JOINING).then_some(header.cluster),
+                has_known_key: keys.iter().any(|key| SealKey::new(key).id == header.key_id),
+            }),
+            Err(why) => (why == Dropped::Version).then(Self::default),
+        }
+    }
+}
+
 /// The unencrypted part of a datagram. It is authenticated too.
 struct Header {
     bytes: [u8; HEADER_BYTES],

@@ -48,6 +48,8 @@ struct State {
     is_founding: bool,
     /// The last member of a cluster that has called this node: the cluster, and the address of the caller.
     called: Option<(u128, SocketAddr)>,
+    /// The last caller with another secret.
+    stranger: Option<SocketAddr>,
 }
 
 /// The answer of another node.
@@ -76,6 +78,7 @@ impl Greeting {
             cluster,
             is_founding: false,
             called: None,
+            stranger: None,
         };
         Self {
             node,
@@ -106,6 +109,11 @@ impl Greeting {
     /// The cluster and the address of a member that has called this node. The member seems to know this node.
     pub fn called(&self) -> Option<(u128, SocketAddr)> {
         self.state.lock().called
+    }
+
+    /// The address of a node with another secret that has called this one.
+    pub fn stranger(&self) -> Option<SocketAddr> {
+        self.state.lock().stranger
     }
 
     /// Asks the node at `address` for its identity.
@@ -159,6 +167,9 @@ impl Greeting {
             () = admission.must_close() => return,
             answered = timeout(HANDSHAKE, answered) => answered,
         };
+        if matches!(caller, Ok(Err(HelloRefusal::Secret))) {
+            self.state.lock().stranger = Some(from);
+        }
         // The connection ends here, because this node does not serve requests yet.
         let Ok(Ok(Known { hello: caller, .. })) = caller else {
             return;

@@ -194,6 +194,7 @@ fn part_in_cluster<P>(
             metrics: world.metrics.clone(),
         })),
         remembered: Arc::new(move || memory.as_ref().map(Memory::addresses).unwrap_or_default()),
+        foreign: world.peers.as_ref().and_then(|peers| peers.foreign.clone()),
         node: world.identity.node,
         cluster: world.identity.cluster,
         view: world.view.clone(),

@@ -1,17 +1,17 @@
 //! Finds the identity of a node: from its data directory, by joining a cluster, or by founding one.
 //!
-//! A node without data that others can reach waits. It joins a cluster that gossip shows, or founds one after `xcron cluster
-//! init` (`wait.rs`, `found.rs`). No setting founds a cluster. Only a node that no other node can reach founds one automatically.
+//! A node without data waits. It joins a cluster that gossip shows, or founds one after `xcron cluster init` (`wait.rs`,
+//! `found.rs`). A first node, which knows of no other, founds one by itself; if it has a peer port, it listens there first.
 //! The identity is stored before anything else is written.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 
 use crate::clock::Clock;
+use crate::cluster::foreign::ForeignTraffic;
 use crate::config::Config;
 use crate::core::release::RELEASE;
 use crate::entropy::Entropy;
@@ -22,7 +22,7 @@ use crate::net::{self, Dial, Greeter, Greeting};
 use crate::node::error::BootstrapError;
 use crate::node::front::Waiting;
 use crate::node::memory::Memory;
-use crate::node::wait::{Wait, answer_request, waits};
+use crate::node::wait::{Wait, answer_request, found_by_itself, waits};
 use crate::node::world::PeerWorld;
 use crate::readiness::Readiness;
 use crate::secret::ClusterSecret;
@@ -75,12 +75,10 @@ pub async fn bootstrap<P: net::ListenPeers>(bootstrap: Bootstrap<'_, P>) -> Resu
         entropy,
         ..
     } = &bootstrap;
-    let known = match identity_store.identity()? {
-        None if founds_by_itself(config) => Some(Identity::founding(config.groups, entropy.as_ref())),
-        known => known,
-    };
     // Stored before another node can see this start.
-    let known = known.map(|identity| identity.started(entropy.as_ref()));
+    let known = identity_store
+        .identity()?
+        .map(|identity| identity.started(entropy.as_ref()));
     if let Some(identity) = &known {
         identity_store.save(identity)?;
     }
@@ -93,15 +91,6 @@ pub async fn bootstrap<P: net::ListenPeers>(bootstrap: Bootstrap<'_, P>) -> Resu
     } else {
         without_others(bootstrap, known, facts).await
     }
-}
-
-/// Whether a node without data founds a cluster automatically. This needs settings without any other node, and an API that only
-/// this machine can reach. Any other node may be a member of a cluster that has lost its disk, so it waits.
-fn founds_by_itself(config: &Config) -> bool {
-    config.peer_listen.0.is_none()
-        && config.join.0.is_empty()
-        && config.secret_file == Path::new("")
-        && config.listen.ip().to_canonical().is_loopback()
 }
 
 /// The bootstrap of a node without a peer port.
@@ -118,15 +107,17 @@ async fn without_others<P>(
         api,
         ..
     } = bootstrap;
+    let founding = || Identity {
+        node: facts.node,
+        ..Identity::founding(config.groups, entropy.as_ref()).started(entropy.as_ref())
+    };
     let identity = match known {
         Some(identity) => identity,
+        None if config.may_found_by_itself() => found_by_itself(identity_store.as_ref(), founding(), &waiting)?,
         None => loop {
             waiting.readiness.send_replace(waits(config, api));
             let request = waiting.requests.next().await;
-            let identity = Identity {
-                node: facts.node,
-                ..Identity::founding(config.groups, entropy.as_ref()).started(entropy.as_ref())
-            };
+            let identity = founding();
             if answer_request(request, identity_store.as_ref(), &identity, Ok(Vec::new())) {
                 break identity;
             }
@@ -162,6 +153,9 @@ async fn among_others<P: net::ListenPeers>(
     let (remember, entropy) = (Arc::new(memory.clone()), bootstrap.entropy.clone());
     let greeting = Greeting::new((node, key), cluster, secret.clone(), entropy, remember);
     let greeter = Greeter::start(peer_access.listener, greeting.clone());
+    let foreign = config
+        .may_found_by_itself()
+        .then(|| ForeignTraffic::new(secret.gossip_keys(), clock.clone()));
     let parts = membership::Parts {
         facts,
         listen: peer,
@@ -172,16 +166,14 @@ async fn among_others<P: net::ListenPeers>(
         interval: membership::GOSSIP_INTERVAL,
         clock: clock.clone(),
         entropy: bootstrap.entropy.clone(),
-        network: bootstrap.network.clone(),
+        network: watched(&bootstrap.network, foreign.as_ref()),
         metrics: bootstrap.metrics,
     };
     let membership = Membership::start(parts).await?;
-    let mut waiting = bootstrap.waiting;
-    let identity_store = bootstrap.identity_store.as_ref();
+    let (mut waiting, identity_store) = (bootstrap.waiting, bootstrap.identity_store.as_ref());
     let identity = if let Some(identity) = known {
         let asked = memory.ask_the_others(&greeting, dialer.as_ref(), &bootstrap.network, (peer, &config.join.0));
-        let mut view = membership.view();
-        let (duplicate, ()) = tokio::join!(expect_no_duplicate(&mut view, clock.as_ref()), asked);
+        let (duplicate, ()) = tokio::join!(expect_no_duplicate(membership.view(), clock.as_ref()), asked);
         duplicate?;
         if memory.is_superseded() {
             return Err(mark_superseded(identity_store).into());
@@ -200,6 +192,8 @@ async fn among_others<P: net::ListenPeers>(
             greeting: &greeting,
             dialer: dialer.as_ref(),
             clock: clock.as_ref(),
+            // A secret that was in the directory already may be that of a cluster.
+            first_node: foreign.as_ref().filter(|_| secret.is_generated()),
         };
         let identity = wait.run(&mut waiting).await?;
         memory.set_start(identity.start);
@@ -207,18 +201,32 @@ async fn among_others<P: net::ListenPeers>(
         greeting.set_cluster(identity.cluster);
         identity
     };
+    let peers = PeerWorld {
+        membership,
+        secret,
+        dialer,
+        memory,
+        listener: greeter,
+        foreign,
+    };
+    Ok(entered(waiting, identity, peers))
+}
+
+fn watched(network: &Arc<dyn Network>, foreign: Option<&ForeignTraffic>) -> Arc<dyn Network> {
+    foreign.map_or_else(|| network.clone(), |foreign| foreign.watch(network.clone()))
+}
+
+/// The result for a node with peers.
+fn entered<P>(waiting: Waiting, identity: Identity, peers: PeerWorld<P>) -> Bootstrapped<P> {
+    if let Some(foreign) = &peers.foreign {
+        foreign.set_cluster(identity.cluster);
+    }
     bootstrapped(waiting, &identity);
-    Ok(Bootstrapped {
+    Bootstrapped {
         identity,
-        view: membership.view(),
-        peers: Some(PeerWorld {
-            membership,
-            secret,
-            dialer,
-            memory,
-            listener: greeter,
-        }),
-    })
+        view: peers.membership.view(),
+        peers: Some(peers),
+    }
 }
 
 /// The key of this node. A node without an identity gets one, which is stored when it has a cluster.
@@ -251,7 +259,7 @@ pub(super) fn mark_superseded(identity_store: &dyn IdentityStore) -> IdentityErr
 /// Waits until the other nodes have shown whether this node's id is alive elsewhere: two processes with one id would vote twice.
 /// A node with a new address looks like this until its old process counts as dead.
 async fn expect_no_duplicate(
-    view: &mut watch::Receiver<Arc<ClusterView>>,
+    mut view: watch::Receiver<Arc<ClusterView>>,
     clock: &dyn Clock,
 ) -> Result<(), BootstrapError> {
     let began_ms = clock.monotonic_ms();

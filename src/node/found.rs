@@ -1,4 +1,4 @@
-//! Founds a cluster. This needs `xcron cluster init`, and never happens if another cluster can be reached.
+//! Checks whether a node may found a cluster. That never happens if another cluster can be reached.
 //!
 //! The node first announces at its peer port that it is founding. Then it asks every address that it knows over TCP. If one of
 //! them belongs to a cluster, the attempt ends. It also ends if a member of a cluster calls this node: then the node was a member
@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::cluster::init::InitError;
 use crate::id::NodeId;
+use crate::limits::GROUPS_MAX;
 use crate::membership::Network;
 use crate::net::{Dial, Greeting, HelloRefusal, Peer};
 
@@ -140,8 +141,14 @@ pub(super) async fn resolve(network: &Arc<dyn Network>, join: &[String]) -> (BTr
     (addresses, unknown)
 }
 
-/// Warns if the setting `groups` differs from the cluster's number of groups.
+/// Warns if the cluster has very many groups, or another number than the setting `groups`.
 pub(super) fn warn_of_groups(config: &crate::config::Config, groups: crate::id::GroupCount) {
+    if groups.get() > GROUPS_MAX {
+        tracing::warn!(
+            groups = groups.get(),
+            "more than {GROUPS_MAX} groups make starts, elections and lists slow, and gain nothing: every group costs time when idle"
+        );
+    }
     if config.chose_groups && config.groups != groups {
         tracing::warn!(
             groups = groups.get(),

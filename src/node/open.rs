@@ -65,6 +65,9 @@ impl World<TcpListener> {
         } = basics.clone();
         let header_keys = secret::header_keys(config)?;
         let data = open_data(config, clock.as_ref())?;
+        // Before a secret is made: the next start would take it for a given one, and would not found a cluster.
+        let listen = |address| listen(address).map_err(|error| NodeError::PeerListen { address, error });
+        let listener = config.peer_listen.0.map(listen).transpose()?;
         let (secret_path, secret) = secret::secret(config, &data, entropy.as_ref())?;
         secret::warn_about_readable(config, &secret_path);
         format1::migrate(data.clone(), DiskOf(config.data.clone())).await?;
@@ -75,14 +78,11 @@ impl World<TcpListener> {
         audit.write_to(sinks, config.audit_writes);
         let options = deliver_options(config);
         let deliver = HttpDeliver::new(&options, secret.clone(), clock.clone(), entropy.clone())?;
-        let peer_access = match config.peer_listen.0 {
-            None => None,
-            Some(address) => Some(PeerAccess {
-                listener: listen(address).map_err(|error| NodeError::PeerListen { address, error })?,
-                secret,
-                dialer: Arc::new(TcpDial),
-            }),
-        };
+        let peer_access = listener.map(|listener| PeerAccess {
+            listener,
+            secret,
+            dialer: Arc::new(TcpDial),
+        });
         let Bootstrapped { identity, view, peers } = bootstrap::bootstrap(Bootstrap {
             config,
             identity_store: data.clone(),

@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use crate::api::Audit;
 use crate::blocking::Blocking;
 use crate::clock::{Clock, SystemClock};
+use crate::cluster::foreign::ForeignTraffic;
 use crate::entropy::{Entropy, SystemEntropy};
 use crate::fire::deliver::Deliver;
 use crate::header_keys::HeaderKeys;
@@ -106,4 +107,6 @@ pub struct PeerWorld<P> {
     pub memory: Memory,
     /// Answers at the peer port until the node serves.
     pub listener: Greeter<P>,
+    /// Set if the settings let this node found a cluster by itself.
+    pub foreign: Option<ForeignTraffic>,
 }

@@ -9,9 +9,11 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::blocking::Blocking;
+use crate::clock::Clock;
 use crate::failure::Failure;
 use crate::id::GroupId;
 use crate::raft::machine::Machine;
+use crate::raft::metrics::Metrics;
 use crate::store::{BACKLOG_FULL, Kv};
 
 /// From this backlog of the store on, replicas that catch up wait. The rest is left to the node's other groups, whose creates would be
@@ -33,6 +35,8 @@ pub(super) struct Applier {
     thread: Arc<dyn Blocking>,
     kv: Arc<dyn Kv>,
     failure: Failure,
+    clock: Arc<dyn Clock>,
+    metrics: Arc<Metrics>,
     queue: Mutex<Queue>,
 }
 
@@ -45,11 +49,19 @@ struct Queue {
 }
 
 impl Applier {
-    pub fn new(thread: Arc<dyn Blocking>, kv: Arc<dyn Kv>, failure: Failure) -> Self {
+    pub fn new(
+        thread: Arc<dyn Blocking>,
+        kv: Arc<dyn Kv>,
+        failure: Failure,
+        clock: Arc<dyn Clock>,
+        metrics: Arc<Metrics>,
+    ) -> Self {
         Self {
             thread,
             kv,
             failure,
+            clock,
+            metrics,
             queue: Mutex::default(),
         }
     }
@@ -113,7 +125,11 @@ impl Applier {
         let (mut answers, mut unfinished) = (Vec::new(), Vec::new());
         for (group, machine) in machines {
             let target = machine.target();
-            match machine.apply() {
+            let began = self.clock.monotonic();
+            let applied = machine.apply();
+            let took = self.clock.monotonic().saturating_sub(began);
+            self.metrics.apply.observe(took);
+            match applied {
                 Ok(more) => answers.extend(more),
                 Err(error) => self.failure.report(error.to_string()),
             }

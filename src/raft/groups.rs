@@ -69,6 +69,8 @@ impl Groups {
                 parts.applying.clone(),
                 parts.kv.clone(),
                 parts.failure.clone(),
+                parts.clock.clone(),
+                parts.metrics.clone(),
             )),
             parts: Arc::new(parts),
             wake: Arc::default(),

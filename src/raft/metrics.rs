@@ -1,6 +1,6 @@
 //! The metrics of the Raft groups of a node.
 
-use crate::metrics::buckets::{API_SECONDS, BATCH_COUNTS, LATENESS_SECONDS};
+use crate::metrics::buckets::{API_SECONDS, BATCH_COUNTS, LATENESS_SECONDS, WORK_SECONDS};
 use crate::metrics::{Counter, Histogram, Histograms, declare};
 
 declare! {
@@ -8,6 +8,8 @@ declare! {
     pub struct Metrics {
         /// Operations in one log entry.
         proposal_ops: Histogram = "proposal_batch_ops", BATCH_COUNTS;
+        /// Time to apply one batch of entries to the state.
+        apply: Histogram = "apply_seconds", WORK_SECONDS;
         /// Snapshots of groups that another node has installed.
         snapshots_sent: Counter = "snapshots_sent";
         /// Bytes of snapshots sent to other nodes.

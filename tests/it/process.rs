@@ -217,7 +217,6 @@ async fn files_are_private_with_any_umask() {
     let peer = format!("--peer-listen={}", free_port());
     let launch = place.node().listen(address).before("umask 0").argument(&peer);
     let mut node = launch.spawn();
-    // A node with a secret waits until its cluster is founded.
     let mut client = Client::new(address);
     found(&mut client).await;
     node.ready().await.expect("it serves");

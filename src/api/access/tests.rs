@@ -126,9 +126,25 @@ fn where_no_token_is_needed_a_wrong_one_is_still_refused() {
         Ok(("anybody".to_owned(), Scope::Admin))
     );
     assert_eq!(
-        identify(&access, Some("Bearer x"), "/v1/tasks"),
+        identify(&access, Some("Bearer xcron_x"), "/v1/tasks"),
         Err("Unknown".to_owned())
     );
+}
+
+#[test]
+fn the_token_of_another_service_is_ignored_where_none_is_needed() {
+    let anybody = |scope| Ok(("anybody".to_owned(), scope));
+    for (is_open, path, wanted) in [
+        (true, "/v1/tasks", anybody(Scope::Admin)),
+        (false, "/xcron/createTask", anybody(Scope::Write)),
+        (false, "/v1/tasks", Err("Unknown".to_owned())),
+    ] {
+        assert_eq!(
+            identify(&access(is_open, true), Some("Bearer abc"), path),
+            wanted,
+            "{path}"
+        );
+    }
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::api::access::{Identified, admit};
 use crate::api::audit::Note;
 use crate::api::context::Context;
 use crate::api::error::{ApiError, Kind};
-use crate::api::reference::Call;
+use crate::api::reference::{Call, ignored};
 use crate::api::{ApiState, envelope, problem};
 use crate::core::access::Scope;
 
@@ -152,13 +152,18 @@ fn path(declared: &'static str) -> &'static str {
     declared.find("}:").map_or(declared, |end| &declared[..=end])
 }
 
-/// Refuses a parameter that the call does not have. A write that ignored `dry_run` would do more than the client wants.
+/// Refuses a parameter that the call does not have. A write that ignored `dry_run` would do more than the client wants. Some reads
+/// only name it in a header.
 async fn known_parameters(call: &'static Call, request: Request, next: Next) -> Response {
-    let query = request.uri().query().unwrap_or_default().as_bytes();
-    let mut names = ::url::form_urlencoded::parse(query).map(|(name, _)| name);
-    let unknown = names.find(|name| call.query().all(|field| field.name != name));
-    match unknown.filter(|_| call.has_problems()).map(|name| call.lacks(&name)) {
-        Some(message) => problem::of(&ApiError::new(Kind::Malformed, message)),
-        None => next.run(request).await,
+    let query = request.uri().query().filter(|_| call.has_problems());
+    let names = ::url::form_urlencoded::parse(query.unwrap_or_default().as_bytes()).map(|(name, _)| name.into_owned());
+    let unknown: Vec<String> = names
+        .filter(|name| call.query().all(|field| field.name != name))
+        .collect();
+    if let Some(name) = unknown.first().filter(|_| !ignored::LENIENT_CALLS.contains(&call.id)) {
+        return problem::of(&ApiError::new(Kind::Malformed, call.lacks(name)));
     }
+    let mut response = next.run(request).await;
+    ignored::name_in(&mut response, ignored::PARAMETERS, &unknown);
+    response
 }

@@ -16,6 +16,9 @@ use crate::api::server::slots::Slot;
 /// A body of which nothing has come for so long has stalled: its connection may be closed for a new one.
 const BODY_STALL: Duration = Duration::from_secs(1);
 
+/// Most bytes of one read. hyper doubles its buffer whenever a read fills it: below 16 KiB, only a large head makes it grow further.
+const READ_BYTES_MAX: usize = (16 << 10) - 1;
+
 /// The longest waits for the client.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
@@ -125,7 +128,7 @@ impl<Io: AsyncRead + Unpin> AsyncRead for Stalling<Io> {
             self.read_deadline = None;
         }
         let before = into.filled().len();
-        match Pin::new(&mut self.io).poll_read(cx, into) {
+        match read_part(Pin::new(&mut self.io), cx, into) {
             Poll::Pending => self.read_bound(cx),
             Poll::Ready(read) => {
                 self.body_deadline = None;
@@ -139,6 +142,18 @@ impl<Io: AsyncRead + Unpin> AsyncRead for Stalling<Io> {
             }
         }
     }
+}
+
+/// Reads at most [`READ_BYTES_MAX`] bytes.
+fn read_part(io: Pin<&mut impl AsyncRead>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    if into.remaining() <= READ_BYTES_MAX {
+        return io.poll_read(cx, into);
+    }
+    let mut part = ReadBuf::new(into.initialize_unfilled_to(READ_BYTES_MAX));
+    ready!(io.poll_read(cx, &mut part))?;
+    let read = part.filled().len();
+    into.advance(read);
+    Poll::Ready(Ok(()))
 }
 
 impl<Io: AsyncWrite + Unpin> AsyncWrite for Stalling<Io> {

@@ -420,3 +420,20 @@ async fn unknown_fields_are_listed_in_a_header() {
     });
     assert_eq!(header(all.to_string()).await, (0, None));
 }
+
+#[tokio::test]
+async fn an_option_without_a_valid_value_is_ignored_and_named_while_the_others_hold() {
+    for path in crate::core::form::read::OPTIONS
+        .into_iter()
+        .filter(|path| *path != "name")
+    {
+        let tasks = FakeTasks::default();
+        let seen = tasks.seen.clone();
+        let pointer = format!("/{}", path.replace('.', "/"));
+        let body = good_but(&[(&pointer, json!(3)), ("/name", json!("kept"))]);
+        let answer = post(&app_with(tasks).0, "createTask", body).await;
+        assert_eq!(answer.code(), 0, "{path}: {}", answer.text);
+        assert_eq!(answer.headers["xcron-ignored-fields"], path);
+        assert_eq!(seen.definition().name, "kept", "{path}");
+    }
+}

@@ -95,6 +95,10 @@ async fn names_are_checked_and_misspelt_parameters_are_refused() {
             (Method::POST, "/v1/tasks/a/run"),
         ] {
             let answer = call(&app, method.clone(), &format!("{path}?{query}"), "").await;
+            if (&method, path, query) == (&Method::GET, "/v1/tasks/a", "namespce=a") {
+                assert_eq!(answer.headers["xcron-ignored-parameters"], "namespce");
+                continue;
+            }
             assert_eq!(
                 answer.status,
                 StatusCode::BAD_REQUEST,

@@ -212,16 +212,22 @@ async fn every_example_works() {
 
 /// `send` compares each answer with the document.
 #[tokio::test]
-async fn the_refusal_of_an_unknown_parameter_is_described_for_every_call() {
+async fn an_unknown_parameter_is_refused_as_described_or_named_in_a_header() {
     let unknown = Parameter::query("unknown", FieldKind::Boolean, "", "true");
     let (app, _readiness) = app_with(has(clearing()));
     for call in routes().calls.into_iter().filter(|call| call.has_problems()) {
-        assert_eq!(
-            send(&app, example(call, &[&unknown], "")).await.status,
-            400,
-            "{}",
-            call.id
-        );
+        let answer = send(&app, example(call, &[&unknown], "")).await;
+        let named = answer
+            .headers
+            .get("xcron-ignored-parameters")
+            .map(|names| names.to_str().expect("text"));
+        let is_lenient = ["getTask", "cluster"].contains(&call.id);
+        let wanted = if is_lenient {
+            (200, Some("unknown"))
+        } else {
+            (400, None)
+        };
+        assert_eq!((answer.status.as_u16(), named), wanted, "{}", call.id);
     }
 }
 

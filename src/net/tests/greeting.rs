@@ -48,6 +48,20 @@ async fn a_waiting_node_answers_handshakes_and_learns_of_callers() {
     assert!(two.ask(&net, address(9)).await.is_err(), "no node listens there");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_waiting_node_notices_a_caller_with_another_secret() {
+    let (net, waiting) = (MemoryNet::default(), greeting(1));
+    let _greeter = Greeter::start(net.listen(address(1)), waiting.clone());
+    greeting(2).ask(&net, address(1)).await.expect("it answers");
+    assert_eq!(waiting.stranger(), None);
+    let member = Node {
+        secret: "the secret of an older cluster".into(),
+        ..Node::new(&net, 3)
+    };
+    assert!(member.start().call(1, "who").await.is_err());
+    assert!(waiting.stranger().is_some());
+}
+
 async fn initiate_as(net: &MemoryNet, own: Hello) -> Option<HelloRefusal> {
     let mut stream = net.connect(address(own.to)).expect("a node listens there");
     let session = initiate(&mut stream, &own, &credentials(own.node, &secret(SECRET))).await;

@@ -132,6 +132,8 @@ HELP xcron_log_latest_sync_us Time of the latest sync of the log, in microsecond
 TYPE xcron_log_latest_sync_us gauge
 HELP xcron_proposal_batch_ops Operations in one log entry.
 TYPE xcron_proposal_batch_ops histogram
+HELP xcron_apply_seconds Time to apply one batch of entries to the state.
+TYPE xcron_apply_seconds histogram
 HELP xcron_snapshots_sent Snapshots of groups that another node has installed.
 TYPE xcron_snapshots_sent counter
 HELP xcron_snapshot_sent_bytes Bytes of snapshots sent to other nodes.

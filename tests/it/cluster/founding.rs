@@ -1,5 +1,6 @@
-//! A cluster is founded once, by an operator, and never next to an existing one.
+//! A cluster is founded once, by an operator or by a first node, and never next to an existing one.
 
+use std::net::SocketAddr;
 use std::process::Command;
 
 use bytes::Bytes;
@@ -7,9 +8,11 @@ use hyper::{Method, StatusCode};
 use serde_json::Value;
 
 use super::{FAR_SECS, NODES};
-use crate::harness::client::{CallResult, Reply, one_shot};
-use crate::harness::cluster::Cluster;
+use crate::harness::client::{CallResult, Client, Reply, one_shot};
+use crate::harness::cluster::{Cluster, free_address};
+use crate::harness::command::ends;
 use crate::harness::eventually;
+use crate::harness::node::{Launch, Node, Place};
 
 async fn get(cluster: &Cluster, index: usize, path: &str) -> Option<Reply> {
     cluster
@@ -141,4 +144,105 @@ async fn a_founder_that_lost_its_disk_joins_the_existing_cluster() {
     let task = one_shot("after", FAR_SECS, "http://127.0.0.1:9/", "{}");
     cluster.client(0).create(task).await.done();
     assert_eq!(cluster.client(1).query("after").await.done()["task_id"], "after");
+}
+
+/// A node with a peer port, and no setting that refers to other nodes.
+fn with_peer_port(place: &Place, api: SocketAddr, peer: SocketAddr) -> Launch {
+    let launch = place.node().listen(api).set("groups", 4);
+    launch.set_text("peer_listen", &peer.to_string())
+}
+
+/// Starts a first node, and one that joins it as soon as there is a secret to read.
+async fn first_and_second(places: &[Place; 2], api: SocketAddr, peer: SocketAddr) -> [Node; 2] {
+    let mut first = with_peer_port(&places[0], api, peer).spawn();
+    // The node listens after it has written the secret.
+    says(api, "first node listens").await;
+    let secret = places[0].data().join("secret");
+    let second = with_peer_port(&places[1], free_address(), free_address())
+        .set_text("join", &peer.to_string())
+        .set_text("secret_file", secret.to_str().expect("text"));
+    let second = second.start().await;
+    first.ready().await.expect("it serves");
+    [first, second]
+}
+
+/// Waits until `/readyz` has this text.
+async fn says(api: SocketAddr, text: &str) {
+    eventually(text, async || {
+        let reply = Client::new(api).request(Method::GET, "/readyz", "").await.ok()?;
+        assert_ne!(reply.status, StatusCode::OK, "it has founded a cluster");
+        reply.text().contains(text).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_node_founds_a_cluster_by_itself_and_init_succeeds_on_it() {
+    let places = [Place::new(), Place::new()];
+    let [first, second] = first_and_second(&places, free_address(), free_address()).await;
+    let task = one_shot("t", FAR_SECS, "http://127.0.0.1:9/", "{}");
+    first.client().create(task).await.done();
+    second.client().query("t").await.done();
+    ends(
+        &format!("cluster init --no-wait --api {}", first.address()),
+        0,
+        "is founded",
+    );
+    let again = second.client().request(Method::POST, "/v1/cluster/init", "").await;
+    assert_eq!(problem(&again.expect("it answers")), "already_member");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_first_node_that_lost_its_disk_founds_nothing_by_itself_and_reports_a_second_cluster() {
+    let (api, peer) = (free_address(), free_address());
+    let places = [Place::new(), Place::new()];
+    let [first, _second] = first_and_second(&places, api, peer).await;
+    first.kill();
+    let empty = Place::new();
+    let mut wiped = with_peer_port(&empty, api, peer).spawn();
+    says(api, "has lost its disk").await;
+    ends(&format!("cluster init --no-wait --api {api}"), 0, "is founded");
+    wiped.ready().await.expect("it serves");
+    eventually("the first cluster is a problem of the second", async || {
+        let status = wiped.client().request(Method::GET, "/v1/cluster", "").await.ok()?;
+        let log = wiped.stderr();
+        let is_logged = log
+            .lines()
+            .any(|line| line.contains("ERROR") && line.contains("another cluster"));
+        (is_logged && status.text().contains("another cluster")).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_a_given_secret_or_with_found_never_waits() {
+    let places = [Place::new(), Place::new(), Place::new()];
+    let apis = [free_address(), free_address(), free_address()];
+    std::fs::create_dir(places[0].data()).expect("a directory");
+    std::fs::write(places[0].data().join("secret"), "the secret of some cluster").expect("written");
+    let launches = [
+        with_peer_port(&places[0], apis[0], free_address()),
+        with_peer_port(&places[1], apis[1], free_address()).set_text("found", "never"),
+        places[2].node().listen(apis[2]).set_text("found", "never"),
+    ];
+    let _nodes = launches.map(|launch| launch.spawn());
+    for api in apis {
+        says(api, "no node of --join").await;
+    }
+}
+
+#[test]
+fn the_cluster_script_founds_a_new_cluster_after_its_only_node_was_wiped() {
+    let place = Place::new();
+    // Between the ports of the other tests and those that the system gives out.
+    let port = (30_100 + std::process::id() % 2_000).to_string();
+    let script = |line: &str| {
+        let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/cluster.sh"));
+        command.env("XCRON", env!("CARGO_BIN_EXE_xcron"));
+        command.arg("--dir").arg(place.data()).args(["--base-port", &port]);
+        let output = command.args(line.split(' ')).output().expect("the script can be run");
+        (!output.status.success()).then(|| format!("{line}: {}", String::from_utf8_lossy(&output.stderr)))
+    };
+    let failed = ["up 1 -- --groups 4", "wipe 1", "start 1"].into_iter().find_map(script);
+    assert_eq!((script("down"), failed), (None, None));
 }

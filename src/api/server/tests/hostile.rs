@@ -78,7 +78,7 @@ async fn malformed_http_closes_only_its_own_connection() {
     let server = start(LIMITS, FakeTasks::default()).await;
     let many = format!("GET /healthz HTTP/1.1\r\n{}\r\n", "x: y\r\n".repeat(10_000));
     let long = format!("GET /healthz HTTP/1.1\r\nx: {}\r\n\r\n", "y".repeat(1 << 20));
-    let fits = format!("GET /healthz HTTP/1.0\r\nx: {}\r\n\r\n", "y".repeat(15 << 10));
+    let fits = format!("GET /healthz HTTP/1.0\r\nx: {}\r\n\r\n", "y".repeat(63 << 10));
     let path = format!("GET /{} HTTP/1.1\r\nhost: x\r\n\r\n", "y".repeat(1 << 20));
     for (bytes, status) in [
         ("\0\0\0\0\r\n\r\n", "400"),
