@@ -1,5 +1,7 @@
 //! The calls of `/v1` that work with the fires of tasks, on three nodes: each call goes to another node than the one before.
 
+mod releases;
+
 use std::cell::Cell;
 use std::net::SocketAddr;
 use std::time::Duration;
