@@ -19,6 +19,7 @@ use crate::net::{CallError, Service};
 use crate::peer::{BoxFuture, Call};
 use crate::raft::Groups;
 use crate::router::refusal::Refusal;
+use crate::router::replica::OLDER_RELEASE;
 use crate::router::wire::{self, GroupCall, GroupReply};
 use crate::router::{
     BackupCursor, BackupPage, CallResult, Consistency, Cursor, DueCursor, Failed, Failures, Fires, LeaderHints,
@@ -73,6 +74,10 @@ impl Router {
     /// Sends the call to the leader until there is an answer or the time is over. If the result of one try is unknown, it is
     /// repeated: a write is done once, however often it is sent.
     pub(super) async fn search(&self, group: GroupId, call: &GroupCall) -> CallResult<GroupReply> {
+        // A leader of an older release would take such an edit for damaged bytes.
+        if matches!(call, GroupCall::Edit(edit) if edit.needs() > self.0.hints.release()) {
+            return Err(unavailable(OLDER_RELEASE));
+        }
         let end = self.0.clock.monotonic() + SEARCH;
         let (mut is_unknown, mut trail) = (false, Trail::default());
         let mut why = "no node leads the task's group at the moment".to_owned();

@@ -382,3 +382,18 @@ async fn every_node_learns_what_one_has_changed_in_the_directory() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_edit_is_not_sent_to_a_leader_that_may_be_unable_to_read_it() {
+    let cluster = Cluster::start(2, 1).await;
+    let (router, hints) = router(&cluster, 2);
+    (*hints.0.lock(), *hints.1.lock()) = (Some(1), crate::core::release::FIRST);
+    // Only the accepting node can give the reason.
+    cluster.net.only(|_, _, _| false);
+    let call = wire::GroupCall::Edit(Edit::RemoveNode(9));
+    let refused = router.search(GroupId::DIRECTORY, &call).await;
+    assert!(
+        matches!(&refused, Err(Failed::NotDone(NotDone::Unavailable(why))) if why.contains("older release")),
+        "{refused:?}"
+    );
+}
