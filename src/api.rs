@@ -54,6 +54,7 @@ mod server;
 mod tls;
 mod tokens;
 mod v1;
+mod verify;
 mod waiting;
 
 pub use access::{Access, AccessRules};
@@ -137,6 +138,7 @@ fn routes() -> Routes {
         .merge(backup::routes())
         .on(&cluster::STATUS, cluster::status)
         .on(&cluster::ACTIVITY, cluster::activity)
+        .on(&verify::VERIFY, verify::verify)
         .on(&waiting::INIT, cluster::init)
         .on(&cluster::REPLICAS, cluster::replicas)
         .on(&cluster::DRAIN, cluster::drain)

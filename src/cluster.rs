@@ -16,6 +16,7 @@ mod observe;
 mod publish;
 mod relay;
 pub mod status;
+pub mod verify;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -153,6 +154,9 @@ pub trait ClusterCalls: Send + Sync + 'static {
     /// State and activity of the cluster, about a second old at most. All who ask in that time share the work.
     fn observe(&self) -> BoxFuture<'_, Arc<Observation>>;
 
+    /// Has every group verified once for this `run`, and returns the results so far.
+    fn verify(&self, run: u64) -> BoxFuture<'_, verify::Verification>;
+
     /// Accepts this node's wall clock after a jump. Returns how far it had moved, in milliseconds; `None` if no jump is held.
     fn accept_clock(&self) -> Option<i64>;
 
@@ -177,6 +181,18 @@ impl ClusterCalls for Cluster {
 
     fn observe(&self) -> BoxFuture<'_, Arc<Observation>> {
         Box::pin(self.observation())
+    }
+
+    fn verify(&self, run: u64) -> BoxFuture<'_, verify::Verification> {
+        Box::pin(async move {
+            let others = self.ask_all(Request::Verify { run }).await.into_iter();
+            let others = others.filter_map(|(_, answer)| match answer {
+                Answer::Verified(results, pending) => Some((results, pending)),
+                _ => None,
+            });
+            let nodes = others.chain([self.0.groups.verify_on_demand(run)]);
+            verify::Verification::of(run, self.0.groups.count(), nodes.collect())
+        })
     }
 
     fn accept_clock(&self) -> Option<i64> {
@@ -223,8 +239,20 @@ impl Cluster {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Asks every live node for its report, and combines the reports.
     async fn status(&self) -> ClusterStatus {
+        let (mut status, others) = futures_util::future::join(self.reports(), self.ask_all(Request::Faults)).await;
+        let others = others.into_iter().filter_map(|(node, answer)| match answer {
+            Answer::Faults(faults) => Some((node, faults)),
+            _ => None,
+        });
+        let nodes: BTreeMap<_, _> = others.chain([(self.0.node, self.0.groups.faults())]).collect();
+        let faults = nodes.iter().flat_map(|(node, faults)| verify::problems(*node, faults));
+        status.problems.splice(0..0, faults);
+        status
+    }
+
+    /// Asks every live node for its report, and combines the reports.
+    async fn reports(&self) -> ClusterStatus {
         let parts = &self.0;
         let view = parts.view.borrow().clone();
         let answers = self.ask_all(Request::Report).await;
@@ -327,6 +355,11 @@ impl Cluster {
             }
             Ok(Request::Activity) => status::encode(&Answer::Activity(self.own_activity().await)),
             Ok(Request::Relay(call)) => status::encode(&Answer::Relayed(self.0.routes.pass_on(call).await)),
+            Ok(Request::Faults) => status::encode(&Answer::Faults(self.0.groups.faults())),
+            Ok(Request::Verify { run }) => {
+                let (results, pending) = self.0.groups.verify_on_demand(run);
+                status::encode(&Answer::Verified(results, pending))
+            }
             // The asking node cannot decode an empty answer, and reports an error.
             Err(_) => Bytes::new(),
         }

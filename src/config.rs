@@ -174,6 +174,8 @@ settings! {
     pub struct Store in "store." {
         /// Memory for blocks of the state that were read from disk; new rows take up to three times this, 192 MiB at most
         cache_bytes: u64 = 64 << 20, "BYTES", in 1 << 20..=1 << 40;
+        /// How often the replicas of each group are checked and compared, plus the time that this takes at 2 % of a core
+        verify_interval_secs: u64 = 3_600, "SECS", in 1..=30 * 86_400;
     }
 }
 

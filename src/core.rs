@@ -31,4 +31,5 @@ pub mod schedule;
 pub mod stored;
 pub mod target;
 pub mod task;
+pub mod verify;
 pub mod walk;

@@ -8,9 +8,13 @@
 //! - `sending.rs` sends old entries and snapshots, `install.rs` installs snapshots.
 //! - `leading.rs` claims a leadership, `outlast.rs` handles voters that will stop soon.
 //! - `removal.rs` removes a replica, `promise.rs` keeps the votes that it gave.
+//! - `verifier.rs` has groups verified, `verify.rs` compares the replicas of one, `checking.rs` checks one replica.
 //! - `recover.rs` restores a cluster whose majority is lost permanently.
 mod applier;
 mod changes;
+mod checking;
+mod checks;
+mod demand;
 mod departing;
 mod engine;
 mod error;
@@ -42,6 +46,8 @@ mod serve;
 mod shorten;
 mod slots;
 mod transfer;
+mod verifier;
+mod verify;
 mod wake;
 pub mod wire;
 

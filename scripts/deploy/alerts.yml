@@ -168,6 +168,13 @@ groups:
         annotations:
           summary: No backup was completed in the last 26 hours
           runbook_url: doc/runbooks/backup-old.md
+      - alert: XcronReplicaDamaged
+        expr: xcron_replicas_damaged > 0 or increase(xcron_replica_faults_total[1h]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: A replica on {{ $labels.instance }} has failed verification
+          runbook_url: doc/runbooks/replica-damaged.md
       - alert: XcronVersionsDiffer
         expr: count by (job) (count by (job, version) (xcron_build_info)) > 1
         for: 1h

@@ -298,6 +298,13 @@ impl ClusterCalls for FakeCluster {
         Box::pin(async { Arc::new(Observer::default().observe(NOW_MS, self.status().await, [].into())) })
     }
 
+    fn verify(&self, run: u64) -> BoxFuture<'_, crate::cluster::verify::Verification> {
+        Box::pin(std::future::ready(crate::cluster::verify::Verification {
+            run: format!("{run:016x}"),
+            ..Default::default()
+        }))
+    }
+
     fn accept_clock(&self) -> Option<i64> {
         self.held_ms.lock().take()
     }

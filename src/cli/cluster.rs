@@ -4,6 +4,7 @@
 mod firing;
 mod init;
 mod remove;
+mod verify;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -45,6 +46,7 @@ Examples:
   xcron cluster init --api http://10.0.0.1:8000
   xcron cluster status
   xcron cluster status --api http://10.0.0.1:8000 --groups
+  xcron cluster verify
   xcron cluster drain 9f3a0c1d5e7b2a48 --wait
   xcron cluster remove 5c01d2e7 --wait
   xcron cluster replicas 5
@@ -64,6 +66,8 @@ enum Command {
         #[arg(long)]
         groups: bool,
     },
+    /// Check the data of every replica, compare the replicas, and repair damaged ones from the others
+    Verify,
     /// Ask a node to hand everything over to the others and to end
     Drain {
         /// The node's id, or as many of its first digits as tell it apart
@@ -107,6 +111,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
         match args.command {
             Command::Init { no_wait } => init::run(&api, !no_wait).await?,
             Command::Status { groups } => status(&api, show, groups).await?,
+            Command::Verify => verify::run(&api, show).await?,
             Command::Drain { node, wait } => drain(&api, show, &node, wait).await?,
             Command::Remove { node, wait } => {
                 let status = read(&api.look_up("/v1/cluster").await?)?;

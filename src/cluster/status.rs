@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::core::activity::NodeActivity;
 use crate::core::plan::{Plan, odd};
 use crate::core::stored::{self, RecordError};
+use crate::core::verify::{Condition, Verified};
 use crate::id::{GroupCount, GroupId, NodeHex, NodeId};
 use crate::membership::{ClusterView, Member};
 use crate::raft::Groups;
@@ -38,6 +39,10 @@ pub(super) enum Request {
     Activity,
     /// Pass this call on. Only for nodes of `release::SECOND` or later.
     Relay(RelayedCall),
+    /// Report your replicas that have failed verification.
+    Faults,
+    /// Verify the groups that you lead, once for this run, and report the results so far.
+    Verify { run: u64 },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +69,9 @@ pub(super) enum Answer {
     Settled,
     Activity(NodeActivity),
     Relayed(Relayed),
+    Faults(Vec<(GroupId, Condition)>),
+    /// With the number of results that are still to come.
+    Verified(Vec<Verified>, usize),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -53,6 +53,8 @@ impl Node {
         let space = watch_disk(&world, &failure, &mut watches);
         shorten_logs(&groups, space.clone(), &mut watches);
         watches.spawn(trim::trim_history(&groups, &space, &world.view, &failure));
+        let verify_interval = Duration::from_secs(config.store.verify_interval_secs);
+        watches.spawn(groups.clone().keep_verified(verify_interval));
         let replicas = replicas(&config, &world, &groups, space.clone(), &trusted_clock);
         let routes = Routes {
             direct: call,

@@ -15,6 +15,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use crate::id::{GroupId, NodeId};
 use crate::limits::PROPOSALS_PER_GROUP_MAX;
 use crate::raft::applier::{Applier, Priority};
+use crate::raft::demand::Demand;
 use crate::raft::departing::Departing;
 use crate::raft::error::ProposeError;
 use crate::raft::fires::Running;
@@ -47,6 +48,10 @@ pub(super) struct Shared {
     pub led_changed: Arc<Notify>,
     /// The nodes that will stop soon.
     pub departing: Departing,
+    /// The verifications that should not wait for their turn.
+    pub demand: Demand,
+    /// One for each pace: a check holds it for one step.
+    pub check_turns: [tokio::sync::Mutex<()>; 2],
 }
 
 pub(super) struct Inner {

@@ -11,9 +11,12 @@ use tokio::sync::{Mutex, Semaphore, mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::blocking::Blocking;
+use crate::core::verify::Condition;
 use crate::id::{GroupCount, GroupId, NodeId, TaskKey};
 use crate::log_limit::LogLimit;
 use crate::raft::applier::Applier;
+use crate::raft::checks::Checks;
+use crate::raft::demand::Demand;
 use crate::raft::departing::Departing;
 use crate::raft::error::StartError;
 use crate::raft::group::{Group, Shared};
@@ -41,6 +44,7 @@ pub(super) struct Inner {
     inbox: Arc<Inbox>,
     /// Snapshots that other nodes have asked this node to install.
     pub(super) installs: Installs,
+    pub(super) checks: Checks,
     pub(super) log_limit: LogLimit<&'static str>,
     engine: JoinHandle<()>,
 }
@@ -76,6 +80,8 @@ impl Groups {
             wake: Arc::default(),
             led_changed: Arc::default(),
             departing: Departing::default(),
+            demand: Demand::default(),
+            check_turns: Default::default(),
         });
         let groups = Self(Arc::new(Inner {
             engine: tokio::spawn(engine::run(shared.clone(), slots.clone())),
@@ -86,6 +92,7 @@ impl Groups {
             hosting: Arc::new(Semaphore::new(HOSTING_MAX)),
             hosted,
             installs: Installs::default(),
+            checks: Checks::default(),
             log_limit: LogLimit::default(),
         }));
         for id in count.with_directory() {
@@ -231,14 +238,29 @@ impl Groups {
         if founds_cluster && log.last.index == 0 {
             log.found(parts.node).await?;
         }
+        // Nobody could repair the only voter.
+        let damage = machine
+            .store
+            .damage()?
+            .filter(|_| !log.members.is_only_voter(parts.node));
         let ((term, led_term), (claims, leadership)) = (watch::channel(None), watch::channel(None));
-        let replica = Replica::new(
+        let mut replica = Replica::new(
             (shared.parts.clone(), shared.wake.clone()),
             machine.clone(),
             log,
             former_log_end,
             term,
         );
+        if let Some(cause) = damage {
+            tracing::error!(
+                group = id.0,
+                cause,
+                "a replica on this node is still damaged, and waits for a snapshot"
+            );
+            machine.close(&parts.blocking).await;
+            replica.set_condition(Condition::Damaged(cause));
+            replica.await_repair();
+        }
         let group = Group::new(shared.clone(), replica, machine, leadership);
         tokio::spawn(follow_leadership(
             Arc::downgrade(&group.0),

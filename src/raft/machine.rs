@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::blocking::Blocking;
 use crate::core::apply::{Batch, Changes, GroupState};
@@ -33,6 +33,8 @@ pub trait AppliedHook: Debug + Send + Sync + 'static {
 
 /// Proposals that were applied, with their replies.
 pub(super) type Answers = Vec<(Proposal, Vec<Reply>)>;
+
+type ViewSender = oneshot::Sender<(Snapshot, LogId)>;
 
 /// What the store holds.
 #[derive(Clone, Debug)]
@@ -71,6 +73,8 @@ pub(super) struct Machine {
     target: AtomicU64,
     /// The proposals in the entries that this node has made.
     waiting: Mutex<BTreeMap<LogId, Vec<Proposal>>>,
+    /// Gets a view of the data at the first blank entry after this index.
+    wanted_view: Mutex<Option<(u64, ViewSender)>>,
     /// Locked while the store and `current` may differ. That can be long, so the runtime never takes it.
     writing: Mutex<()>,
 }
@@ -85,6 +89,7 @@ impl Machine {
             hook,
             target: AtomicU64::new(0),
             waiting: Mutex::default(),
+            wanted_view: Mutex::default(),
             writing: Mutex::default(),
         })
     }
@@ -162,12 +167,18 @@ impl Machine {
         let (first, last) = (next.position.applied.index + 1, self.target());
         let entries = self.wal.read(group.0, first, last + 1, BATCH_BYTES_MAX);
         let (mut batch, mut answers) = (Batch::new(self.store.as_ref(), next.state), Vec::new());
+        let mut wants_view = None;
         for (index, bytes) in (first..).zip(entries.map_err(refused(group))?) {
             let EntryRecord { term, content } = EntryRecord::decode(&bytes).map_err(unreadable)?;
             next.position.applied = LogId { term, index };
             batch.log_index = index;
             match content {
-                Content::Blank => {}
+                Content::Blank => {
+                    wants_view = self.wanted_view.lock().take_if(|(after, _)| *after < index);
+                    if wants_view.is_some() {
+                        break;
+                    }
+                }
                 Content::Members(members) => (next.position.members_index, next.position.members) = (index, members),
                 Content::Operations(ops) => {
                     let ops = op::decode(ops).map_err(unreadable)?;
@@ -183,6 +194,9 @@ impl Machine {
         let (state, mut changes) = batch.finish();
         next.state = state;
         self.store.commit(&next.meta(), &mut changes)?;
+        if let Some((_, view)) = wants_view.filter(|(_, view)| !view.is_closed()) {
+            drop(view.send((Snapshot::take(&self.store, next.meta()), next.position.applied)));
+        }
         self.current.send_replace(next);
         self.hook.applied(self.store.group(), &state, &changes);
         Ok(answers)
@@ -217,7 +231,14 @@ impl Machine {
             .then(|| (Snapshot::take(&self.store, current.meta()), current.position.applied))
     }
 
-    /// The same for a backup.
+    /// The same at the first blank entry after the index `after`. It replaces an earlier request.
+    pub fn view_at_blank(&self, after: u64) -> oneshot::Receiver<(Snapshot, LogId)> {
+        let (sender, view) = oneshot::channel();
+        *self.wanted_view.lock() = Some((after, sender));
+        view
+    }
+
+    /// A view of the data for a backup. Blocks.
     pub fn backup_view(&self) -> Option<BackupView> {
         let _writing = lock_unless_stalled(&self.writing, self.store.kv().as_ref())?;
         let Current {

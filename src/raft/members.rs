@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::id::NodeId;
 
 /// Maximum number of missing entries of a replica that counts as caught up. It needs no snapshot and will have them soon.
-const CAUGHT_UP_ENTRIES: u64 = 64;
+pub(super) const CAUGHT_UP_ENTRIES: u64 = 64;
 
 /// One member of a group as its leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

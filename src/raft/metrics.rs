@@ -1,7 +1,7 @@
 //! The metrics of the Raft groups of a node.
 
 use crate::metrics::buckets::{API_SECONDS, BATCH_COUNTS, LATENESS_SECONDS, WORK_SECONDS};
-use crate::metrics::{Counter, Histogram, Histograms, declare};
+use crate::metrics::{Counter, Gauge, Histogram, Histograms, declare};
 
 declare! {
     /// The metrics of the groups of a node.
@@ -20,6 +20,16 @@ declare! {
         leaderships: Counter = "leaderships";
         /// Changes of voters that would have lowered a group's safety, and were refused.
         unsafe_changes: Counter = "unsafe_changes_refused";
+        /// Checks of the rows of a replica that this node has finished.
+        replica_checks: Counter = "replica_checks";
+        /// Times that a replica on this node was found damaged, or different from others.
+        replica_faults: Counter = "replica_faults";
+        /// Damaged replicas on this node that were replaced by a snapshot.
+        replica_repairs: Counter = "replica_repairs";
+        /// Replicas on this node that are damaged, or differ from others.
+        replicas_damaged: Gauge = "replicas_damaged";
+        /// Time for one step of the check of a replica.
+        check_step: Histogram = "replica_check_step_seconds", API_SECONDS;
         /// Time from the proposal of a client's write to its answer.
         proposal: Histogram = "proposal_duration_seconds", API_SECONDS;
         /// Time to send a snapshot and have it installed.

@@ -6,6 +6,7 @@
 //! - `receive.rs` takes the messages of other replicas, `turn.rs` hands out the work.
 //! - `election.rs` says when this replica votes and stands, `leader.rs` how long it leads and may act.
 //! - `catch_up.rs` is for followers that are behind, `membership.rs` changes the members.
+//! - `repair.rs` is for a replica whose rows are damaged.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use raft_rs::eraftpb::Message as RaftMessage;
 use raft_rs::{Raft, StateRole};
 use tokio::sync::watch;
 
+use crate::core::verify::Condition;
 use crate::id::{GroupId, NodeId};
 use crate::raft::error::{ProposeError, StartError};
 use crate::raft::library;
@@ -31,6 +33,7 @@ mod following;
 mod leader;
 mod membership;
 mod receive;
+mod repair;
 mod turn;
 
 pub(super) use turn::{CatchUp, CatchUpKind, Turn};
@@ -58,6 +61,9 @@ pub(super) struct Replica {
     following: following::Following,
     /// A snapshot is replacing the data. The log does not change meanwhile.
     is_installing: bool,
+    condition: Condition,
+    /// The rows are damaged, and are closed.
+    awaits_repair: bool,
 }
 
 impl Replica {
@@ -83,6 +89,8 @@ impl Replica {
             led_term: Some(led_term),
             queue: VecDeque::new(),
             is_installing: false,
+            condition: Condition::Intact,
+            awaits_repair: false,
         };
         replica.observe();
         replica.stand_if_alone();

@@ -32,6 +32,8 @@ const CALL_DEADLINE: Duration = Duration::from_secs(10);
 const CHUNK_TRIES: u32 = 3;
 /// Pause after a call has failed.
 const PAUSE: Duration = Duration::from_millis(500);
+/// Further pause if this replica's own rows are damaged.
+const DAMAGE_PAUSE: Duration = Duration::from_secs(60);
 /// After this many requests in a row without an answer or without progress, the snapshot is sent again.
 const REPORTS_WITHOUT_PROGRESS_MAX: u32 = 120;
 
@@ -129,6 +131,12 @@ impl Sender {
         loop {
             let (chunk, rest) = parts.blocking.run(move || (chunks.next_chunk(), chunks)).await;
             chunks = rest;
+            // The follower installs nothing without the last chunk.
+            if let Some(fault) = chunks.fault() {
+                self.group.0.shared.demand.add(self.group.id());
+                sleep(DAMAGE_PAUSE).await;
+                return Err(fault);
+            }
             let chunk = chunk.map_err(|error| error.to_string());
             match chunk.inspect_err(|error| parts.failure.report(error))? {
                 Some(chunk) => self.send_chunk(chunk).await?,

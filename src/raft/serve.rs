@@ -82,6 +82,16 @@ impl Groups {
                 taken.map(|()| RaftAnswer::Stored).map_err(|error| error.to_string())
             }
             RaftRequest::Install { term, last } => Ok(self.install(&group, Wanted { from, term, last }).await),
+            RaftRequest::Check { after, pace } => Ok(self.begin_check(&group, after, pace)),
+            RaftRequest::CheckResult { after } => self.check_result(id, after).await,
+            RaftRequest::Verdict(condition) => {
+                group.set_condition(condition);
+                Ok(RaftAnswer::Accepted)
+            }
+            RaftRequest::Repair => {
+                group.with(|replica| replica.repair(from));
+                Ok(RaftAnswer::Accepted)
+            }
         }
     }
 }

@@ -10,6 +10,7 @@ use super::{Groups, Standing, TransferMode};
 use crate::id::NodeId;
 
 mod catching_up;
+mod damaged;
 mod removed;
 
 const SHORT: Duration = Duration::from_millis(50);

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::core::stored::RecordError;
+use crate::core::verify::{Checked, Condition};
 use crate::id::GroupId;
 use crate::raft::records::{self, LogId};
 
@@ -99,6 +100,21 @@ pub enum RaftRequest {
     Install { term: u64, last: LogId },
     /// A node with a replica asks the leader whether it is no longer a member.
     ConfirmRemoval,
+    /// Check your rows at the first blank entry after `after`.
+    Check { after: LogId, pace: Pace },
+    /// Asks for the result of that check.
+    CheckResult { after: LogId },
+    /// What the checks of all replicas have shown of the receiver.
+    Verdict(Condition),
+    /// The rows of the sender are damaged: it asks the leader for a snapshot.
+    Repair,
+}
+
+/// How much of the machine a check may take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Pace {
+    Background,
+    OnDemand,
 }
 
 /// The answer to a [`RaftRequest`].
@@ -113,6 +129,13 @@ pub enum RaftAnswer {
     Installed,
     /// Whether the receiver leads the group, and the sender is no member according to the committed membership.
     RemovalConfirmed(bool),
+    /// The check is running, and this many steps of it are done.
+    Checking(u64),
+    Checked(Checked),
+    /// The receiver is not checked, because it waits for a repair for this cause.
+    Damaged(String),
+    /// The request is taken.
+    Accepted,
 }
 
 pub fn decode_bundle(bytes: &[u8]) -> Result<Bundle, RecordError> {
@@ -193,6 +216,31 @@ mod tests {
             (RaftRequest::Chunk(Bytes::from_static(&[8])), &[2, 9, 0, 1, 8][..]),
             (RaftRequest::Install { term: 7, last: ID }, &[2, 9, 1, 7, 4, 5]),
             (RaftRequest::ConfirmRemoval, &[2, 9, 2]),
+            (
+                RaftRequest::Check {
+                    after: ID,
+                    pace: Pace::Background,
+                },
+                &[2, 9, 3, 4, 5, 0],
+            ),
+            (
+                RaftRequest::Check {
+                    after: ID,
+                    pace: Pace::OnDemand,
+                },
+                &[2, 9, 3, 4, 5, 1],
+            ),
+            (RaftRequest::CheckResult { after: ID }, &[2, 9, 4, 4, 5]),
+            (RaftRequest::Verdict(Condition::Intact), &[2, 9, 5, 0]),
+            (
+                RaftRequest::Verdict(Condition::Damaged("x".into())),
+                &[2, 9, 5, 1, 1, b'x'],
+            ),
+            (
+                RaftRequest::Verdict(Condition::Disputed("x".into())),
+                &[2, 9, 5, 2, 1, b'x'],
+            ),
+            (RaftRequest::Repair, &[2, 9, 6]),
         ] {
             assert_eq!(encode_request(GroupId(9), &request), bytes);
             assert_eq!(decode_request(bytes), Ok((GroupId(9), request)));
@@ -203,6 +251,18 @@ mod tests {
             (RaftAnswer::Installing(6), &[2, 2, 6]),
             (RaftAnswer::Installed, &[2, 3]),
             (RaftAnswer::RemovalConfirmed(true), &[2, 4, 1]),
+            (RaftAnswer::Checking(6), &[2, 5, 6]),
+            (
+                RaftAnswer::Checked(Checked {
+                    index: 7,
+                    release: 2,
+                    digest: crate::core::verify::Digest { version: 1, sum: 9 },
+                    fault: Some("x".into()),
+                }),
+                &[2, 6, 7, 2, 1, 9, 1, 1, b'x'],
+            ),
+            (RaftAnswer::Damaged("x".into()), &[2, 7, 1, b'x']),
+            (RaftAnswer::Accepted, &[2, 8]),
         ] {
             assert_eq!(records::encode(&answer), bytes);
             assert_eq!(decode_answer(bytes), Ok(answer));

@@ -13,7 +13,7 @@ use crate::core::facet::{Facet, FoundBy, label};
 use crate::core::intent::{Condition, Intent};
 use crate::core::op::{AttemptResult, FireRef, Op, Reply, Settle, Skipped};
 use crate::core::reason::Reason;
-use crate::core::release::RELEASE;
+use crate::core::release::{FIRST, RELEASE};
 use crate::core::target::target_of;
 use crate::core::task::testing::{cron, once};
 use crate::core::task::{Definition, FireKey};
@@ -204,7 +204,7 @@ async fn three() -> (Cluster, NodeId, Router, Arc<Hints>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operation_that_a_node_cannot_read_is_not_proposed() {
     let (_cluster, _, router, hints) = three().await;
-    *hints.1.lock() = RELEASE - 1;
+    *hints.1.lock() = FIRST - 1;
     let refused = write(&router, 1, put("http://y/", Condition::None)).await;
     assert!(
         matches!(&refused, Err(Failed::NotDone(NotDone::Unavailable(why))) if why.contains("older release")),

@@ -67,7 +67,7 @@ pub async fn remove(
 }
 
 fn remove_facts(store: &GroupStore) -> Result<(), StoreError> {
-    let facts = [Fact::Applied, Fact::LowWater, Fact::Installing];
+    let facts = [Fact::Applied, Fact::LowWater, Fact::Installing, Fact::Damaged];
     let facts = facts
         .into_iter()
         .flat_map(|fact| Table::ALL.map(|table| (table, key::fact(fact, store.group()))));

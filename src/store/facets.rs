@@ -39,7 +39,7 @@ impl FacetCount {
         bytes
     }
 
-    fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let (is_common, tasks) = bytes.split_last()?;
         Some(Self {
             tasks: u64::from_be_bytes(tasks.try_into().ok()?),

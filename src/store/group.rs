@@ -300,12 +300,30 @@ impl GroupStore {
         self.mark.lock().rows = Rows::Closed;
     }
 
+    /// Stores that the rows are damaged, until a snapshot replaces them. Rows that are being removed need no mark.
+    pub fn mark_damaged(&self, cause: &str) -> Result<(), StoreError> {
+        let mark = self.mark.lock();
+        if mark.rows == Rows::Whole {
+            self.kv
+                .commit(vec![self.fact_write(Fact::Damaged, Some(cause.into()))])?;
+        }
+        Ok(())
+    }
+
+    /// Why the rows were marked as damaged, if they were.
+    pub fn damage(&self) -> Result<Option<String>, StoreError> {
+        let cause = self.kv.get(Table::State, &key::fact(Fact::Damaged, self.group))?;
+        Ok(cause.map(|cause| String::from_utf8_lossy(&cause).into_owned()))
+    }
+
     /// Starts to replace the rows. This is stored, so the next process knows it too. The mark is set to 0 and stays
     /// there. Uses one batch, under the lock of all writers.
     pub(super) fn begin_replacing(&self) -> Result<(), StoreError> {
         let mut mark = self.whole("a snapshot is installed")?;
-        self.kv
-            .commit(vec![self.low_water_write(0), self.installing_write(Some(Vec::new()))])?;
+        self.kv.commit(vec![
+            self.low_water_write(0),
+            self.fact_write(Fact::Installing, Some(Vec::new())),
+        ])?;
         *mark = Mark {
             at_ms: 0,
             rows: Rows::Replaced,
@@ -320,7 +338,8 @@ impl GroupStore {
     pub(super) fn end_replacing(&self, meta: &GroupMeta) -> Result<(), StoreError> {
         let mut mark = self.mark.lock();
         let mut writes = mark.commits.rows(self.group, meta, &[]);
-        writes.extend([self.low_water_write(0), self.installing_write(None)]);
+        writes.extend([self.low_water_write(0), self.fact_write(Fact::Installing, None)]);
+        writes.push(self.fact_write(Fact::Damaged, None));
         self.kv.commit(writes)?;
         mark.rows = Rows::Whole;
         Ok(())
@@ -338,10 +357,10 @@ impl GroupStore {
         }
     }
 
-    fn installing_write(&self, value: Option<Vec<u8>>) -> Write {
+    fn fact_write(&self, fact: Fact, value: Option<Vec<u8>>) -> Write {
         Write {
             table: Table::State,
-            key: key::fact(Fact::Installing, self.group).to_vec(),
+            key: key::fact(fact, self.group).to_vec(),
             value,
         }
     }

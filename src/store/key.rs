@@ -59,6 +59,8 @@ pub enum Fact {
     /// A replica of the group was removed or is being removed. The value has the promises of that replica. Stored in
     /// the state table.
     Departed = 4,
+    /// The group's rows are damaged, and wait for a snapshot. The value has the cause. Stored in the state table.
+    Damaged = 5,
 }
 
 /// Key of a task or a state.
@@ -172,6 +174,17 @@ pub fn facet_count(group: GroupId, facet: Facet) -> [u8; 12] {
     bytes[..2].copy_from_slice(&start[..2]);
     bytes[3..].copy_from_slice(&start[2..]);
     bytes
+}
+
+/// Whether a key of the table of facets is one of [`facet_count`].
+pub fn is_facet_count(bytes: &[u8]) -> bool {
+    bytes.get(2) == Some(&0)
+}
+
+/// Whether a key of the table of facets belongs to a target.
+pub fn is_of_target(bytes: &[u8]) -> bool {
+    let kind = bytes.get(2 + usize::from(is_facet_count(bytes)));
+    kind == Some(&facet_parts(Facet::Target(0)).0)
 }
 
 /// Decodes a key of a failed fire: its instant and its task. `None` if it has another length.

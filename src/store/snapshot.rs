@@ -11,6 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::core::stored;
+use crate::core::verify::Digest;
 use crate::id::{GroupCount, GroupId};
 use crate::store::commits::GroupMeta;
 use crate::store::error::StoreError;
@@ -19,6 +20,7 @@ use crate::store::installing::Installing;
 use crate::store::key::{self, Table};
 use crate::store::kv::{ReadKv, Row};
 use crate::store::spool::{PIECE_BYTES_MAX, Spools};
+use crate::store::verify::RowCheck;
 
 /// Number of rows that are read at a time.
 pub(super) const SCAN_ROWS: usize = 64;
@@ -142,22 +144,50 @@ impl Snapshot {
             from: Vec::new(),
             number: 0,
             is_done: false,
+            check: Box::new(RowCheck::new(self.group, self.meta.state)),
         }
     }
 }
 
-/// Divides a snapshot into chunks, one at a time.
+/// Divides a snapshot into chunks, one at a time, and checks its rows on the way.
 pub struct Chunks {
     snapshot: Snapshot,
     table: usize,
     from: Vec<u8>,
     number: u32,
     is_done: bool,
+    check: Box<RowCheck>,
 }
 
 impl Chunks {
     /// The next chunk; `None` after the last.
     pub fn next_chunk(&mut self) -> Result<Option<Bytes>, StoreError> {
+        Ok(self.read_chunk()?.map(|chunk| chunk.encode()))
+    }
+
+    /// Only checks the rows of the next chunk, and returns their bytes; `None` after the last.
+    pub fn skip_chunk(&mut self) -> Result<Option<u64>, StoreError> {
+        let bytes = |chunk: Chunk| {
+            chunk
+                .rows
+                .iter()
+                .map(|(key, value)| (key.len() + value.len()) as u64)
+                .sum()
+        };
+        Ok(self.read_chunk()?.map(bytes))
+    }
+
+    /// How the rows contradict each other. It is known as soon as the last chunk is returned.
+    pub fn fault(&self) -> Option<String> {
+        self.check.fault().filter(|_| self.is_done)
+    }
+
+    /// The digest of the rows so far.
+    pub fn digest(&self) -> Digest {
+        self.check.digest()
+    }
+
+    fn read_chunk(&mut self) -> Result<Option<Chunk>, StoreError> {
         let Source::View(view) = &self.snapshot.source else {
             return Ok(None);
         };
@@ -166,6 +196,9 @@ impl Chunks {
         }
         let (table, view) = (Table::ALL[self.table], view.clone());
         let rows = self.rows(view.as_ref(), table)?;
+        for (key, value) in &rows {
+            self.check.take(view.as_ref(), table, key, value)?;
+        }
         let is_table_done = rows.is_empty();
         let last_table = self.table + 1 == Table::ALL.len();
         self.is_done = is_table_done && last_table;
@@ -183,7 +216,7 @@ impl Chunks {
             self.from.clear();
         }
         self.number += 1;
-        Ok(Some(chunk.encode()))
+        Ok(Some(chunk))
     }
 
     /// The next rows, about [`CHUNK_BYTES`] in total.

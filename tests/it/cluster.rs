@@ -10,6 +10,7 @@ mod moves;
 mod non_members;
 mod restored_data;
 mod stops;
+mod verify;
 mod voters;
 
 use std::collections::BTreeSet;

@@ -238,6 +238,7 @@ pub const ONLY: &[Only] = &[
             "src/api/",
             "src/cluster/activity",
             "src/cluster/status",
+            "src/cluster/verify",
             "src/core/form/outcome",
         ],
     },

@@ -144,6 +144,16 @@ HELP xcron_leaderships Leaderships that this node has begun.
 TYPE xcron_leaderships counter
 HELP xcron_unsafe_changes_refused Changes of voters that would have lowered a group's safety, and were refused.
 TYPE xcron_unsafe_changes_refused counter
+HELP xcron_replica_checks Checks of the rows of a replica that this node has finished.
+TYPE xcron_replica_checks counter
+HELP xcron_replica_faults Times that a replica on this node was found damaged, or different from others.
+TYPE xcron_replica_faults counter
+HELP xcron_replica_repairs Damaged replicas on this node that were replaced by a snapshot.
+TYPE xcron_replica_repairs counter
+HELP xcron_replicas_damaged Replicas on this node that are damaged, or differ from others.
+TYPE xcron_replicas_damaged gauge
+HELP xcron_replica_check_step_seconds Time for one step of the check of a replica.
+TYPE xcron_replica_check_step_seconds histogram
 HELP xcron_proposal_duration_seconds Time from the proposal of a client's write to its answer.
 TYPE xcron_proposal_duration_seconds histogram
 HELP xcron_snapshot_duration_seconds Time to send a snapshot and have it installed.

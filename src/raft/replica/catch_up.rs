@@ -7,6 +7,7 @@ use raft_rs::ProgressState;
 use raft_rs::eraftpb::Entry;
 use tokio::sync::oneshot;
 
+use crate::core::verify::Condition;
 use crate::id::NodeId;
 use crate::raft::library;
 use crate::raft::records::LogId;
@@ -75,6 +76,7 @@ impl Replica {
                 continue;
             };
             let kind = match progress.state {
+                _ if follower.needs_repair => Some(CatchUpKind::Snapshot),
                 ProgressState::Probe => None,
                 ProgressState::Replicate => Some(CatchUpKind::Entries),
                 ProgressState::Snapshot => Some(CatchUpKind::Snapshot),
@@ -147,6 +149,10 @@ impl Replica {
             progress.pending_snapshot = last.map_or(progress.pending_snapshot, |last| last.index);
             progress.become_probe();
             self.raft.send_append(to);
+            if let Some(follower) = self.leader.as_mut().and_then(|leader| leader.followers.get_mut(&to)) {
+                // It asks again if it must.
+                (follower.needs_repair, follower.job) = (false, None);
+            }
             self.changed();
         }
     }
@@ -164,14 +170,27 @@ impl Replica {
         if self.is_stopped() || !self.follow(leader, term, self.now()) {
             return Err("this replica does not follow the sender of the snapshot");
         }
-        self.is_installing = !self.has(last);
+        if self.is_damaged() && (!self.awaits_repair || last.index < self.log().purged.index) {
+            return Err("this replica cannot be repaired by this snapshot");
+        }
+        self.is_installing = !self.has(last) || self.is_damaged();
         Ok(self.is_installing)
     }
 
     /// The store has the snapshot on its disk. The replica starts anew from it, as it would after a restart.
     pub fn end_install(&mut self) {
         self.is_installing = false;
-        if !self.is_stopped() {
+        self.condition = Condition::Intact;
+        if std::mem::take(&mut self.awaits_repair) {
+            self.parts.metrics.replica_repairs.inc();
+            tracing::info!(group = self.id.0, "the damaged replica is repaired");
+        }
+        let applied = self.machine.applied_index();
+        if applied <= self.raft.raft_log.committed {
+            // A repair: the log has the entries after the snapshot, and leaders have counted on them.
+            self.writes.scheduled = self.writes.scheduled.min(applied);
+            self.changed();
+        } else if !self.is_stopped() {
             self.write();
             let mut log = self.log().clone();
             log.reset(&self.machine.position());
@@ -195,7 +214,7 @@ impl Replica {
 
     /// Deletes the entries up to `index`, which the store has on its disk.
     pub fn purge(&mut self, index: u64) {
-        if !self.is_stopped() && !self.is_installing {
+        if !self.is_stopped() && !self.is_installing && !self.is_damaged() {
             self.raft.mut_store().purge(index);
         }
     }

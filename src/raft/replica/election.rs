@@ -90,7 +90,8 @@ impl Replica {
         let has_former_log = self.log().last >= self.former_log_end;
         // The library panics if a replica is elected with entries that are not on disk.
         let is_synced = log.persisted == log.last_index();
-        self.raft.promotable() && has_former_log && is_synced && !self.is_installing && !self.is_stopped()
+        let has_state = !self.is_installing && !self.is_damaged();
+        self.raft.promotable() && has_former_log && is_synced && has_state && !self.is_stopped()
     }
 
     /// The only voter need not wait for the lease of another leader, unless its log has a change that may be committed.

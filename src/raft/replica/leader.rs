@@ -45,6 +45,8 @@ pub(super) struct Follower {
     matched: u64,
     /// How many committed entries it had yet to apply. A new leader can do nothing before it has applied them.
     pub backlog: u64,
+    /// Its rows are damaged, so it gets a snapshot whatever its log has.
+    pub needs_repair: bool,
     pub job: Option<Running>,
 }
 

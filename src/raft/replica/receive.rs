@@ -8,6 +8,7 @@ use raft_rs::eraftpb::MessageType;
 use crate::core::stored::RecordError;
 use crate::id::NodeId;
 use crate::raft::library;
+use crate::raft::members::CAUGHT_UP_ENTRIES;
 use crate::raft::records::LogId;
 use crate::raft::replica::Replica;
 use crate::raft::replica::turn::COLLECTED_ENTRIES;
@@ -30,6 +31,8 @@ impl Replica {
                         .index
                         .saturating_sub(self.machine.applied_index() + COLLECTED_ENTRIES);
                     self.following.heard(now, backlog);
+                    // So no leader takes it for a successor, or counts it as a replica.
+                    let backlog = backlog.max(if self.is_damaged() { CAUGHT_UP_ENTRIES + 1 } else { 0 });
                     return Ok(Some(Message {
                         group,
                         term,

@@ -75,7 +75,7 @@ pub(super) struct Writes {
     /// A change of members was committed since the last turn.
     pub has_new_members: bool,
     /// The index up to which the applier was called, and the bytes and heartbeats since.
-    scheduled: u64,
+    pub scheduled: u64,
     collected_bytes: usize,
     collected_beats: u32,
 }

@@ -1,0 +1,186 @@
+//! What follows from the checks of a group's replicas: which are intact, which get their state anew, and which are only reported.
+//!
+//! `store/verify.rs` checks the rows of one replica, `raft/verify.rs` collects the results. See doc/decisions/043-verification.md.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::{GroupId, NodeId};
+
+/// A digest of all replicated rows of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Digest {
+    /// Digests of different versions are never compared.
+    pub version: u8,
+    pub sum: u64,
+}
+
+/// The result of one replica's check of its rows. Sent between nodes: frozen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checked {
+    /// The rows were those after this entry of the log.
+    pub index: u64,
+    /// The release that has applied the log.
+    pub release: u16,
+    pub digest: Digest,
+    /// How the rows contradict each other, if they do.
+    pub fault: Option<String>,
+}
+
+/// What is known of a replica's rows. Sent between nodes: append-only.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Condition {
+    #[default]
+    Intact,
+    /// It is out of service until it has the state of another replica.
+    Damaged(String),
+    /// Something is wrong, but no replica is known to be right. Nothing is changed.
+    Disputed(String),
+}
+
+/// The result of the verification of one group. Sent between nodes: frozen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verified {
+    pub group: GroupId,
+    /// Every member. `None`: it was not checked, or could not be compared.
+    pub replicas: BTreeMap<NodeId, Option<Condition>>,
+}
+
+/// The conditions of the replicas that were checked. A replica of which the checks prove nothing is left out.
+///
+/// A replica is only taken out of service beside an intact voter, so a group always keeps a replica that may lead.
+pub fn judge(checks: &BTreeMap<NodeId, Checked>, voters: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Condition> {
+    let consistent = || checks.iter().filter(|(_, check)| check.fault.is_none());
+    let voting = || consistent().filter(|(node, _)| voters.contains(node));
+    let is_of_majority = |check: &Checked| voting().filter(|(_, other)| *other == check).count() > voters.len() / 2;
+    let majority = voting().map(|(_, check)| check).find(|check| is_of_majority(check));
+    let condition = |check: &Checked| {
+        if let Some(fault) = &check.fault {
+            return Some(match voting().next() {
+                Some(_) => Condition::Damaged(fault.clone()),
+                None => Condition::Disputed(format!("{fault}, and no intact replica is known")),
+            });
+        }
+        let differs = |other: &Checked| is_comparable(check, other) && other.digest != check.digest;
+        match majority {
+            Some(majority) if differs(majority) && majority.release == check.release => {
+                Some(Condition::Damaged(format!(
+                    "its rows differ from those of the majority at log index {}",
+                    check.index
+                )))
+            }
+            Some(majority) if is_comparable(check, majority) && !differs(majority) => Some(Condition::Intact),
+            _ if consistent().any(|(_, other)| differs(other)) => Some(Condition::Disputed(format!(
+                "the replicas differ at log index {}, and no majority of its release decides",
+                check.index
+            ))),
+            // The replica that it has differed from may be the one that is missing now.
+            _ => (voters.iter())
+                .all(|voter| checks.get(voter).is_some_and(|other| is_comparable(check, other)))
+                .then_some(Condition::Intact),
+        }
+    };
+    let judged = checks
+        .iter()
+        .filter_map(|(node, check)| Some((*node, condition(check)?)));
+    judged.collect()
+}
+
+fn is_comparable(one: &Checked, other: &Checked) -> bool {
+    (one.index, one.digest.version) == (other.index, other.digest.version)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn check(sum: u64) -> Checked {
+        Checked {
+            index: 7,
+            release: 2,
+            digest: Digest { version: 1, sum },
+            fault: None,
+        }
+    }
+
+    fn failed() -> Checked {
+        Checked {
+            fault: Some("rows are missing".into()),
+            ..check(9)
+        }
+    }
+
+    /// One letter for each of the nodes 1, 2, ..., of which the first `voters` vote.
+    fn judged(voters: NodeId, checks: &[Checked]) -> String {
+        let checks: BTreeMap<_, _> = (1..).zip(checks.iter().cloned()).collect();
+        let conditions = judge(&checks, &(1..=voters).collect());
+        let letter = |node| match conditions.get(node) {
+            Some(Condition::Intact) => 'i',
+            Some(Condition::Damaged(_)) => 'D',
+            Some(Condition::Disputed(_)) => '?',
+            None => '-',
+        };
+        checks.keys().map(letter).collect()
+    }
+
+    #[test]
+    fn a_replica_that_differs_from_the_majority_is_damaged() {
+        assert_eq!(judged(3, &[check(1), check(1), check(1)]), "iii");
+        assert_eq!(judged(3, &[check(2), check(1), check(1)]), "Dii");
+    }
+
+    #[test]
+    fn a_replica_that_fails_its_own_check_is_damaged_beside_one_intact_voter() {
+        assert_eq!(judged(3, &[failed(), failed(), check(1)]), "DDi");
+    }
+
+    #[test]
+    fn without_an_intact_voter_nothing_is_changed() {
+        assert_eq!(judged(1, &[failed()]), "?");
+        assert_eq!(judged(3, &[failed(), failed(), failed()]), "???");
+    }
+
+    #[test]
+    fn without_a_majority_nothing_is_changed() {
+        assert_eq!(judged(3, &[check(1), check(2), check(3)]), "???");
+        assert_eq!(judged(3, &[check(1), check(2)]), "??");
+    }
+
+    #[test]
+    fn learners_make_no_majority() {
+        assert_eq!(judged(1, &[check(1), check(2), check(2)]), "iDD");
+    }
+
+    #[test]
+    fn a_majority_of_another_release_changes_nothing() {
+        let newer = Checked { release: 3, ..check(2) };
+        assert_eq!(judged(3, &[check(1), check(1), newer]), "ii?");
+    }
+
+    #[test]
+    fn other_positions_and_versions_are_not_compared() {
+        let later = Checked { index: 8, ..check(2) };
+        let mut newer = check(2);
+        newer.digest.version = 2;
+        assert_eq!(judged(3, &[check(1), check(1), later]), "ii-");
+        assert_eq!(judged(3, &[check(1), check(1), newer]), "ii-");
+    }
+
+    proptest! {
+        #[test]
+        fn a_voter_that_has_passed_stays_in_service_beside_a_damaged_replica(
+            voters in 1_u64..6,
+            drawn in prop::collection::vec((0_u64..3, 7_u64..9, 2_u16..4, any::<bool>()), 1..7),
+        ) {
+            let checks: Vec<_> = (drawn.into_iter())
+                .map(|(sum, index, release, fails)| Checked { index, release, ..if fails { failed() } else { check(sum) } })
+                .collect();
+            let letters = judged(voters, &checks);
+            let mut voting = (1..=voters).zip(letters.chars().zip(&checks));
+            prop_assert!(!letters.contains('D') || voting.any(|(_, (letter, check))| letter != 'D' && check.fault.is_none()));
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! A replica whose rows are damaged: it keeps its log and its vote, does not lead, and waits for a snapshot. Also the entry at which
+//! a leader has the replicas checked.
+
+use crate::core::verify::Condition;
+use crate::id::NodeId;
+use crate::raft::records::{Content, LogId};
+use crate::raft::replica::Replica;
+
+impl Replica {
+    pub fn condition(&self) -> &Condition {
+        &self.condition
+    }
+
+    pub(super) fn is_damaged(&self) -> bool {
+        matches!(self.condition, Condition::Damaged(_))
+    }
+
+    pub fn set_condition(&mut self, condition: Condition) {
+        self.condition = condition;
+        if self.is_damaged() && !self.is_stopped() && self.raft.state != raft_rs::StateRole::Follower {
+            self.step_down();
+        }
+    }
+
+    /// Nothing is applied to the damaged rows any more, so a snapshot may replace them.
+    pub fn await_repair(&mut self) {
+        self.awaits_repair = true;
+    }
+
+    /// The node that this replica should ask for a snapshot now.
+    pub fn repairer(&self) -> Option<NodeId> {
+        self.known_leader()
+            .filter(|_| self.awaits_repair && !self.is_installing)
+    }
+
+    /// A follower has asked this leader for a snapshot.
+    pub fn repair(&mut self, node: NodeId) {
+        if let Some(follower) = self.leader.as_mut().and_then(|leader| leader.followers.get_mut(&node)) {
+            follower.needs_repair = true;
+            self.wake.add(self.id);
+        }
+    }
+
+    /// The end of the log, if this replica may append to it.
+    pub fn verifies_after(&self) -> Option<LogId> {
+        self.acting_term().map(|_| self.log().last)
+    }
+
+    /// `None` if this replica may not append.
+    pub fn append_blank(&mut self) -> Option<()> {
+        self.acting_term()?;
+        self.append(Content::Blank);
+        self.changed();
+        Some(())
+    }
+}
