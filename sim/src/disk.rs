@@ -62,6 +62,18 @@ struct Inner {
     backup: Option<Backup>,
     /// The directory was restored from a backup, and the log had been written after the backup.
     is_older: bool,
+    /// Commits and syncs of the store wait, while the log works.
+    is_store_stalled: bool,
+    damage: Damage,
+}
+
+/// What has happened to the rows of a disk.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Damage {
+    /// A row was lost.
+    pub is_real: bool,
+    /// The node has marked a replica as damaged.
+    pub was_found: bool,
 }
 
 /// A backup of the directory.
@@ -126,6 +138,8 @@ impl Disk {
             log_writes: 0,
             backup: None,
             is_older: false,
+            is_store_stalled: false,
+            damage: Damage::default(),
         })))
     }
 

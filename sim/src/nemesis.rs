@@ -1,6 +1,7 @@
 //! Random faults. The seed selects the kinds of faults of a run, so that runs differ in more than the times.
 
 mod operations;
+pub mod store;
 
 use crate::dice::Dice;
 use crate::disk::Faults;

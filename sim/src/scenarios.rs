@@ -89,6 +89,8 @@ scenarios! {
     flow_limits_through_crashes(three): "a rate and a number of callbacks at a time are kept while every node crashes once";
     rate_through_a_failover(rate_through_a_failover::options): "a rate is neither exceeded nor missed while every node is killed once";
     leader_with_a_hung_disk(one_group): "a leader whose disk hangs lets another node lead";
+    store_stalls(three): "a node whose store stalls gives its leaderships away, and gets none back";
+    store_loses_rows(store_loses_rows::options): "a follower and a leader lose rows without an error, and are repaired";
     power_cuts_during_changes_of_members(five): "nodes lose their power just after a change of members was committed";
     tokens_on_a_node_that_is_cut_off(three): "a node that is cut off does not accept a revoked token for ever";
     creates_during_a_one_way_partition(three): "a leader that receives nothing takes creates, and the next leader commits them";

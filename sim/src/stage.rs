@@ -5,6 +5,7 @@
 mod bulk;
 mod client;
 mod look;
+mod verify;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -23,6 +23,8 @@ pub const SOMETIMES: &[&str] = &[
     "an update of unknown outcome was repeated",
     "an at-most-once fire of unknown outcome",
     "a snapshot was received",
+    "a store that stalled",
+    "a damaged replica was repaired",
     "a node that stopped after a disk error",
     "a power cut in the middle of a write",
     "a damaged log that was refused",

@@ -7,14 +7,18 @@ use std::fmt;
 use std::ops::Bound;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use xcron::id::GroupId;
+use xcron::store::BACKLOG_FULL;
 use xcron::store::KvError;
-use xcron::store::key::Table;
+use xcron::store::key::{self, Fact, Table};
 use xcron::store::kv::{Kv, ReadKv, Row, Write};
 
 use crate::dice::Dice;
-use crate::disk::Mount;
+use crate::disk::work::STALL_STEP_US;
+use crate::disk::{Damage, Disk, Mount};
 
 type Rows = BTreeMap<Vec<u8>, Bytes>;
 
@@ -50,6 +54,34 @@ impl Tables {
             apply(&mut self.durable, writes);
         }
         self.live = self.durable.clone();
+    }
+}
+
+impl Disk {
+    /// While this is set, commits and syncs of the store wait. Reads go on.
+    pub fn stall_store(&self, is_stalled: bool) {
+        self.0.lock().is_store_stalled = is_stalled;
+    }
+
+    /// Removes a row, also from what a power cut would leave. No error tells of it.
+    pub fn lose_row(&self, table: Table, key: &[u8]) {
+        let mut inner = self.0.lock();
+        let lost = vec![Write {
+            table,
+            key: key.to_vec(),
+            value: None,
+        }];
+        apply(&mut inner.tables.live, &lost);
+        apply(&mut inner.tables.durable, &lost);
+        for writes in &mut inner.tables.unsynced {
+            writes.retain(|write| (write.table, write.key.as_slice()) != (table, key));
+        }
+        inner.damage.is_real = true;
+    }
+
+    /// What has happened to the rows.
+    pub fn damage(&self) -> Damage {
+        self.0.lock().damage
     }
 }
 
@@ -120,6 +152,7 @@ impl ReadKv for SimKv {
 
 impl Kv for SimKv {
     fn commit(&self, writes: Vec<Write>) -> Result<(), KvError> {
+        self.mount.waits_for_store();
         let bytes = writes
             .iter()
             .map(|write| write.key.len() + write.value.as_ref().map_or(0, Vec::len));
@@ -136,6 +169,9 @@ impl Kv for SimKv {
             if inner.is_cut && inner.dice.chance(500) {
                 return Err(Mount::kv_error(&std::io::Error::other("the power was cut")));
             }
+            let damaged = key::fact(Fact::Damaged, GroupId(0));
+            inner.damage.was_found |=
+                (writes.iter()).any(|write| write.value.is_some() && write.key.starts_with(&damaged[..3]));
             apply(&mut inner.tables.live, &writes);
             inner.tables.unsynced.push(writes.clone());
             inner.tables.view()
@@ -152,6 +188,9 @@ impl Kv for SimKv {
             inner.tables.synced + inner.tables.unsynced.len()
         };
         Box::pin(async move {
+            while mount.disk.0.lock().is_store_stalled {
+                tokio::time::sleep(Duration::from_micros(STALL_STEP_US)).await;
+            }
             tokio::time::sleep(mount.sync_time()).await;
             let mut inner = mount.disk.0.lock();
             let operated = inner.operate(mount.run);
@@ -173,6 +212,14 @@ impl Kv for SimKv {
 
     fn check(&self) -> Result<(), KvError> {
         self.now().map(drop)
+    }
+
+    fn backlog(&self) -> usize {
+        if self.mount.disk.0.lock().is_store_stalled {
+            BACKLOG_FULL
+        } else {
+            0
+        }
     }
 
     fn view(&self) -> Arc<dyn ReadKv> {

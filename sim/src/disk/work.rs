@@ -20,6 +20,10 @@ const MEETS_PERMILLE: u64 = 300;
 const WAITS_PERMILLE: u64 = 20;
 /// Longest wait of the applier for the processor, in microseconds.
 const APPLIER_WAITS_US_MAX: u64 = 60_000;
+/// How often a stalled store looks whether it may go on, in microseconds.
+pub(super) const STALL_STEP_US: u64 = 50_000;
+/// Most such steps. While the runtime's thread waits, no time passes, so the stall would never end.
+const STALL_STEPS_MAX: u32 = 2_400;
 /// Bytes written per microsecond.
 const BYTES_PER_US: u64 = 300;
 
@@ -121,6 +125,13 @@ impl Mount {
             dice.within(10..60) + bytes / BYTES_PER_US + waits_us
         };
         self.takes(us);
+    }
+
+    /// Waits while the store is stalled. On the runtime's thread that breaks I28.
+    pub(super) fn waits_for_store(&self) {
+        for _ in (0..STALL_STEPS_MAX).take_while(|_| self.disk.0.lock().is_store_stalled) {
+            self.takes(STALL_STEP_US);
+        }
     }
 
     /// A sync.

@@ -2,7 +2,7 @@
 //!
 //! First there are faults under load (safety). Then all faults end, and the cluster must become stable and serve (liveness).
 
-use futures_util::future::join4;
+use futures_util::future::{join3, join4};
 
 use xcron::raft::LogSteps;
 
@@ -35,7 +35,7 @@ pub(super) fn options(seed: u64) -> Options {
     let drift = dice.pick(&[0, 0, 1_000, 20_000]);
     // A new leader may have to send a part of its log again. One entry at a time over slow links, that would take seconds.
     let message_entries_min = latency_us_max / STEP_US / 2;
-    Options {
+    let mut options = Options {
         groups: dice.pick(&[1, 2, 4, 4, 8]),
         replicas: dice.pick(&[3, 3, 3, 5]),
         link_conditions: LinkConditions {
@@ -58,7 +58,9 @@ pub(super) fn options(seed: u64) -> Options {
             message_entries: Dice::new(seed, "messages").pick(&[1, 5, 300]).max(message_entries_min),
         },
         ..Options::without_faults(seed, nodes)
-    }
+    };
+    options.config.store.verify_interval_secs = Dice::new(seed, "verification").pick(&[5, 20, 3_600]);
+    options
 }
 
 pub(super) async fn play(stage: Stage) {
@@ -95,11 +97,14 @@ pub(super) async fn play(stage: Stage) {
         }
     };
     let mut operator = Operator::new(&stage, CHANGES_MAX);
-    join4(workload::run(&stage, load, "w", 0), nemesis::run(&stage, &plan), grow, operator.work()).await;
+    let faults = join3(nemesis::run(&stage, &plan), nemesis::store::stall(&stage), nemesis::store::lose_row(&stage, &plan));
+    join4(workload::run(&stage, load, "w", 0), faults, grow, operator.work()).await;
     stage.heal().await;
     for node in 0..stage.options.nodes {
         stage.restart(node).await;
     }
+    stage.rest(REST_MS).await;
+    stage.demand_intact().await;
     stage.rest(REST_MS).await;
     stage.fixed(0);
     let afterwards = Load {
