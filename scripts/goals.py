@@ -20,7 +20,7 @@ Usage: scripts/goals.py CASE...
   pending    $PENDING tasks on one node (10 million): memory, disk, idle CPU, restart, cost of creates
   lists      5 million tasks on one node: the first page of each filter, and what labels and a history cost a create
 
-The program is $XCRON, or target/release/xcron; $BENCH may name another one for the load. Settings such as XCRON_GROUPS reach the nodes.
+The program is $XCRON, or target/optimized/xcron (cargo build --profile optimized); $BENCH may name another one for the load. Settings such as XCRON_GROUPS reach the nodes.
 The peers need etcd, h2load, redis-server and redis-benchmark (Debian: etcd-server, nghttp2-client, redis-server); PEERS=0 leaves them out.
 Prints figures and no verdict. CPU is that of the servers.
 """
@@ -40,7 +40,7 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-XCRON = os.environ.pop("XCRON", f"{ROOT}/target/release/xcron")
+XCRON = os.environ.pop("XCRON", f"{ROOT}/target/optimized/xcron")
 BENCH = os.environ.get("BENCH", XCRON)
 # The same size as a create of the bench, with its headers.
 VALUE = "x" * 256

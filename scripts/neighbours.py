@@ -11,7 +11,7 @@ Usage: scripts/neighbours.py [CASE...]      (default: all)
   viewers   2,000 fires a second, alone and while 200 people have the overview open; twice
 
 Each case starts a node of its own in a network without a way out, so that nothing leaves this machine. The program is $XCRON, or
-target/release/xcron. Prints figures and no verdict: compare them with those in doc/testing.md.
+target/optimized/xcron. Prints figures and no verdict: compare them with those in doc/testing.md.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ import tempfile
 import time
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
-XCRON = os.path.abspath(os.environ.get("XCRON", f"{ROOT}/target/release/xcron"))
+XCRON = os.path.abspath(os.environ.get("XCRON", f"{ROOT}/target/optimized/xcron"))
 API = 8000
 HEALTHY_FIRES, HEALTHY_SECONDS = 60_000, 30
 HOSTILE_TASKS = 30  # for each hostile target, every second

@@ -5,8 +5,8 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 umask 022
 
-[ -n "${XCRON:-}" ] || cargo build --release --locked --features otel
-program=${XCRON:-${CARGO_TARGET_DIR:-target}/release/xcron}
+[ -n "${XCRON:-}" ] || cargo build --profile optimized --locked --features otel
+program=${XCRON:-${CARGO_TARGET_DIR:-target}/optimized/xcron}
 version=$("$program" --version | cut -d ' ' -f 2)
 name=xcron-$version-$(uname -m)-linux
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)

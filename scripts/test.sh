@@ -1,8 +1,17 @@
 #!/usr/bin/env bash
 # The gate: all checks that a change must pass. Stops at the first failure. It never changes the working tree; scripts/fix.sh
 # does. Runs from any directory.
+#   scripts/test.sh quick   format, lints, unit tests and a few seeds: for each commit
+#   scripts/test.sh full    the gate with more rounds, then 1,000 seeds and all mutations: before a release
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+mode=${1:-gate}
+case $#:$mode in
+[01]:gate | 1:quick) ;;
+1:full) export XCRON_TEST_KILL_ROUNDS=${XCRON_TEST_KILL_ROUNDS:-20} XCRON_TEST_LINEAR_SECS=${XCRON_TEST_LINEAR_SECS:-60} ;;
+*) echo 'usage: scripts/test.sh [quick|full]' >&2 && exit 2 ;;
+esac
 
 step() {
     local name=$1 start=$SECONDS
@@ -40,10 +49,19 @@ tests() {
 }
 
 step 'format' cargo fmt --all -- --check
-step 'dependencies' dependencies
-step 'lint' cargo clippy --locked --workspace --all-targets --all-features -- -D warnings
-step 'test' tests
 step 'simulation: format' in_sim cargo fmt --all -- --check
+step 'scripts: lint' scripts/lint.sh
+step 'lint' cargo clippy --locked --workspace --all-targets --all-features -- -D warnings
+if [ "$mode" = quick ]; then
+    step 'unit tests' cargo test --locked --workspace --lib --test tidy
+    # For a few seeds, a build without optimisation is done much sooner.
+    step 'simulation: a few seeds' in_sim cargo run --locked --quiet --config profile.dev.package.xcron.opt-level=0 \
+        --config profile.dev.package.xcron.incremental=true --config profile.dev.package.xcron.codegen-units=256 -- --seeds 1..4
+    printf 'OK: the quick checks are passed (%d s)\n' "$SECONDS"
+    exit
+fi
+step 'dependencies' dependencies
+step 'test' tests
 step 'simulation: test' in_sim cargo test --locked
 # This check comes first: without reproducible runs, a seed is useless.
 step 'simulation: the same seed twice' scripts/sim.sh --seeds 1..6 --twice
@@ -58,6 +76,10 @@ trap wait EXIT
 sim=$CARGO_TARGET_DIR/debug/xcron-sim
 step 'simulation: seeds that once failed' "$sim" --regressions
 step 'simulation: scenarios' "$sim" --seeds 1..1 --scenario all
-step 'simulation: swarm' "$sim" --seeds 1..80 --sometimes
+step 'simulation: swarm' "$sim" --seeds 1..30
 wait $checks
+if [ "$mode" = full ]; then
+    step 'simulation: 1,000 seeds' "$sim" --seeds 1..1000 --sometimes
+    step 'simulation: mutations' scripts/mutations.sh
+fi
 printf 'OK: the gate is passed (%d s)\n' "$SECONDS"

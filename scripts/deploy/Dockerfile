@@ -1,12 +1,13 @@
-# From the root of the repository: docker build -f scripts/deploy/Dockerfile -t xcron:0.1.0 .
+# From the root of the repository: docker build -f scripts/deploy/Dockerfile --build-arg XCRON_COMMIT=$(git rev-parse --short HEAD) -t xcron:0.2.0 .
 FROM rust:1.95-bookworm AS build
 WORKDIR /build
 COPY . .
-RUN cargo build --release --locked --features otel && strip target/release/xcron
+ARG XCRON_COMMIT
+RUN cargo build --profile optimized --locked --features otel && strip target/optimized/xcron
 
 FROM debian:bookworm-slim
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
-COPY --from=build /build/target/release/xcron /usr/bin/xcron
+COPY --from=build /build/target/optimized/xcron /usr/bin/xcron
 RUN install -d -o 65532 -g 65532 -m 700 /var/lib/xcron
 USER 65532:65532
 ENV XCRON_DATA=/var/lib/xcron XCRON_LISTEN=0.0.0.0:8000 XCRON_METRICS_LISTEN=0.0.0.0:9100

@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# Lints the shell and Python scripts, and checks the types of the Python ones. Part of scripts/test.sh. Runs from any directory.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+# These are older than the linters, and stay as they are.
+exempt='^scripts/(chaos|cluster|deployments|figures|fix|fuzz|mutations|nodes|release|sim|test)\.sh$'
+exempt+='|^scripts/chaos/(load|network|operations|power|view)\.sh$'
+exempt+='|^scripts/(goals|integrations|neighbours|rehearse)\.py$'
+
+# Usage: check PATTERN TOOL [OPTION...]
+check() {
+    local pattern=$1 files
+    shift
+    mapfile -t files < <(find scripts tests -type f -path "$pattern" | grep -vE "$exempt")
+    [ "${#files[@]}" -gt 0 ] || return 0
+    if command -v "$1" >/dev/null; then
+        "$@" "${files[@]}"
+    else
+        echo "NOT RUN: $1 is not installed"
+    fi
+}
+
+check '*.sh' shellcheck
+check '*.py' ruff check --no-cache
+check 'scripts/*.py' mypy --strict --cache-dir=/dev/null
