@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::core::activity::NodeActivity;
 use crate::core::plan::{Plan, odd};
 use crate::core::stored::{self, RecordError};
-use crate::core::verify::{Condition, Verified};
+use crate::core::verify::{Integrity, Verified};
 use crate::id::{GroupCount, GroupId, NodeHex, NodeId};
 use crate::membership::{ClusterView, Member};
 use crate::raft::Groups;
@@ -69,7 +69,7 @@ pub(super) enum Answer {
     Settled,
     Activity(NodeActivity),
     Relayed(Relayed),
-    Faults(Vec<(GroupId, Condition)>),
+    Faults(Vec<(GroupId, Integrity)>),
     /// With the number of results that are still to come.
     Verified(Vec<Verified>, usize),
 }

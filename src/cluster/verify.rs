@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::core::verify::{Condition, Verified};
+use crate::core::verify::{Integrity, Verified};
 use crate::id::{GroupCount, GroupId, NodeHex, NodeId};
 
 /// The results of one verification of all groups, as far as it has come.
@@ -73,11 +73,11 @@ impl Verification {
     }
 }
 
-fn finding(group: GroupId, node: NodeId, condition: Option<Condition>) -> Option<ReplicaFinding> {
-    let (result, cause) = match condition {
-        Some(Condition::Intact) => return None,
-        Some(Condition::Damaged(cause)) => (ReplicaResult::Damaged, cause),
-        Some(Condition::Disputed(cause)) => (ReplicaResult::Disputed, cause),
+fn finding(group: GroupId, node: NodeId, integrity: Option<Integrity>) -> Option<ReplicaFinding> {
+    let (result, cause) = match integrity {
+        Some(Integrity::Intact) => return None,
+        Some(Integrity::Damaged(cause)) => (ReplicaResult::Damaged, cause),
+        Some(Integrity::Disputed(cause)) => (ReplicaResult::Disputed, cause),
         None => (
             ReplicaResult::Unknown,
             "it was not compared: its node or another is down, too far behind, or runs an older release".to_owned(),
@@ -92,11 +92,11 @@ fn finding(group: GroupId, node: NodeId, condition: Option<Condition>) -> Option
 }
 
 /// At most two problems for the faults of one node.
-pub(super) fn problems(node: NodeId, faults: &[(GroupId, Condition)]) -> Vec<String> {
+pub(super) fn problems(node: NodeId, faults: &[(GroupId, Integrity)]) -> Vec<String> {
     let line = |is_damaged: bool, next: &str| {
-        let mut causes = faults.iter().filter_map(|(group, condition)| match condition {
-            Condition::Damaged(cause) if is_damaged => Some((group, cause)),
-            Condition::Disputed(cause) if !is_damaged => Some((group, cause)),
+        let mut causes = faults.iter().filter_map(|(group, integrity)| match integrity {
+            Integrity::Damaged(cause) if is_damaged => Some((group, cause)),
+            Integrity::Disputed(cause) if !is_damaged => Some((group, cause)),
             _ => None,
         });
         let (group, cause) = causes.next()?;
@@ -121,16 +121,16 @@ pub(super) fn problems(node: NodeId, faults: &[(GroupId, Condition)]) -> Vec<Str
 mod tests {
     use super::*;
 
-    fn verified(group: u16, condition: Option<Condition>) -> Verified {
+    fn verified(group: u16, integrity: Option<Integrity>) -> Verified {
         Verified {
             group: GroupId(group),
-            replicas: [(1, Some(Condition::Intact)), (2, condition)].into(),
+            replicas: [(1, Some(Integrity::Intact)), (2, integrity)].into(),
         }
     }
 
     #[test]
     fn a_second_leader_does_not_hide_a_fault_but_settles_what_was_unknown() {
-        let (damaged, intact) = (Some(Condition::Damaged("x".into())), Some(Condition::Intact));
+        let (damaged, intact) = (Some(Integrity::Damaged("x".into())), Some(Integrity::Intact));
         let first = vec![verified(0, damaged), verified(1, None)];
         let second = vec![verified(0, intact.clone()), verified(1, intact)];
         for nodes in [[&first, &second], [&second, &first]] {

@@ -30,7 +30,7 @@ pub struct Checked {
 
 /// What is known of a replica's rows. Sent between nodes: append-only.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Condition {
+pub enum Integrity {
     #[default]
     Intact,
     /// It is out of service until it has the state of another replica.
@@ -44,46 +44,46 @@ pub enum Condition {
 pub struct Verified {
     pub group: GroupId,
     /// Every member. `None`: it was not checked, or could not be compared.
-    pub replicas: BTreeMap<NodeId, Option<Condition>>,
+    pub replicas: BTreeMap<NodeId, Option<Integrity>>,
 }
 
-/// The conditions of the replicas that were checked. A replica of which the checks prove nothing is left out.
+/// The verdicts of the replicas that were checked. A replica of which the checks prove nothing is left out.
 ///
 /// A replica is only taken out of service beside an intact voter, so a group always keeps a replica that may lead.
-pub fn judge(checks: &BTreeMap<NodeId, Checked>, voters: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Condition> {
+pub fn judge(checks: &BTreeMap<NodeId, Checked>, voters: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Integrity> {
     let consistent = || checks.iter().filter(|(_, check)| check.fault.is_none());
     let voting = || consistent().filter(|(node, _)| voters.contains(node));
     let is_of_majority = |check: &Checked| voting().filter(|(_, other)| *other == check).count() > voters.len() / 2;
     let majority = voting().map(|(_, check)| check).find(|check| is_of_majority(check));
-    let condition = |check: &Checked| {
+    let integrity = |check: &Checked| {
         if let Some(fault) = &check.fault {
             return Some(match voting().next() {
-                Some(_) => Condition::Damaged(fault.clone()),
-                None => Condition::Disputed(format!("{fault}, and no intact replica is known")),
+                Some(_) => Integrity::Damaged(fault.clone()),
+                None => Integrity::Disputed(format!("{fault}, and no intact replica is known")),
             });
         }
         let differs = |other: &Checked| is_comparable(check, other) && other.digest != check.digest;
         match majority {
             Some(majority) if differs(majority) && majority.release == check.release => {
-                Some(Condition::Damaged(format!(
+                Some(Integrity::Damaged(format!(
                     "its rows differ from those of the majority at log index {}",
                     check.index
                 )))
             }
-            Some(majority) if is_comparable(check, majority) && !differs(majority) => Some(Condition::Intact),
-            _ if consistent().any(|(_, other)| differs(other)) => Some(Condition::Disputed(format!(
+            Some(majority) if is_comparable(check, majority) && !differs(majority) => Some(Integrity::Intact),
+            _ if consistent().any(|(_, other)| differs(other)) => Some(Integrity::Disputed(format!(
                 "the replicas differ at log index {}, and no majority of its release decides",
                 check.index
             ))),
             // The replica that it has differed from may be the one that is missing now.
             _ => (voters.iter())
                 .all(|voter| checks.get(voter).is_some_and(|other| is_comparable(check, other)))
-                .then_some(Condition::Intact),
+                .then_some(Integrity::Intact),
         }
     };
     let judged = checks
         .iter()
-        .filter_map(|(node, check)| Some((*node, condition(check)?)));
+        .filter_map(|(node, check)| Some((*node, integrity(check)?)));
     judged.collect()
 }
 
@@ -116,11 +116,11 @@ mod tests {
     /// One letter for each of the nodes 1, 2, ..., of which the first `voters` vote.
     fn judged(voters: NodeId, checks: &[Checked]) -> String {
         let checks: BTreeMap<_, _> = (1..).zip(checks.iter().cloned()).collect();
-        let conditions = judge(&checks, &(1..=voters).collect());
-        let letter = |node| match conditions.get(node) {
-            Some(Condition::Intact) => 'i',
-            Some(Condition::Damaged(_)) => 'D',
-            Some(Condition::Disputed(_)) => '?',
+        let verdicts = judge(&checks, &(1..=voters).collect());
+        let letter = |node| match verdicts.get(node) {
+            Some(Integrity::Intact) => 'i',
+            Some(Integrity::Damaged(_)) => 'D',
+            Some(Integrity::Disputed(_)) => '?',
             None => '-',
         };
         checks.keys().map(letter).collect()

@@ -9,14 +9,14 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::core::release::RELEASE;
-use crate::core::verify::{Checked, Condition};
+use crate::core::verify::{Checked, Integrity};
 use crate::id::GroupId;
 use crate::raft::checks::{Check, Progress};
 use crate::raft::group::Group;
 use crate::raft::groups::Groups;
 use crate::raft::records::LogId;
 use crate::raft::replica::Replica;
-use crate::raft::wire::{Pace, RaftAnswer};
+use crate::raft::wire::{CheckPace, RaftAnswer};
 use crate::store::{Snapshot, StoreError};
 
 /// How long a replica may take to reach the position of a check.
@@ -24,7 +24,7 @@ const POSITION_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a request for the result waits before it is answered with the progress.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
-impl Pace {
+impl CheckPace {
     /// The pause after a step that has taken `worked` and read `bytes`.
     fn pause(self, worked: Duration, bytes: u64) -> Duration {
         let (parts_of_core, bytes_per_ms) = match self {
@@ -37,8 +37,8 @@ impl Pace {
 
 impl Groups {
     /// Begins a check at the first blank entry after `after`. It replaces an earlier check of the group.
-    pub(super) fn begin_check(&self, group: &Group, after: LogId, pace: Pace) -> RaftAnswer {
-        if let Condition::Damaged(cause) = group.condition() {
+    pub(super) fn begin_check(&self, group: &Group, after: LogId, pace: CheckPace) -> RaftAnswer {
+        if let Integrity::Damaged(cause) = group.integrity() {
             return RaftAnswer::Damaged(cause);
         }
         let (publish, progress) = watch::channel(Progress::Steps(0));
@@ -66,7 +66,12 @@ impl Groups {
     }
 }
 
-async fn check(group: Group, view: oneshot::Receiver<(Snapshot, LogId)>, pace: Pace, publish: watch::Sender<Progress>) {
+async fn check(
+    group: Group,
+    view: oneshot::Receiver<(Snapshot, LogId)>,
+    pace: CheckPace,
+    publish: watch::Sender<Progress>,
+) {
     let Ok(Ok((snapshot, position))) = timeout(POSITION_TIMEOUT, view).await else {
         return;
     };
@@ -100,21 +105,21 @@ async fn check(group: Group, view: oneshot::Receiver<(Snapshot, LogId)>, pace: P
 
 impl Group {
     /// What the checks have shown of this replica.
-    pub fn condition(&self) -> Condition {
-        self.with(|replica| replica.condition().clone())
+    pub fn integrity(&self) -> Integrity {
+        self.with(|replica| replica.integrity().clone())
     }
 
     /// Acts on a verdict. Only a snapshot brings a damaged replica back into service.
-    pub(super) fn set_condition(&self, condition: Condition) {
-        let before = self.condition();
-        if matches!(before, Condition::Damaged(_)) || before == condition {
+    pub(super) fn set_integrity(&self, integrity: Integrity) {
+        let before = self.integrity();
+        if matches!(before, Integrity::Damaged(_)) || before == integrity {
             return;
         }
-        self.with(|replica| replica.set_condition(condition.clone()));
+        self.with(|replica| replica.set_integrity(integrity.clone()));
         let (group, parts) = (self.id().0, self.parts());
-        match condition {
-            Condition::Intact => tracing::info!(group, "the replicas of this group agree again"),
-            Condition::Disputed(cause) => {
+        match integrity {
+            Integrity::Intact => tracing::info!(group, "the replicas of this group agree again"),
+            Integrity::Disputed(cause) => {
                 parts.metrics.replica_faults.inc();
                 tracing::error!(
                     group,
@@ -122,7 +127,7 @@ impl Group {
                     "a replica on this node may be damaged, and cannot be repaired automatically; see doc/runbooks/replica-damaged.md"
                 );
             }
-            Condition::Damaged(cause) => {
+            Integrity::Damaged(cause) => {
                 parts.metrics.replica_faults.inc();
                 tracing::error!(
                     group,
@@ -158,7 +163,7 @@ mod tests {
     #[test]
     fn the_background_check_takes_a_fiftieth_of_a_core_and_4_mb_a_second() {
         let ms = Duration::from_millis;
-        assert_eq!(Pace::Background.pause(ms(2), 1), ms(98));
-        assert_eq!(Pace::Background.pause(ms(2), 4_096_000), ms(1_000));
+        assert_eq!(CheckPace::Background.pause(ms(2), 1), ms(98));
+        assert_eq!(CheckPace::Background.pause(ms(2), 4_096_000), ms(1_000));
     }
 }

@@ -11,7 +11,7 @@ use tokio::sync::{Mutex, Semaphore, mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::blocking::Blocking;
-use crate::core::verify::Condition;
+use crate::core::verify::Integrity;
 use crate::id::{GroupCount, GroupId, NodeId, TaskKey};
 use crate::log_limit::LogLimit;
 use crate::raft::applier::Applier;
@@ -258,7 +258,7 @@ impl Groups {
                 "a replica on this node is still damaged, and waits for a snapshot"
             );
             machine.close(&parts.blocking).await;
-            replica.set_condition(Condition::Damaged(cause));
+            replica.set_integrity(Integrity::Damaged(cause));
             replica.await_repair();
         }
         let group = Group::new(shared.clone(), replica, machine, leadership);

@@ -16,7 +16,7 @@ use raft_rs::eraftpb::Message as RaftMessage;
 use raft_rs::{Raft, StateRole};
 use tokio::sync::watch;
 
-use crate::core::verify::Condition;
+use crate::core::verify::Integrity;
 use crate::id::{GroupId, NodeId};
 use crate::raft::error::{ProposeError, StartError};
 use crate::raft::library;
@@ -61,7 +61,7 @@ pub(super) struct Replica {
     following: following::Following,
     /// A snapshot is replacing the data. The log does not change meanwhile.
     is_installing: bool,
-    condition: Condition,
+    integrity: Integrity,
     /// The rows are damaged, and are closed.
     awaits_repair: bool,
 }
@@ -89,7 +89,7 @@ impl Replica {
             led_term: Some(led_term),
             queue: VecDeque::new(),
             is_installing: false,
-            condition: Condition::Intact,
+            integrity: Integrity::Intact,
             awaits_repair: false,
         };
         replica.observe();

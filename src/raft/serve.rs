@@ -84,8 +84,8 @@ impl Groups {
             RaftRequest::Install { term, last } => Ok(self.install(&group, Wanted { from, term, last }).await),
             RaftRequest::Check { after, pace } => Ok(self.begin_check(&group, after, pace)),
             RaftRequest::CheckResult { after } => self.check_result(id, after).await,
-            RaftRequest::Verdict(condition) => {
-                group.set_condition(condition);
+            RaftRequest::Verdict(integrity) => {
+                group.set_integrity(integrity);
                 Ok(RaftAnswer::Accepted)
             }
             RaftRequest::Repair => {

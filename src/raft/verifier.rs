@@ -6,11 +6,11 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use tokio::time::sleep;
 
-use crate::core::verify::{Condition, Verified};
+use crate::core::verify::{Integrity, Verified};
 use crate::id::GroupId;
 use crate::raft::group::Group;
 use crate::raft::groups::Groups;
-use crate::raft::wire::{Pace, RaftRequest};
+use crate::raft::wire::{CheckPace, RaftRequest};
 
 /// Longest wait for the first verification after a start, so that a node that restarts often makes some too.
 const FIRST_PAUSE_MAX: Duration = Duration::from_mins(5);
@@ -27,10 +27,10 @@ impl Groups {
     }
 
     /// The replicas on this node that are not intact.
-    pub fn faults(&self) -> Vec<(GroupId, Condition)> {
-        let conditions = self.iter().map(|group| (group.id(), group.condition()));
-        conditions
-            .filter(|(_, condition)| *condition != Condition::Intact)
+    pub fn faults(&self) -> Vec<(GroupId, Integrity)> {
+        let verdicts = self.iter().map(|group| (group.id(), group.integrity()));
+        verdicts
+            .filter(|(_, integrity)| *integrity != Integrity::Intact)
             .collect()
     }
 
@@ -69,7 +69,7 @@ impl Groups {
         sleep(pause).await;
         let next = self.led().find(|group| group.id() > *last);
         if let Some(group) = next.or_else(|| self.led().next()) {
-            self.verify(&group, Pace::Background).await;
+            self.verify(&group, CheckPace::Background).await;
             *last = group.id();
         }
     }
@@ -78,7 +78,7 @@ impl Groups {
         let demand = &self.0.shared.demand;
         while let Some((id, runs)) = demand.next() {
             let verified = match self.get(id) {
-                Some(group) => self.verify(&group, Pace::OnDemand).await,
+                Some(group) => self.verify(&group, CheckPace::OnDemand).await,
                 None => None,
             };
             demand.finish(id, &runs, verified.as_ref());

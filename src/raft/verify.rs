@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use crate::core::verify::{Checked, Condition, Verified, judge};
+use crate::core::verify::{Checked, Integrity, Verified, judge};
 use crate::id::NodeId;
 use crate::net::Service;
 use crate::raft::group::Group;
@@ -15,7 +15,7 @@ use crate::raft::groups::Groups;
 use crate::raft::records::LogId;
 use crate::raft::replica::Replica;
 use crate::raft::transfer::{DRAIN_TIMEOUT, TransferMode};
-use crate::raft::wire::{self, Pace, RaftAnswer, RaftRequest};
+use crate::raft::wire::{self, CheckPace, RaftAnswer, RaftRequest};
 
 const CALL_DEADLINE: Duration = Duration::from_secs(3);
 /// A replica that lacks more entries is left out, so that the others need not wait for it.
@@ -25,7 +25,7 @@ const REPORTS_WITHOUT_PROGRESS_MAX: u32 = 120;
 
 impl Groups {
     /// Verifies a group. `None` if this node does not lead it.
-    pub(super) async fn verify(&self, group: &Group, pace: Pace) -> Option<Verified> {
+    pub(super) async fn verify(&self, group: &Group, pace: CheckPace) -> Option<Verified> {
         let (after, members) = group.with(|replica| Some((replica.verifies_after()?, replica.members())))?;
         let nodes = || members.members.keys().copied();
         let is_near = |node: &NodeId| members.members[node].lag.is_some_and(|lag| lag <= LAG_MAX);
@@ -37,16 +37,16 @@ impl Groups {
             .filter(|(_, answer)| matches!(answer, Some(RaftAnswer::Checking(_))));
         let result = async |node| Some((node, self.result(group, node, after).await?));
         let checks = join_all(checking.map(|(node, _)| result(*node))).await;
-        let mut conditions = judge(&checks.into_iter().flatten().collect(), &members.voters());
-        self.send_verdicts(group, &conditions).await;
+        let mut verdicts = judge(&checks.into_iter().flatten().collect(), &members.voters());
+        self.send_verdicts(group, &verdicts).await;
         for (node, answer) in begun {
             if let Some(RaftAnswer::Damaged(cause)) = answer {
-                conditions.insert(node, Condition::Damaged(cause));
+                verdicts.insert(node, Integrity::Damaged(cause));
             }
         }
         Some(Verified {
             group: group.id(),
-            replicas: nodes().map(|node| (node, conditions.remove(&node))).collect(),
+            replicas: nodes().map(|node| (node, verdicts.remove(&node))).collect(),
         })
     }
 
@@ -64,9 +64,9 @@ impl Groups {
     }
 
     /// A verdict that gets lost is found again by the next verification.
-    async fn send_verdicts(&self, group: &Group, conditions: &BTreeMap<NodeId, Condition>) {
-        let is_damaged = |node: &NodeId| matches!(conditions.get(node), Some(Condition::Damaged(_)));
-        let send = async |(node, condition): (&NodeId, &Condition)| {
+    async fn send_verdicts(&self, group: &Group, verdicts: &BTreeMap<NodeId, Integrity>) {
+        let is_damaged = |node: &NodeId| matches!(verdicts.get(node), Some(Integrity::Damaged(_)));
+        let send = async |(node, integrity): (&NodeId, &Integrity)| {
             if *node == self.node() && is_damaged(node) {
                 // The successor gets the whole log first. Otherwise this replica, which may not lead, could refuse it its vote.
                 let voters = group.members().voters();
@@ -75,9 +75,9 @@ impl Groups {
                     drop(group.transfer_leadership(to, DRAIN_TIMEOUT, TransferMode::Forced).await);
                 }
             }
-            self.ask(group, *node, RaftRequest::Verdict(condition.clone())).await;
+            self.ask(group, *node, RaftRequest::Verdict(integrity.clone())).await;
         };
-        join_all(conditions.iter().map(send)).await;
+        join_all(verdicts.iter().map(send)).await;
     }
 
     /// Sends a request to a replica, which may be this node's own. `None` without an answer.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::core::stored::RecordError;
-use crate::core::verify::{Checked, Condition};
+use crate::core::verify::{Checked, Integrity};
 use crate::id::GroupId;
 use crate::raft::records::{self, LogId};
 
@@ -101,18 +101,18 @@ pub enum RaftRequest {
     /// A node with a replica asks the leader whether it is no longer a member.
     ConfirmRemoval,
     /// Check your rows at the first blank entry after `after`.
-    Check { after: LogId, pace: Pace },
+    Check { after: LogId, pace: CheckPace },
     /// Asks for the result of that check.
     CheckResult { after: LogId },
     /// What the checks of all replicas have shown of the receiver.
-    Verdict(Condition),
+    Verdict(Integrity),
     /// The rows of the sender are damaged: it asks the leader for a snapshot.
     Repair,
 }
 
 /// How much of the machine a check may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Pace {
+pub enum CheckPace {
     Background,
     OnDemand,
 }
@@ -219,25 +219,25 @@ mod tests {
             (
                 RaftRequest::Check {
                     after: ID,
-                    pace: Pace::Background,
+                    pace: CheckPace::Background,
                 },
                 &[2, 9, 3, 4, 5, 0],
             ),
             (
                 RaftRequest::Check {
                     after: ID,
-                    pace: Pace::OnDemand,
+                    pace: CheckPace::OnDemand,
                 },
                 &[2, 9, 3, 4, 5, 1],
             ),
             (RaftRequest::CheckResult { after: ID }, &[2, 9, 4, 4, 5]),
-            (RaftRequest::Verdict(Condition::Intact), &[2, 9, 5, 0]),
+            (RaftRequest::Verdict(Integrity::Intact), &[2, 9, 5, 0]),
             (
-                RaftRequest::Verdict(Condition::Damaged("x".into())),
+                RaftRequest::Verdict(Integrity::Damaged("x".into())),
                 &[2, 9, 5, 1, 1, b'x'],
             ),
             (
-                RaftRequest::Verdict(Condition::Disputed("x".into())),
+                RaftRequest::Verdict(Integrity::Disputed("x".into())),
                 &[2, 9, 5, 2, 1, b'x'],
             ),
             (RaftRequest::Repair, &[2, 9, 6]),

@@ -7,7 +7,7 @@ use raft_rs::ProgressState;
 use raft_rs::eraftpb::Entry;
 use tokio::sync::oneshot;
 
-use crate::core::verify::Condition;
+use crate::core::verify::Integrity;
 use crate::id::NodeId;
 use crate::raft::library;
 use crate::raft::records::LogId;
@@ -180,7 +180,7 @@ impl Replica {
     /// The store has the snapshot on its disk. The replica starts anew from it, as it would after a restart.
     pub fn end_install(&mut self) {
         self.is_installing = false;
-        self.condition = Condition::Intact;
+        self.integrity = Integrity::Intact;
         if std::mem::take(&mut self.awaits_repair) {
             self.parts.metrics.replica_repairs.inc();
             tracing::info!(group = self.id.0, "the damaged replica is repaired");

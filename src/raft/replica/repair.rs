@@ -1,22 +1,22 @@
 //! A replica whose rows are damaged: it keeps its log and its vote, does not lead, and waits for a snapshot. Also the entry at which
 //! a leader has the replicas checked.
 
-use crate::core::verify::Condition;
+use crate::core::verify::Integrity;
 use crate::id::NodeId;
 use crate::raft::records::{Content, LogId};
 use crate::raft::replica::Replica;
 
 impl Replica {
-    pub fn condition(&self) -> &Condition {
-        &self.condition
+    pub fn integrity(&self) -> &Integrity {
+        &self.integrity
     }
 
     pub(super) fn is_damaged(&self) -> bool {
-        matches!(self.condition, Condition::Damaged(_))
+        matches!(self.integrity, Integrity::Damaged(_))
     }
 
-    pub fn set_condition(&mut self, condition: Condition) {
-        self.condition = condition;
+    pub fn set_integrity(&mut self, integrity: Integrity) {
+        self.integrity = integrity;
         if self.is_damaged() && !self.is_stopped() && self.raft.state != raft_rs::StateRole::Follower {
             self.step_down();
         }

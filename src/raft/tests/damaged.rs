@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use crate::core::stored;
 use crate::core::task::testing::{once, task};
-use crate::core::verify::Condition;
+use crate::core::verify::Integrity;
 use crate::id::{NodeId, TaskId};
 use crate::raft::replica::LEASE;
 use crate::raft::testing::{Cluster, GROUP, create, eventually, has};
 use crate::raft::transfer::TransferMode;
-use crate::raft::wire::Pace;
+use crate::raft::wire::CheckPace;
 use crate::store::key::{self, Table};
 use crate::store::kv::Write;
 
@@ -41,12 +41,12 @@ fn change_url(cluster: &Cluster, node: NodeId, url: &str) {
 async fn verify(cluster: &Cluster) -> String {
     let leader = cluster.leader().await;
     let verified = cluster.groups[&leader]
-        .verify(&cluster.copy(leader), Pace::OnDemand)
+        .verify(&cluster.copy(leader), CheckPace::OnDemand)
         .await;
-    let letter = |condition| match condition {
-        Some(Condition::Intact) => 'i',
-        Some(Condition::Damaged(_)) => 'D',
-        Some(Condition::Disputed(_)) => '?',
+    let letter = |integrity| match integrity {
+        Some(Integrity::Intact) => 'i',
+        Some(Integrity::Damaged(_)) => 'D',
+        Some(Integrity::Disputed(_)) => '?',
         None => '-',
     };
     verified.expect("it leads").replicas.into_values().map(letter).collect()
@@ -54,7 +54,7 @@ async fn verify(cluster: &Cluster) -> String {
 
 async fn repair(cluster: &Cluster, node: NodeId) {
     let asking = tokio::spawn(cluster.groups[&node].clone().keep_verified(Duration::from_hours(1)));
-    let is_intact = || (cluster.copy(node).condition() == Condition::Intact).then_some(());
+    let is_intact = || (cluster.copy(node).integrity() == Integrity::Intact).then_some(());
     eventually("it is repaired", is_intact).await;
     asking.abort();
 }
@@ -104,7 +104,7 @@ async fn a_damaged_replica_does_not_lead_even_after_a_restart() {
     assert_ne!(cluster.leader().await, 3);
     repair(&cluster, 3).await;
     cluster.restart(3).await;
-    assert_eq!(cluster.copy(3).condition(), Condition::Intact);
+    assert_eq!(cluster.copy(3).integrity(), Integrity::Intact);
 }
 
 #[tokio::test(flavor = "multi_thread")]
