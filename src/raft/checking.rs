@@ -109,13 +109,11 @@ impl Group {
         self.with(|replica| replica.integrity().clone())
     }
 
-    /// Acts on a verdict. Only a snapshot brings a damaged replica back into service.
+    /// Acts on a verdict.
     pub(super) fn set_integrity(&self, integrity: Integrity) {
-        let before = self.integrity();
-        if matches!(before, Integrity::Damaged(_)) || before == integrity {
+        if !self.with(|replica| replica.set_integrity(integrity.clone())) {
             return;
         }
-        self.with(|replica| replica.set_integrity(integrity.clone()));
         let (group, parts) = (self.id().0, self.parts());
         match integrity {
             Integrity::Intact => tracing::info!(group, "the replicas of this group agree again"),

@@ -15,11 +15,17 @@ impl Replica {
         matches!(self.integrity, Integrity::Damaged(_))
     }
 
-    pub fn set_integrity(&mut self, integrity: Integrity) {
+    /// Returns whether it has changed. Only a snapshot brings a damaged replica back into service, and a verdict says nothing about
+    /// the rows of a snapshot that is being installed.
+    pub fn set_integrity(&mut self, integrity: Integrity) -> bool {
+        if self.is_damaged() || self.is_installing || self.integrity == integrity {
+            return false;
+        }
         self.integrity = integrity;
         if self.is_damaged() && !self.is_stopped() && self.raft.state != raft_rs::StateRole::Follower {
             self.step_down();
         }
+        true
     }
 
     /// Nothing is applied to the damaged rows any more, so a snapshot may replace them.
