@@ -59,6 +59,10 @@ unsafe extern "C" fn syscall(
     let flags = (libc::FUTEX_PRIVATE_FLAG | libc::FUTEX_CLOCK_REALTIME).cast_unsigned();
     let operation = (low(two) & !flags).cast_signed();
     let is_wait = matches!(operation, libc::FUTEX_WAIT | libc::FUTEX_WAIT_BITSET);
+    // A job that waits with a timeout wakes early, and looks at the clock. Virtual time would not pass during a real wait.
+    if number == libc::SYS_futex && is_wait && four != 0 && super::strands::naps() {
+        return 0;
+    }
     if number == libc::SYS_futex && is_wait && four == 0 {
         // SAFETY: the word that the caller waits for, valid as long as it waits, and only ever used atomically.
         let word = unsafe { &*(one as *const std::sync::atomic::AtomicU32) };

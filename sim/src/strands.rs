@@ -247,6 +247,12 @@ pub fn pause(took_us: u64) {
     }
 }
 
+/// This thread waits with a timeout. If it is a job, some time passes. `false` if the wait must be a real one.
+pub(crate) fn naps() -> bool {
+    let job = JOB.try_with(|job| job.borrow().clone()).ok().flatten();
+    (job.filter(|_| !IS_HANDING_OVER.get()).map(|job| job.pause(TIMER_US))).is_some()
+}
+
 /// This thread waits for a lock. Returns when the lock may be free. `false` if the wait must be a real one.
 pub(crate) fn waits(is_held: impl Fn() -> bool) -> bool {
     if IS_HANDING_OVER.get() {
