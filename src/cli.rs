@@ -50,7 +50,7 @@ const EXIT_USAGE: u8 = 2;
 
 /// A timer service: post a task to any node, and its body is posted to its URL at the due time.
 #[derive(Debug, Parser)]
-#[command(name = "xcron", version, after_help = EXAMPLES)]
+#[command(name = "xcron", version = crate::version::own(), after_help = EXAMPLES)]
 struct Cli {
     #[command(subcommand)]
     command: Option<Command>,

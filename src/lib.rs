@@ -41,4 +41,5 @@ pub mod space;
 pub mod store;
 pub mod target_rules;
 pub mod trusted_clock;
+pub mod version;
 pub mod wal;

@@ -21,6 +21,7 @@ use crate::cli::online::{Api, Online};
 use crate::cli::output::{Form, Show};
 use crate::cli::print;
 use crate::cluster::status::{ClusterStatus, GroupStatus};
+use crate::version;
 
 /// How often `drain --wait` asks for the state.
 const WAIT_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -140,6 +141,7 @@ async fn status(api: &Api, show: Show, groups: bool) -> anyhow::Result<()> {
         return Ok(print(&ids.collect::<String>())?);
     }
     print(&nodes_table(&status))?;
+    print(&builds(&status))?;
     if groups || form == Form::Wide {
         print(&groups_table(&status))?;
     }
@@ -299,6 +301,20 @@ pub(super) fn nodes_table(status: &ClusterStatus) -> String {
     )
 }
 
+/// One line for each build that live nodes run.
+fn builds(status: &ClusterStatus) -> String {
+    let mut builds: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for node in status.nodes.iter().filter(|node| node.alive) {
+        let build = version::describe(&node.version, node.commit.as_deref(), node.tzdata.as_deref());
+        builds.entry(build).or_default().push(node.id.clone());
+    }
+    let line = |(build, nodes): (&String, &Vec<String>)| match builds.len() {
+        1 => format!("all live nodes run {build}\n"),
+        _ => format!("{build} runs on {}\n", shorts(nodes)),
+    };
+    builds.iter().map(line).collect()
+}
+
 fn groups_table(status: &ClusterStatus) -> String {
     let mut table = table(&[
         "group",
@@ -381,6 +397,8 @@ mod tests {
             peer: "127.0.0.1:8100".to_owned(),
             zone: "a".to_owned(),
             version: "0.1.0".to_owned(),
+            commit: None,
+            tzdata: None,
             alive: true,
             draining: false,
             left: false,

@@ -17,6 +17,7 @@ use crate::cli::{logging, print, process, signals, systemd};
 use crate::config::{Config, Flags, Source};
 use crate::id::NodeHex;
 use crate::node::{self, Basics, World};
+use crate::version;
 
 /// A read of the store may wait for the disk. Heartbeats and fires need a free thread then.
 const WORKER_THREADS_MIN: usize = 2;
@@ -161,7 +162,9 @@ async fn serve(config: Config, basics: Basics, until_stdin_ends: bool) -> anyhow
 /// Logs the start of the node, with the settings that an operator needs first.
 fn log_start<P>(config: &Config, world: &World<P>, api: SocketAddr) {
     info!(
-        version = env!("CARGO_PKG_VERSION"),
+        version = version::VERSION,
+        commit = version::commit(),
+        tzdata = version::tzdata(),
         data = %config.data.display(),
         node = %NodeHex(world.identity.node),
         cluster = %format_args!("{:032x}", world.identity.cluster),

@@ -112,6 +112,8 @@ mod tests {
             api: address,
             zone: String::new(),
             version: String::new(),
+            commit: None,
+            tzdata: None,
             commands: 1,
             replicas: 3,
             cluster: Some(1),

@@ -162,6 +162,12 @@ pub struct NodeStatus {
     /// What fails together with it, such as a rack; empty if not set.
     pub zone: String,
     pub version: String,
+    /// The commit that its program was built from, if that is known.
+    #[serde(default)]
+    pub commit: Option<String>,
+    /// The release of its time zone rules, such as `2026a`.
+    #[serde(default)]
+    pub tzdata: Option<String>,
     /// Whether gossip receives messages from it.
     pub alive: bool,
     pub draining: bool,
@@ -358,6 +364,8 @@ impl Sources<'_> {
             peer: member.facts.peer.to_string(),
             zone: member.facts.zone.clone(),
             version: member.facts.version.clone(),
+            commit: member.facts.commit.clone(),
+            tzdata: member.facts.tzdata.clone(),
             alive: member.is_alive,
             draining: member.facts.draining || self.removed.contains(&member.facts.node),
             left: member.has_left,

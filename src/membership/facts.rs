@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::{GroupCount, GroupId, NodeHex, NodeId};
 use crate::limits::{SHARDS, ZONE_BYTES_MAX};
 use crate::membership::health::Health;
+use crate::version;
 
 /// Longest version text that a node may send, in bytes.
 pub const VERSION_BYTES_MAX: usize = 64;
@@ -46,6 +47,9 @@ pub struct Facts {
     pub zone: String,
     /// The program's version.
     pub version: String,
+    /// The commit that it was built from, and the release of its time zone rules, if it says so.
+    pub commit: Option<String>,
+    pub tzdata: Option<String>,
     /// The newest version of the log's operations that it can read (`core/op.rs`).
     pub commands: u16,
     /// Its cluster. `None` while it is joining.
@@ -126,6 +130,10 @@ struct About {
     commands: u16,
     #[serde(default)]
     replicas: u8,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    commit: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tzdata: Option<String>,
 }
 
 fn commands_first() -> u16 {
@@ -181,6 +189,8 @@ impl Facts {
             api: self.api,
             zone: self.zone.clone(),
             version: self.version.clone(),
+            commit: self.commit.clone(),
+            tzdata: self.tzdata.clone(),
             commands: self.commands,
             replicas: self.replicas,
         };
@@ -233,6 +243,8 @@ pub fn decode<'a>(
         api: about.api,
         zone: about.zone,
         version: about.version,
+        commit: about.commit.filter(|text| version::is_label(text)),
+        tzdata: about.tzdata.filter(|text| version::is_label(text)),
         commands: about.commands,
         cluster: state.cluster.as_deref().map(cluster).transpose()?,
         groups: state

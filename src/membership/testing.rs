@@ -15,6 +15,8 @@ pub fn member(node: NodeId) -> Member {
         zone: String::new(),
         commands: 2,
         version: String::new(),
+        commit: None,
+        tzdata: None,
         cluster: Some(1),
         groups: None,
         draining: false,

@@ -5,6 +5,7 @@ use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{self, Metric};
 
 use crate::metrics::process::Process;
+use crate::version;
 
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
@@ -22,8 +23,12 @@ impl Default for Registry {
         let mut process = registry::Registry::default();
         process.register_collector(Box::new(Process));
         let mut own = registry::Registry::with_prefix("xcron");
-        let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
-        own.register("build", "The running program", version);
+        let build = Info::new([
+            ("version", version::VERSION),
+            ("commit", version::commit().unwrap_or_default()),
+            ("tzdata", version::tzdata().unwrap_or_default()),
+        ]);
+        own.register("build", "The running program", build);
         Self { process, own }
     }
 }

@@ -26,6 +26,7 @@ use crate::node::wait::{Wait, answer_request, found_by_itself, waits};
 use crate::node::world::PeerWorld;
 use crate::readiness::Readiness;
 use crate::secret::ClusterSecret;
+use crate::version;
 
 /// How long a restarted node waits for messages from others, in milliseconds: all nodes may be starting.
 const HEARD_MS: u64 = 1_500;
@@ -293,7 +294,9 @@ fn own_facts(config: &Config, node: NodeId, known: Option<&Identity>, api: Socke
         peer,
         api,
         zone: config.zone.clone(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: version::VERSION.to_owned(),
+        commit: version::commit().map(str::to_owned),
+        tzdata: version::tzdata().map(str::to_owned),
         commands: RELEASE,
         cluster: known.map(|known| known.cluster),
         groups: known.map(|known| known.groups),

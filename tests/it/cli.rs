@@ -79,7 +79,12 @@ fn help_shows_commands_and_examples() {
 fn version_is_the_package_s() {
     let version = Place::new().xcron(&["--version"], &[]);
     assert_eq!(code(&version), Some(0));
-    assert_eq!(out(&version), concat!("xcron ", env!("CARGO_PKG_VERSION"), "\n"));
+    let text = out(&version);
+    assert!(
+        text.starts_with(concat!("xcron ", env!("CARGO_PKG_VERSION"), " (")),
+        "{text}"
+    );
+    assert!(text.contains("tzdata 20") && text.ends_with(")\n"), "{text}");
 }
 
 #[test]

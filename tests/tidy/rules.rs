@@ -11,9 +11,18 @@ use crate::code::{self, PathAt};
 const LINES_MAX: usize = 600;
 
 /// Modules that every other module may import, except those in [`BELOW_BASE`].
-const BASE: &[&str] = &["clock", "entropy", "id", "limits", "log_limit", "metrics"];
+const BASE: &[&str] = &["clock", "entropy", "id", "limits", "log_limit", "metrics", "version"];
 /// Modules that may import only what their own row allows. `core` is one of them, because it must read no clock.
-const BELOW_BASE: &[&str] = &["clock", "core", "entropy", "id", "limits", "log_limit", "metrics"];
+const BELOW_BASE: &[&str] = &[
+    "clock",
+    "core",
+    "entropy",
+    "id",
+    "limits",
+    "log_limit",
+    "metrics",
+    "version",
+];
 
 /// Each module of `src/`, and the modules that it may import besides itself and [`BASE`].
 pub const LAYERS: &[(&str, &[&str])] = &[
@@ -23,7 +32,8 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("id", &["limits"]),
     ("open_files", &[]),
     ("log_limit", &[]),
-    ("metrics", &[]),
+    ("metrics", &["version"]),
+    ("version", &[]),
     ("core", &["id", "limits"]),
     ("blocking", &[]),
     ("events", &["core"]),

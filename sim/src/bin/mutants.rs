@@ -155,6 +155,7 @@ fn build(root: &Path, mutations: &[Mutation]) -> anyhow::Result<PathBuf> {
     for part in [
         "Cargo.toml",
         "Cargo.lock",
+        "scripts/build.rs",
         "src",
         "sim/Cargo.toml",
         "sim/Cargo.lock",

@@ -150,9 +150,8 @@ impl ReadKv for SimKv {
     }
 }
 
-impl Kv for SimKv {
-    fn commit(&self, writes: Vec<Write>) -> Result<(), KvError> {
-        self.mount.waits_for_store();
+impl SimKv {
+    fn write(&self, writes: &[Write]) -> Result<(), KvError> {
         let bytes = writes
             .iter()
             .map(|write| write.key.len() + write.value.as_ref().map_or(0, Vec::len));
@@ -172,13 +171,24 @@ impl Kv for SimKv {
             let damaged = key::fact(Fact::Damaged, GroupId(0));
             inner.damage.was_found |=
                 (writes.iter()).any(|write| write.value.is_some() && write.key.starts_with(&damaged[..3]));
-            apply(&mut inner.tables.live, &writes);
-            inner.tables.unsynced.push(writes.clone());
+            apply(&mut inner.tables.live, writes);
+            inner.tables.unsynced.push(writes.to_vec());
             inner.tables.view()
         };
-        (self.on_commit)(&writes, rows.as_ref());
+        (self.on_commit)(writes, rows.as_ref());
         self.mount.wrote();
         Ok(())
+    }
+}
+
+impl Kv for SimKv {
+    fn commit(&self, writes: Vec<Write>) -> Result<(), KvError> {
+        self.mount.waits_for_store();
+        self.write(&writes)
+    }
+
+    fn commit_fact(&self, write: Write) -> Result<(), KvError> {
+        self.write(&[write])
     }
 
     fn persist(&self) -> Pin<Box<dyn Future<Output = Result<(), KvError>> + Send>> {

@@ -190,6 +190,8 @@ mod tests {
             peer: String::new(),
             zone: String::new(),
             version: String::new(),
+            commit: None,
+            tzdata: None,
             alive: true,
             draining: false,
             left: false,

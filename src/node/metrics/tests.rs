@@ -344,7 +344,12 @@ fn gauges_and_histograms_show_what_they_were_given() {
         ("xcron_callback_duration_seconds_bucket{le=\"0.5\"}", "1"),
         ("xcron_callback_duration_seconds_bucket{le=\"0.2\"}", "0"),
         (
-            concat!("xcron_build_info{version=\"", env!("CARGO_PKG_VERSION"), "\"}"),
+            &format!(
+                "xcron_build_info{{version=\"{}\",commit=\"{}\",tzdata=\"{}\"}}",
+                env!("CARGO_PKG_VERSION"),
+                crate::version::commit().unwrap_or_default(),
+                crate::version::tzdata().expect("it is bundled")
+            ),
             "1",
         ),
     ];
