@@ -198,7 +198,7 @@ impl Kv for SimKv {
             inner.tables.synced + inner.tables.unsynced.len()
         };
         Box::pin(async move {
-            while mount.disk.0.lock().is_store_stalled {
+            while mount.is_store_stalled() {
                 tokio::time::sleep(Duration::from_micros(STALL_STEP_US)).await;
             }
             tokio::time::sleep(mount.sync_time()).await;
@@ -225,7 +225,7 @@ impl Kv for SimKv {
     }
 
     fn backlog(&self) -> usize {
-        if self.mount.disk.0.lock().is_store_stalled {
+        if self.mount.is_store_stalled() {
             BACKLOG_FULL
         } else {
             0

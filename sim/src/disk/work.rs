@@ -22,8 +22,6 @@ const WAITS_PERMILLE: u64 = 20;
 const APPLIER_WAITS_US_MAX: u64 = 60_000;
 /// How often a stalled store looks whether it may go on, in microseconds.
 pub(super) const STALL_STEP_US: u64 = 50_000;
-/// Most such steps. While the runtime's thread waits, no time passes, so the stall would never end.
-const STALL_STEPS_MAX: u32 = 2_400;
 /// Bytes written per microsecond.
 const BYTES_PER_US: u64 = 300;
 
@@ -127,10 +125,19 @@ impl Mount {
         self.takes(us);
     }
 
-    /// Waits while the store is stalled. On the runtime's thread that breaks I28.
+    /// Whether the commits of this process wait.
+    pub fn is_store_stalled(&self) -> bool {
+        let inner = self.disk.0.lock();
+        inner.is_store_stalled && inner.run == self.run
+    }
+
+    /// Waits while the store is stalled. No time passes while the runtime's thread waits, so that only breaks I28.
     pub(super) fn waits_for_store(&self) {
-        for _ in (0..STALL_STEPS_MAX).take_while(|_| self.disk.0.lock().is_store_stalled) {
+        while strands::is_job() && self.is_store_stalled() {
             self.takes(STALL_STEP_US);
+        }
+        if self.is_store_stalled() {
+            self.takes(20 * STALL_STEP_US);
         }
     }
 

@@ -28,7 +28,10 @@ impl Blocking for Applying {
         if work.chance(APPLIED_APART_PERMILLE) {
             work.begin_applying(job);
         } else {
-            tokio::spawn(async { job() });
+            let mount = self.0.clone();
+            tokio::spawn(async move {
+                if mount.is_store_stalled() { work.begin_applying(job) } else { job() }
+            });
         }
     }
 }
