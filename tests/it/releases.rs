@@ -18,7 +18,7 @@ use fixture::{Fixture, differences, stored, text_of};
 /// Seconds since the Unix epoch, long after every fixture was written.
 const FAR_SECS: u64 = 4_000_000_000;
 
-/// Every node gives the saved answers, also after a crash; and the cluster takes a write.
+/// Every node gives the saved answers, also after a crash; the cluster takes a write; and its replicas are equal.
 async fn opens(test: &str, name: &str) {
     let Some(fixture) = Fixture::new(test, name) else {
         return;
@@ -39,6 +39,13 @@ async fn opens(test: &str, name: &str) {
     eventually("a create is acknowledged", async || {
         let task = one_shot("after-the-upgrade", FAR_SECS, "http://127.0.0.1:9/", "{}");
         matches!(client.create(task).await, CallResult::Done(_)).then_some(())
+    })
+    .await;
+    let verify = format!("cluster verify --api {}", nodes[0].address());
+    eventually("every replica is intact", async || {
+        let (code, report, _) = crate::harness::command::xcron(&verify, &[]);
+        assert_ne!(code, 1, "{report}");
+        (code == 0).then_some(())
     })
     .await;
 }

@@ -225,11 +225,7 @@ impl Kv for SimKv {
     }
 
     fn backlog(&self) -> usize {
-        if self.mount.is_store_stalled() {
-            BACKLOG_FULL
-        } else {
-            0
-        }
+        if self.mount.is_store_stalled() { BACKLOG_FULL } else { 0 }
     }
 
     fn view(&self) -> Arc<dyn ReadKv> {

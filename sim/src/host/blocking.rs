@@ -30,7 +30,11 @@ impl Blocking for Applying {
         } else {
             let mount = self.0.clone();
             tokio::spawn(async move {
-                if mount.is_store_stalled() { work.begin_applying(job) } else { job() }
+                if mount.is_store_stalled() {
+                    work.begin_applying(job)
+                } else {
+                    job()
+                }
             });
         }
     }
