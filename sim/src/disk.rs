@@ -191,6 +191,11 @@ impl Disk {
         inner.is_older = false;
     }
 
+    /// Whether its node was drained, and so refuses to start.
+    pub fn is_drained(&self) -> bool {
+        self.identity().is_some_and(|identity| identity.stage == Stage::Drained)
+    }
+
     /// Makes a backup of the directory.
     pub fn back_up(&self) {
         let mut inner = self.0.lock();
@@ -355,6 +360,7 @@ impl IdentityStore for Mount {
     fn identity(&self) -> Result<Option<Identity>, IdentityError> {
         match self.disk.0.lock().identity.clone() {
             Some(identity) if identity.stage == Stage::Superseded => Err(self.superseded()),
+            Some(identity) if identity.stage == Stage::Drained => Err(IdentityError::Drained("disk".into())),
             identity => Ok(identity),
         }
     }

@@ -237,6 +237,13 @@ impl World {
         tracing::info!("{what}");
         self.acts.push(what);
         match act {
+            // The way back for a drained node: `--rejoin` and `--join`.
+            Act::Start { node, .. } if !self.hosts[node].is_running() && self.hosts[node].disk.is_drained() => {
+                self.note_roster();
+                self.hosts[node].disk.wipe();
+                let others: Vec<usize> = (0..self.hosts.len()).filter(|other| *other != node).collect();
+                self.start(node, &others);
+            }
             Act::Start { node, join } => {
                 if !self.hosts[node].is_running() {
                     self.start(node, &join);
