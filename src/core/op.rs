@@ -135,7 +135,7 @@ impl<'a> Op<'a> {
 pub fn needs(op: &Op<'_>) -> u16 {
     let own = match op {
         Op::Edit(edit) => edit.needs(),
-        Op::Migrated { .. } => SECOND,
+        Op::Trim { .. } | Op::Migrated { .. } => SECOND,
         Op::Lead { .. }
         | Op::Create(_)
         | Op::Replace(_)
@@ -154,7 +154,6 @@ pub fn needs(op: &Op<'_>) -> u16 {
         | Op::Amend(_)
         | Op::CreateDelayed(..)
         | Op::ReplaceDelayed(..) => FIRST,
-        Op::Trim { .. } => SECOND,
     };
     op.task().map_or(own, |task| own.max(stored::task_since(task)))
 }

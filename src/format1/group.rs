@@ -100,7 +100,7 @@ impl GroupMigration<'_> {
         }
         if let Some(vote) = vote.filter(|_| !is_leaving) {
             self.written(writer, |done| {
-                self.log.save_vote(self.group.0, records::encode(&vote), done)
+                self.log.save_vote(self.group.0, records::encode(&vote), done);
             })?;
         }
         if is_dropped {

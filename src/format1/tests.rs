@@ -90,7 +90,7 @@ impl Old {
     }
 
     /// All rows of tasks, and the position and the facts of each group.
-    fn replicated(&self) -> (Vec<(Bytes, Bytes)>, Vec<(Vec<u8>, GroupState)>) {
+    fn replicated(&self) -> (Vec<crate::store::kv::Row>, Vec<(Vec<u8>, GroupState)>) {
         let (identity, kv) = self.replayed();
         let rows = Table::ALL.map(|table| kv.scan(table, &[0], &[0xff], usize::MAX).expect("readable"));
         let metas = identity.groups.with_directory().map(|group| {

@@ -33,7 +33,7 @@ const CHUNK_TRIES: u32 = 3;
 /// Pause after a call has failed.
 const PAUSE: Duration = Duration::from_millis(500);
 /// Further pause if this replica's own rows are damaged.
-const DAMAGE_PAUSE: Duration = Duration::from_secs(60);
+const DAMAGE_PAUSE: Duration = Duration::from_mins(1);
 /// After this many requests in a row without an answer or without progress, the snapshot is sent again.
 const REPORTS_WITHOUT_PROGRESS_MAX: u32 = 120;
 

@@ -107,8 +107,8 @@ mod tests {
     fn while_removals_go_on_only_a_small_table_that_stops_scans_is_rewritten() {
         let polls = |has_stopped_a_scan, disk_bytes| {
             (0..70).map(move |more| Poll {
-                has_stopped_a_scan,
                 disk_bytes,
+                has_stopped_a_scan,
                 ..poll(2 * MANY, MANY + more)
             })
         };

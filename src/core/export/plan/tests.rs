@@ -212,6 +212,7 @@ fn definitions() -> impl Strategy<Value = String> {
 }
 
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "a case has only a few steps")]
 enum Step {
     Wait(u64),
     Act(Intent),
