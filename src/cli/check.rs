@@ -6,7 +6,7 @@ use crate::cli::exit::Exit;
 use crate::cli::online::{Api, Online};
 use crate::cli::print;
 use crate::cluster::activity::Activity;
-use crate::cluster::status::ClusterStatus;
+use crate::cluster::status::{ClusterStatus, GroupStatus};
 use crate::core::instant::duration_ms;
 
 const CODES: &str = "\
@@ -71,7 +71,7 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
     if args.late_p99.is_some_and(|most_ms| late_ms > most_ms) {
         problems.push(format!("callbacks are late: p99 is {late_ms} ms"));
     }
-    let (level, text) = if groups.iter().any(|group| group.leader.is_none()) {
+    let (level, text) = if groups.iter().any(GroupStatus::is_leaderless) {
         (Level::Critical, problems.join("; "))
     } else if problems.is_empty() {
         (Level::Ok, "no problems".to_owned())

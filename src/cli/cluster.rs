@@ -287,7 +287,7 @@ pub(super) fn nodes_table(status: &ClusterStatus) -> String {
             health.to_owned(),
         ]);
     }
-    let led = status.groups.iter().filter(|group| group.leader.is_some()).count();
+    let led = status.groups.iter().filter(|group| !group.is_leaderless()).count();
     let problems = status
         .problems
         .iter()
@@ -413,6 +413,7 @@ mod tests {
             clock_offset_ms: 0,
         };
         let group = GroupStatus {
+            gossiped_leader: None,
             group: 0,
             leader: Some("aaaaaaaaaaaaaaaa".to_owned()),
             generation: 3,

@@ -132,7 +132,7 @@ impl Observer {
         }
         let minute_secs = now_secs.saturating_sub(60);
         let minute = self.sum(minute_secs, now_secs);
-        let groups_without_leader = status.groups.iter().filter(|group| group.leader.is_none()).count();
+        let groups_without_leader = status.groups.iter().filter(|group| group.is_leaderless()).count();
         let due = |(at, within_secs): (usize, u64)| DueSoon {
             within_secs,
             tasks: nodes.values().map(|node| node.ahead[at].tasks).sum(),
@@ -211,6 +211,7 @@ mod tests {
 
     fn led_by(leader: Option<&str>) -> ClusterStatus {
         let group = |group| GroupStatus {
+            gossiped_leader: None,
             group,
             leader: leader.map(str::to_owned),
             generation: 1,

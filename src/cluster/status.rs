@@ -204,8 +204,11 @@ pub struct NodeStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GroupStatus {
     pub group: u16,
-    /// `None` during an election.
+    /// `None` during an election, and if the leader has not answered.
     pub leader: Option<String>,
+    /// Instead of `leader`: a live node that has not answered, and leads the group by its gossip.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gossiped_leader: Option<String>,
     pub generation: u64,
     pub voters: Vec<String>,
     pub learners: Vec<String>,
@@ -226,6 +229,11 @@ impl NodeStatus {
 }
 
 impl GroupStatus {
+    /// Whether neither a report nor gossip names a leader.
+    pub fn is_leaderless(&self) -> bool {
+        self.leader.is_none() && self.gossiped_leader.is_none()
+    }
+
     /// Whether the node has a replica, as the leader reports.
     pub fn holds(&self, node: &String) -> bool {
         self.voters.contains(node) || self.learners.contains(node)
@@ -249,7 +257,7 @@ impl ClusterStatus {
             *first = first.replace(problems::NOT_FIRING, problems::MAYBE_FIRING);
         }
         // Comes after the groups without a leader, because it explains them.
-        let at = usize::from(self.groups.iter().any(|group| group.leader.is_none()));
+        let at = usize::from(self.groups.iter().any(GroupStatus::is_leaderless));
         let at = at.min(self.problems.len());
         self.problems.splice(at..at, problems::unheard(&unheard));
         self
@@ -326,14 +334,13 @@ impl Sources<'_> {
         });
         // Two nodes may both report that they lead for a moment. The higher generation is right.
         let led = led.max_by_key(|(_, led)| led.generation);
-        let leader = led
-            .map(|(node, led)| (led.generation, node))
-            .or_else(|| self.gossiped_leader(group));
+        let gossiped = self.gossiped_leader(group).filter(|_| led.is_none());
         let voters = led.map_or(BTreeSet::new(), |(_, led)| led.voters.iter().copied().collect());
         GroupStatus {
             group: group.0,
-            leader: leader.map(|(_, node)| node_text(node)),
-            generation: leader.map_or(0, |(generation, _)| generation),
+            leader: led.map(|(node, _)| node_text(node)),
+            gossiped_leader: gossiped.map(|(_, node)| node_text(node)),
+            generation: led.map_or(0, |(_, led)| led.generation),
             voters: led.map_or(Vec::new(), |(_, led)| texts(&led.voters)),
             learners: led.map_or(Vec::new(), |(_, led)| texts(&led.learners)),
             planned: texts(&self.plan.places(group, &voters)),

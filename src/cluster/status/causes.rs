@@ -30,7 +30,7 @@ pub(super) fn of_links(status: &ClusterStatus) -> Vec<String> {
                  the clocks",
                 node.id, node.peer
             ));
-        } else if node.alive && !node.responds && !is_named && (node.led > 0 || leads_directory(status, node)) {
+        } else if !is_named && leads_by_gossip(status, node) {
             problems.push(format!(
                 "node {} at {} has not responded over TCP; by its last gossip (UDP) it is alive and leads groups",
                 node.id, node.peer
@@ -40,11 +40,9 @@ pub(super) fn of_links(status: &ClusterStatus) -> Vec<String> {
     problems
 }
 
-fn leads_directory(status: &ClusterStatus, node: &NodeStatus) -> bool {
-    status
-        .directory
-        .iter()
-        .any(|group| group.leader.as_ref() == Some(&node.id))
+fn leads_by_gossip(status: &ClusterStatus, node: &NodeStatus) -> bool {
+    let mut groups = status.groups.iter().chain(&status.directory);
+    groups.any(|group| group.gossiped_leader.as_ref() == Some(&node.id))
 }
 
 /// The live nodes whose stores cannot work.

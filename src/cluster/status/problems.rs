@@ -114,7 +114,7 @@ fn of_machines(status: &ClusterStatus) -> Vec<String> {
 /// That nobody leads some groups, or the directory.
 fn without_leader(status: &ClusterStatus) -> Option<String> {
     let groups = status.groups.len();
-    let unled = status.groups.iter().filter(|group| group.leader.is_none()).count();
+    let unled = status.groups.iter().filter(|group| group.is_leaderless()).count();
     if unled > 0 {
         // A node that has not answered may only be cut off from this one, and may lead.
         let has_all = status.nodes.iter().all(|node| node.responds || node.left);
@@ -123,7 +123,7 @@ fn without_leader(status: &ClusterStatus) -> Option<String> {
             if has_all { NOT_FIRING } else { MAYBE_FIRING }
         ));
     }
-    let directory = status.directory.as_ref().filter(|group| group.leader.is_none());
+    let directory = status.directory.as_ref().filter(|group| group.is_leaderless());
     directory.map(|_| {
         "no leader for the cluster's directory: all tasks fire, but the number of replicas cannot be changed".to_owned()
     })
@@ -206,6 +206,7 @@ mod tests {
             clock_offset_ms: 0,
         };
         let groups = copies.iter().enumerate().map(|(number, copies)| GroupStatus {
+            gossiped_leader: None,
             group: u16::try_from(number).expect("few"),
             leader: copies.map(|_| "a".repeat(16)),
             generation: 1,
@@ -365,9 +366,19 @@ mod tests {
             "{cut}"
         );
         assert!(only(&|node| node.alive = false).contains("its gossip (UDP) does not reach"));
-        assert!(only(&|node| (node.responds, node.led) = (false, 1)).contains("has not responded over TCP"));
         assert!(only(&|node| node.health = "stalled".into()).contains("is stalled"));
         assert!(only(&|node| node.health = "store_behind".into()).contains("is behind"));
+    }
+
+    #[test]
+    fn a_group_that_gossip_calls_led_is_not_said_to_lack_a_leader() {
+        let mut status = status(&[None]);
+        status.groups[0].gossiped_leader = Some(status.nodes[0].id.clone());
+        let found = of(&status);
+        assert!(
+            matches!(&found[..], [only] if only.contains("has not responded over TCP")),
+            "{found:?}"
+        );
     }
 
     #[test]

@@ -97,8 +97,11 @@ async fn calls_go_around_a_cut_link_and_a_node_without_any_link_is_not_ready() {
     let variable = cut(&cluster, "TCP", &[1, 2]);
     faults.restart(&mut cluster, 0, &variable).await;
     is_not_ready(&cluster, 0, "no TCP connection to the leaders of 16 of 16 groups").await;
-    let view = cluster.view(0).await.expect("it answers");
-    assert!(view.groups.iter().all(|group| group.leader.is_some()), "{view:?}");
+    let (_, status, _) = crate::harness::command::xcron(&format!("cluster status --api {}", cluster.apis()[0]), &[]);
+    assert!(
+        status.contains("16 of 16 groups have a leader") && !status.contains("do not fire"),
+        "{status}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
