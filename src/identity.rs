@@ -98,8 +98,9 @@ pub enum IdentityError {
     OtherRelease(PathBuf),
     /// The identity is damaged, or missing although there is data.
     #[error(
-        "data directory {}: {what}. The node does not know its identity and must not vote: start with --rejoin to set the \
-         directory aside and return as a new node", path.display()
+        "data directory {}: {what}. The node has lost data and must not vote: start with --rejoin to set the directory aside and \
+         return as a new node. If no other node has its tasks, first save what `xcron export --data` can read, or restore a backup",
+        path.display()
     )]
     Damaged { path: PathBuf, what: String },
 }
@@ -346,13 +347,18 @@ impl DataDirectory {
             Stage::Drained => return Err(IdentityError::Drained(self.path.clone())),
             Stage::Settled => {}
         }
-        let has_files = |path: &Path| fs::read_dir(path).is_ok_and(|mut files| files.next().is_some());
-        for (directory, what) in [(self.log(), "the log"), (self.state(), "the state")] {
-            if !has_files(&directory) {
-                return Err(self.damaged(format!("{what} is missing, but this node had one before")));
-            }
-        }
+        self.require(&identity, LOG_DIRECTORY)?;
+        self.require(&identity, STATE_DIRECTORY)?;
         Ok(identity)
+    }
+
+    /// Fails if the node has lost this subdirectory. To open it would make an empty one, which the next start would take for whole.
+    pub fn require(&self, identity: &Identity, name: &str) -> Result<(), IdentityError> {
+        let has_files = fs::read_dir(self.path.join(name)).is_ok_and(|mut files| files.next().is_some());
+        if has_files || matches!(identity.stage, Stage::Founding | Stage::Joining) {
+            return Ok(());
+        }
+        Err(self.damaged(format!("the {name} is missing, but this node had one before")))
     }
 
     /// Reads a record from a file that ends with a checksum. `None` if there is no such file.

@@ -56,7 +56,7 @@ enum Command {
         #[arg(help = "A directory or s3://BUCKET/PATH that has no backup yet")]
         location: String,
         /// Save under the current time inside LOCATION, verify, and then remove all but the newest N backups of this cluster there
-        #[arg(long, value_name = "N")]
+        #[arg(long, value_name = "N", value_parser = parse_keep)]
         keep: Option<NonZeroUsize>,
         #[command(flatten)]
         online: Online,
@@ -76,6 +76,10 @@ enum Command {
         #[arg(long)]
         hold_firing: bool,
     },
+}
+
+fn parse_keep(text: &str) -> Result<NonZeroUsize, &'static str> {
+    text.parse().map_err(|_| "give a whole number, at least 1")
 }
 
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {

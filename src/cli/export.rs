@@ -140,7 +140,7 @@ async fn of_directory(data: PathBuf, args: &Args, out: &mut impl Write) -> anyho
         header_key_file: args.header_key_file.clone().unwrap_or_default(),
         ..Config::default()
     };
-    let mut node = Offline::open(&config)?;
+    let (mut node, damage) = Offline::salvage(&config)?;
     let groups = node.groups();
     let wanted = args.only_groups.clone().unwrap_or_else(|| groups.iter().collect());
     if let Some(group) = wanted.iter().find(|group| group.0 >= groups.get()) {
@@ -170,6 +170,11 @@ async fn of_directory(data: PathBuf, args: &Args, out: &mut impl Write) -> anyho
         }
         Ok(())
     })?;
+    if let Some(damage) = damage {
+        let text =
+            "the export may not be whole: the state cannot be read, so it has only the tasks that the log still has";
+        return Err(anyhow::Error::new(damage).context(text));
+    }
     replayed.context(
         "the export is not whole: the log cannot be applied, and what it holds beyond the state is missing. If another node of the \
          cluster has its directory yet, export that one as well",

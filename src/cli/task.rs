@@ -175,7 +175,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
                     return Ok(ExitCode::SUCCESS);
                 };
                 let answer = api.send(Method::POST, &path(&id, "/run")?, String::new()).await?;
-                let told = format!("{id} is fired now: 'xcron task explain {id}' has the outcome");
+                let told = format!("{id} is due now: 'xcron task explain {id}' has the outcome");
                 show.done(&id, &answer, &told)?;
             }
         }

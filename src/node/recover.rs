@@ -18,7 +18,7 @@ use crate::core::task::{Task, TaskState};
 use crate::entropy::{Entropy, SystemEntropy};
 use crate::header_keys::HeaderKeys;
 use crate::id::{GroupCount, GroupId, NodeId};
-use crate::identity::{DataDirectory, Identity, IdentityError, IdentityStore, Stage};
+use crate::identity::{DataDirectory, Identity, IdentityError, IdentityStore, LOG_DIRECTORY, STATE_DIRECTORY, Stage};
 use crate::node::error::NodeError;
 use crate::raft::StartError;
 use crate::raft::recover::{self, FoundGroup};
@@ -92,6 +92,15 @@ impl Survey {
 impl Offline {
     /// Opens the directory that `config` names. Fails if it never belonged to a node of a cluster.
     pub fn open(config: &Config) -> Result<Self, NodeError> {
+        match Self::salvage(config)? {
+            (whole, None) => Ok(whole),
+            (_, Some(damage)) => Err(damage),
+        }
+    }
+
+    /// The same, but a state that is missing or damaged is taken for empty, and its error is returned. The log may still have
+    /// the tasks.
+    pub fn salvage(config: &Config) -> Result<(Self, Option<NodeError>), NodeError> {
         let path: &Path = &config.data;
         if !path.is_dir() {
             let what = "there is no such directory".to_owned();
@@ -103,20 +112,30 @@ impl Offline {
         }
         let data = DataDirectory::open(path)?;
         let Some(identity) = data.stored()? else {
+            data.identity()?;
             return Err(never_used(path));
         };
-        let kv = FjallKv::open_to_salvage(&data.state(), config.store.cache_bytes, config.files.tables)?;
-        Ok(Self {
+        let open = || FjallKv::open_to_salvage(&data.state(), config.store.cache_bytes, config.files.tables);
+        let empty = |damage: NodeError| -> (Arc<dyn Kv>, _) { (Arc::new(Overlay::empty()), Some(damage)) };
+        let (kv, damage) = match data.require(&identity, STATE_DIRECTORY).map(|()| open()) {
+            Ok(Ok(kv)) => (Arc::new(kv) as Arc<dyn Kv>, None),
+            Ok(Err(damage @ KvError::Damaged { .. })) => empty(damage.into()),
+            Ok(Err(error)) => return Err(error.into()),
+            Err(missing) => empty(missing.into()),
+        };
+        let offline = Self {
             data,
             identity,
-            kv: Arc::new(kv),
+            kv,
             header_keys: super::secret::header_keys(config)?,
             log: OnceCell::new(),
             holds_firing: false,
-        })
+        };
+        Ok((offline, damage))
     }
 
     async fn log(&self) -> Result<&Wal, NodeError> {
+        self.data.require(&self.identity, LOG_DIRECTORY)?;
         self.log.get_or_try_init(async || open_log(&self.data)).await
     }
 

@@ -80,7 +80,7 @@ impl Router {
         }
         let end = self.0.clock.monotonic() + SEARCH;
         let (mut is_unknown, mut trail) = (false, Trail::default());
-        let mut why = "no node leads the task's group at the moment".to_owned();
+        let mut why = "the group that this request needs has no leader at the moment".to_owned();
         loop {
             let leader = trail.next(self, group);
             let left = end.saturating_sub(self.0.clock.monotonic());
@@ -280,7 +280,7 @@ fn last(refusal: Refusal, is_unknown: bool) -> Failed {
         Refusal::DiskReserve => Failed::NotDone(NotDone::DiskReserve),
         Refusal::Quota(exceeded) => Failed::NotDone(NotDone::Quota(exceeded)),
         Refusal::Failed(why) => unavailable(&why),
-        Refusal::NotLeader(_) => unavailable("no node leads the task's group at the moment"),
+        Refusal::NotLeader(_) => unavailable("the group that this request needs has no leader at the moment"),
         Refusal::Unknown => Failed::Unknown,
     }
 }

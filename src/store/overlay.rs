@@ -23,7 +23,24 @@ pub struct Overlay {
     changed: Mutex<Changed>,
 }
 
+struct NoRows;
+
+impl ReadKv for NoRows {
+    fn get(&self, _: Table, _: &[u8]) -> Result<Option<Bytes>, KvError> {
+        Ok(None)
+    }
+
+    fn scan(&self, _: Table, _: &[u8], _: &[u8], _: usize) -> Result<Vec<Row>, KvError> {
+        Ok(Vec::new())
+    }
+}
+
 impl Overlay {
+    /// An overlay on nothing.
+    pub fn empty() -> Self {
+        Self::new(Arc::new(NoRows))
+    }
+
     /// Creates an overlay without changes.
     pub fn new(below: Arc<dyn ReadKv>) -> Self {
         Self {

@@ -3,6 +3,7 @@
 //!
 //! `XCRON_TEST_DAMAGE_TRIALS` sets the number of trials for each kind of damage and each kind of file.
 
+mod missing;
 mod prepared;
 mod trial;
 

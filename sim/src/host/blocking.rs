@@ -31,9 +31,9 @@ impl Blocking for Applying {
             let mount = self.0.clone();
             tokio::spawn(async move {
                 if mount.is_store_stalled() {
-                    work.begin_applying(job)
+                    work.begin_applying(job);
                 } else {
-                    job()
+                    job();
                 }
             });
         }

@@ -104,8 +104,10 @@ pub(super) async fn play(stage: Stage) {
         stage.restart(node).await;
     }
     stage.rest(REST_MS).await;
-    stage.demand_intact().await;
-    stage.rest(REST_MS).await;
+    // A repair may move a leadership, so it belongs to the fault.
+    if stage.disks.iter().any(|disk| disk.damage().is_real) {
+        stage.demand_intact().await;
+    }
     stage.fixed(0);
     let afterwards = Load {
         clients: 2,
@@ -121,5 +123,6 @@ pub(super) async fn play(stage: Stage) {
     workload::run(&stage, afterwards, "after", 50).await;
     operator.check().await;
     stage.sleep_ms(load.delay_secs_max * 1_000 + SETTLE_MS).await;
+    stage.demand_intact().await;
     stage.look_at_all().await;
 }

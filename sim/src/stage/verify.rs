@@ -29,9 +29,25 @@ impl Stage {
         None
     }
 
+    /// A node whose disk was lost stays a member for some minutes. Its groups may lack a comparison, and nothing else.
+    fn is_intact(&self, found: &Value) -> bool {
+        let ids: Vec<String> = (self.nodes().iter())
+            .filter_map(|node| Some(format!("{:016x}", node.node_id?)))
+            .collect();
+        let findings = found["findings"].as_array().map_or(&[][..], Vec::as_slice);
+        let is_gone = |finding: &Value| ids.iter().all(|id| finding["node"] != **id);
+        let is_excused = |finding: &Value| {
+            finding["result"] == "unknown"
+                && findings
+                    .iter()
+                    .any(|other| other["group"] == finding["group"] && is_gone(other))
+        };
+        found["unverified"] == Value::Array(Vec::new()) && findings.iter().all(is_excused)
+    }
+
     /// Checks that all replicas are intact or become so, and that no intact one was ever taken for damaged.
     pub async fn demand_intact(&self) {
-        let is_intact = |found: &Value| found["intact"] == found["groups"];
+        let is_intact = |found: &Value| self.is_intact(found);
         let mut found = None;
         for _ in 0..RUNS_MAX {
             let through = self.nodes().iter().position(|node| node.is_running && node.is_ready);

@@ -154,7 +154,21 @@ impl Location {
     }
 
     pub(super) async fn manifest(&self) -> anyhow::Result<Manifest> {
-        let file = self.read(MANIFEST).await?.ok_or_else(|| no_backup(&self.text))?;
+        let Some(file) = self.read(MANIFEST).await? else {
+            // `backup create --keep` puts each backup into a directory that is named by its time.
+            let inside = self.children().await.unwrap_or_default().into_iter();
+            let newest = inside
+                .filter(|name| name.starts_with(|first: char| first.is_ascii_digit()))
+                .max();
+            let mut complaint = no_backup(&self.text);
+            complaint.next = newest.map(|name| {
+                format!(
+                    "name one of the backups inside it; the newest is {}",
+                    name.escape_debug()
+                )
+            });
+            return Err(complaint.into());
+        };
         let Checked::<Manifest> {
             manifest,
             checksum: stored,

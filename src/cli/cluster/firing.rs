@@ -7,6 +7,6 @@ use crate::cli::output::Show;
 
 pub(super) async fn resume(api: &Api, show: Show) -> anyhow::Result<()> {
     let response = api.send(Method::POST, "/v1/cluster/resume-firing", String::new());
-    let told = "firing is resumed: overdue tasks fire as their misfire policy says";
+    let told = "firing is not held now; any overdue tasks fire as their misfire policy says";
     show.done("cluster", &response.await?, told)
 }

@@ -19,7 +19,11 @@ const POLLS_WITHOUT_WORK_MAX: u32 = 20;
 pub(super) async fn run(api: &Api, show: Show) -> anyhow::Result<()> {
     let (mut path, mut idle) = ("/v1/cluster/verify".to_owned(), 0);
     let (body, found) = loop {
-        let body = api.send(Method::POST, &path, String::new()).await?;
+        let body = api.send(Method::POST, &path, String::new()).await;
+        let body = body.map_err(|error| match Exit::of_error(&error) {
+            Exit::NotFound => Complaint::new(Exit::NotFound, "this needs a node of release 0.2.0 or later").into(),
+            _ => error,
+        })?;
         let found: Verification = serde_json::from_slice(&body).context("the response is no verification")?;
         idle = if found.pending == 0 { idle + 1 } else { 0 };
         if found.pending == 0 && (found.unverified.is_empty() || idle > POLLS_WITHOUT_WORK_MAX) {
@@ -55,12 +59,17 @@ pub(super) async fn run(api: &Api, show: Show) -> anyhow::Result<()> {
 }
 
 fn report(found: &Verification) -> String {
-    let mut text = format!(
-        "{} of {} groups are intact on all their replicas (the cluster's directory counts as one)\n",
-        found.intact, found.groups
-    );
     let (unknown, faults): (Vec<_>, Vec<_>) =
         (found.findings.iter()).partition(|finding| finding.result == ReplicaResult::Unknown);
+    let (intact, groups) = (found.intact, found.groups);
+    let mut text = match faults.len() {
+        0 if intact == groups => format!(
+            "all replicas of the {} groups and of the directory are intact\n",
+            groups - 1
+        ),
+        0 => "no damage was found, but the verification is incomplete\n".to_owned(),
+        faults => format!("replicas that have failed verification: {faults}\n"),
+    };
     // Writing to a `String` cannot fail.
     for fault in faults {
         let _ = writeln!(text, "! group {} on node {}: {}", fault.group, fault.node, fault.cause);
