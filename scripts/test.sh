@@ -8,8 +8,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 mode=${1:-gate}
 case $#:$mode in
-[01]:gate | 1:quick) ;;
-1:full) export XCRON_TEST_KILL_ROUNDS=${XCRON_TEST_KILL_ROUNDS:-20} XCRON_TEST_LINEAR_SECS=${XCRON_TEST_LINEAR_SECS:-60} ;;
+[01]:gate) export XCRON_TEST_KILL_ROUNDS=${XCRON_TEST_KILL_ROUNDS:-8} XCRON_TEST_LINEAR_SECS=${XCRON_TEST_LINEAR_SECS:-12} ;;
+1:quick | 1:full) ;;
 *) echo 'usage: scripts/test.sh [quick|full]' >&2 && exit 2 ;;
 esac
 
@@ -37,22 +37,25 @@ dependencies() {
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}
 in_sim() { (cd sim && "$@"); }
 
-# Most tests of whole nodes wait more than they work: two run on each core, and the simulation is built with the time that they leave.
-tests() {
-    cargo test --locked --workspace --no-run || return
-    # The pause lets the tests take cargo's lock first. An error of this build is shown by the steps below.
-    (sleep 10 && in_sim nice -n 19 cargo build --locked --bin xcron-sim) >/dev/null 2>&1 &
-    local result=0
-    cargo test --locked --workspace -- --test-threads=$(($(nproc) * 2)) || result=$?
-    wait
-    return $result
+lint() { step 'lint' cargo clippy --locked --workspace --all-targets --all-features -- -D warnings; }
+
+# The checks that need only a compiler.
+compile() {
+    renice -n 19 -p $BASHPID >/dev/null
+    # The pause lets the tests take cargo's lock first.
+    sleep 10
+    lint
+    step 'simulation: build' in_sim cargo build --locked --bin xcron-sim
+    step 'simulation: test' in_sim cargo test --locked
+    step 'doc' env RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --all-features --no-deps
+    step 'simulation: lint' in_sim cargo clippy --locked --all-targets -- -D warnings
 }
 
 step 'format' cargo fmt --all -- --check
 step 'simulation: format' in_sim cargo fmt --all -- --check
 step 'scripts: lint' scripts/lint.sh
-step 'lint' cargo clippy --locked --workspace --all-targets --all-features -- -D warnings
 if [ "$mode" = quick ]; then
+    lint
     step 'unit tests' cargo test --locked --workspace --lib --test tidy
     # For a few seeds, a build without optimisation is done much sooner.
     step 'simulation: a few seeds' in_sim cargo run --locked --quiet --config profile.dev.package.xcron.opt-level=0 \
@@ -61,23 +64,23 @@ if [ "$mode" = quick ]; then
     exit
 fi
 step 'dependencies' dependencies
-step 'test' tests
-step 'simulation: test' in_sim cargo test --locked
-# This check comes first: without reproducible runs, a seed is useless.
-step 'simulation: the same seed twice' scripts/sim.sh --seeds 1..6 --twice
+step 'build' cargo test --locked --workspace --no-run
 
-# These two use one core for most of their time, so the seeds run beside them. They hold cargo's lock, so the seeds do without cargo.
-(
-    step 'doc' env RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --all-features --no-deps
-    step 'simulation: lint' in_sim cargo clippy --locked --all-targets -- -D warnings
-) &
-checks=$!
-trap wait EXIT
+# Most tests of whole nodes wait more than they work: two run on each core, and the compiler gets the time that they leave.
+log=$(mktemp)
+trap 'wait; cat "$log"; rm "$log"' EXIT
+compile >"$log" 2>&1 &
+compiling=$!
+step 'test' cargo test --locked --workspace -- --test-threads=$(($(nproc) * 2))
+wait $compiling
+cat "$log" && : >"$log"
+
 sim=$CARGO_TARGET_DIR/debug/xcron-sim
+# This check comes first: without reproducible runs, a seed is useless.
+step 'simulation: the same seed twice' "$sim" --seeds 1..6 --twice
 step 'simulation: seeds that once failed' "$sim" --regressions
 step 'simulation: scenarios' "$sim" --seeds 1..1 --scenario all
 step 'simulation: swarm' "$sim" --seeds 1..30
-wait $checks
 if [ "$mode" = full ]; then
     step 'simulation: 1,000 seeds' "$sim" --seeds 1..1000 --sometimes
     step 'simulation: mutations' scripts/mutations.sh
