@@ -62,6 +62,11 @@ impl Router {
         Self(parts)
     }
 
+    /// The oldest release in the cluster.
+    pub(super) fn release(&self) -> u16 {
+        self.0.hints.release()
+    }
+
     pub fn is_led(&self, group: GroupId) -> bool {
         self.leader(group, None).is_some()
     }
@@ -75,7 +80,7 @@ impl Router {
     /// repeated: a write is done once, however often it is sent.
     pub(super) async fn search(&self, group: GroupId, call: &GroupCall) -> CallResult<GroupReply> {
         // A leader of an older release would take such an edit for damaged bytes.
-        if matches!(call, GroupCall::Edit(edit) if edit.needs() > self.0.hints.release()) {
+        if matches!(call, GroupCall::Edit(edit) | GroupCall::EditAt(edit, _) if edit.needs() > self.0.hints.release()) {
             return Err(unavailable(OLDER_RELEASE));
         }
         let end = self.0.clock.monotonic() + SEARCH;

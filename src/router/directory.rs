@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use crate::clock::Clock;
 use crate::core::directory::{Directory, Edit};
+use crate::core::release::SECOND;
 use crate::id::GroupId;
 use crate::limits::DIRECTORY_STALE_MS_MAX;
 use crate::peer::BoxFuture;
@@ -27,6 +28,8 @@ const CONFIRM_MS: u64 = 30_000;
 const FIRST_MS: u64 = 3_000;
 /// How often it asks in this time.
 const FIRST_INTERVAL: Duration = Duration::from_millis(50);
+/// How often an edit is tried while those of other nodes come first.
+const EDIT_TRIES_MAX: u32 = 100;
 
 const _: () = assert!(CONFIRM_MS * 2 < DIRECTORY_STALE_MS_MAX);
 
@@ -52,6 +55,8 @@ pub struct DirectoryFollower {
     known: watch::Sender<Option<Arc<Directory>>>,
     /// When a question was sent that the leader has answered, by the monotonic clock.
     confirmed_ms: Mutex<Option<u64>>,
+    /// The edits of one node take turns, so that they do not make each other try again.
+    editing: tokio::sync::Mutex<()>,
 }
 
 impl DirectoryFollower {
@@ -61,6 +66,7 @@ impl DirectoryFollower {
             clock,
             known: watch::Sender::new(None),
             confirmed_ms: Mutex::new(None),
+            editing: tokio::sync::Mutex::default(),
         }
     }
 
@@ -107,6 +113,23 @@ impl DirectoryFollower {
         true
     }
 
+    /// A call that is sent again may arrive a second time much later, from a link that was cut. So it names the revision that it is
+    /// for, and cannot undo a later edit.
+    async fn edit_in_order(&self, edit: &Edit) -> CallResult<GroupReply> {
+        let _turn = self.editing.lock().await;
+        for tries in 0..EDIT_TRIES_MAX {
+            let revision = self.known().map_or(0, |known| known.revision);
+            let call = GroupCall::EditAt(edit.clone(), revision);
+            match self.router.search(GroupId::DIRECTORY, &call).await {
+                Ok(GroupReply::Directory(newest)) => self.learn(newest),
+                // The new revision may have come from an earlier try.
+                Err(Failed::NotDone(_)) if tries > 0 => break,
+                reply => return reply,
+            }
+        }
+        Err(Failed::Unknown)
+    }
+
     /// A replica that lags shows an older revision.
     fn learn(&self, read: Directory) {
         self.known.send_if_modified(|known| {
@@ -127,7 +150,12 @@ impl DirectoryFollower {
 impl DirectoryCalls for DirectoryFollower {
     fn edit(&self, edit: Edit) -> BoxFuture<'_, CallResult<()>> {
         Box::pin(async move {
-            match self.router.search(GroupId::DIRECTORY, &GroupCall::Edit(edit)).await? {
+            let reply = if self.router.release() >= SECOND {
+                self.edit_in_order(&edit).await
+            } else {
+                self.router.search(GroupId::DIRECTORY, &GroupCall::Edit(edit)).await
+            };
+            match reply? {
                 // Who has made a token on this node can use it here at once.
                 GroupReply::Edited => drop(self.confirm().await),
                 _ => return Err(Failed::Unknown),

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::clock::Clock;
 use crate::core::apply::View;
-use crate::core::directory::Directory;
+use crate::core::directory::{Directory, Edit};
 use crate::core::intent::{Decision, Moment, Rejection, Request, Undecided, Written, decide, decide_unread};
 use crate::core::op::{self, EncodedOps, Op, Reply};
 use crate::core::release::RELEASE;
@@ -60,13 +60,33 @@ pub struct ReplicaParts {
     pub backups: BackupViews,
 }
 
-/// The groups of this node, for the calls of clients.
+/// The groups of this node, for the calls of clients. The lock lets one edit of the directory be decided at a time.
 #[derive(Clone)]
-pub struct Replicas(Arc<ReplicaParts>);
+pub struct Replicas(Arc<ReplicaParts>, Arc<tokio::sync::Mutex<()>>);
 
 impl Replicas {
     pub fn new(parts: ReplicaParts) -> Self {
-        Self(Arc::new(parts))
+        Self(Arc::new(parts), Arc::default())
+    }
+
+    async fn edit(&self, edit: &Edit) -> Result<GroupReply, Refusal> {
+        let group = self.led(GroupId::DIRECTORY)?;
+        match self.propose(&group, &Op::Edit(edit.clone())).await? {
+            Reply::Done => Ok(GroupReply::Edited),
+            _ => Err(Refusal::Rejected(Rejection::Taken)),
+        }
+    }
+
+    async fn edit_at(&self, edit: &Edit, revision: u64) -> Result<GroupReply, Refusal> {
+        let turn = tokio::time::timeout(self.0.deadline, self.1.lock()).await;
+        let _turn = turn.map_err(|_| Refusal::Failed("too many changes are waiting".to_owned()))?;
+        self.barrier(&self.led(GroupId::DIRECTORY)?).await?;
+        let directory = self.directory().await?;
+        if directory.revision == revision {
+            self.edit(edit).await
+        } else {
+            Ok(GroupReply::Directory(directory))
+        }
     }
 
     pub(super) fn groups(&self) -> &Groups {
@@ -125,13 +145,8 @@ impl Replicas {
                 before_ms,
                 limit,
             } => Dues::of_failures(self.held(*group).await?.store(), *from, *before_ms, *limit).map(GroupReply::Dues),
-            GroupCall::Edit(edit) => {
-                let group = self.led(GroupId::DIRECTORY)?;
-                match self.propose(&group, &Op::Edit(edit.clone())).await? {
-                    Reply::Done => Ok(GroupReply::Edited),
-                    _ => Err(Refusal::Rejected(Rejection::Taken)),
-                }
-            }
+            GroupCall::Edit(edit) => self.edit(edit).await,
+            GroupCall::EditAt(edit, revision) => self.edit_at(edit, *revision).await,
             GroupCall::ReadDirectory => self.directory().await.map(GroupReply::Directory),
             GroupCall::ReadNewestDirectory => {
                 self.barrier(&self.led(GroupId::DIRECTORY)?).await?;

@@ -397,3 +397,23 @@ async fn an_edit_is_not_sent_to_a_leader_that_may_be_unable_to_read_it() {
         "{refused:?}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_edit_that_arrives_again_does_not_undo_a_later_one() {
+    let cluster = Cluster::start(1, 1).await;
+    let router = Arc::new(router(&cluster, 1).0);
+    let has_leader = || router.is_led(GroupId::DIRECTORY).then_some(());
+    crate::raft::testing::eventually("the directory has a leader", has_leader).await;
+    let follower = || DirectoryFollower::new(router.clone(), cluster.disks[&1].clock.clone());
+    let first = wire::GroupCall::EditAt(Edit::Replicas(Some(3)), 0);
+    assert_eq!(first.encode(), [1, 20, 0, 1, 3, 0][..]);
+    let send = async || router.search(GroupId::DIRECTORY, &first).await;
+    assert_eq!(send().await, Ok(wire::GroupReply::Edited));
+    // It does not know the first edit yet, and has to try again.
+    assert_eq!(follower().edit(Edit::Replicas(Some(5))).await, Ok(()));
+    let late = send().await;
+    assert!(
+        matches!(&late, Ok(wire::GroupReply::Directory(now)) if now.replicas == Some(5)),
+        "{late:?}"
+    );
+}

@@ -86,6 +86,8 @@ pub(super) enum GroupCall<R = Request> {
     Backup(GroupId),
     /// Read a later part.
     BackupNext(BackupCursor),
+    /// Do this edit if the directory has this revision, else answer with the directory. Only for `release::SECOND` and later.
+    EditAt(Edit, u64),
 }
 
 /// The answer of the group.
@@ -151,7 +153,7 @@ enum ReplyV1<'a> {
 impl GroupCall {
     /// Whether a missing answer leaves the result of the call unknown.
     pub(super) fn is_write(&self) -> bool {
-        matches!(self, Self::Write(_) | Self::Batch(_) | Self::Edit(_))
+        matches!(self, Self::Write(_) | Self::Batch(_) | Self::Edit(_) | Self::EditAt(..))
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
