@@ -96,7 +96,9 @@ async fn a_damaged_replica_does_not_lead_even_after_a_restart() {
     cluster.restart(3).await;
     assert!(!cluster.copy(3).is_readable().await);
     let leader = cluster.copy(1);
-    let transferred = leader.transfer_leadership(3, Duration::ZERO, TransferMode::Forced).await;
+    let transferred = leader
+        .transfer_leadership(3, Duration::ZERO, TransferMode::Forced)
+        .await;
     assert!(transferred.is_err(), "it has stood for election");
     assert_ne!(cluster.leader().await, 3);
     repair(&cluster, 3).await;
