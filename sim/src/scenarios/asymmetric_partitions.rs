@@ -11,6 +11,8 @@ use crate::options::Options;
 
 /// Duration of a partition in milliseconds. The majority must serve in its second half.
 const LASTS_MS: u64 = 16_000;
+/// The round in which the leader receives nothing.
+const DEAF: usize = 1;
 /// The round in which the leader loses one follower only.
 const BRIDGED: usize = 3;
 
@@ -48,7 +50,12 @@ pub(super) async fn play(stage: Stage) {
             let result = client.create(once(&*id, stage.now_secs() + 2, "http://ok.test/")).await;
             let what = format!("node {served_by} serves in partition {round} of leader {leader}: {result:?}");
             stage.demand(result == CallResult::Done, &what);
-            stage.sleep_ms(LASTS_MS / 2).await;
+            let steps_down = async {
+                if round == DEAF {
+                    demand_no_leadership(&stage, leader).await;
+                }
+            };
+            join(stage.sleep_ms(LASTS_MS / 2), steps_down).await;
             let has_fired = !stage.attempts(&id).is_empty();
             stage.demand(has_fired, &format!("{id} fires within {LASTS_MS} ms"));
             stage.net.heal();
@@ -60,6 +67,15 @@ pub(super) async fn play(stage: Stage) {
     stage.recover(25_000).await;
 }
 
+/// No newer term reaches this node, so it must have given up its groups by itself.
+async fn demand_no_leadership(stage: &Stage, node: usize) {
+    let id = stage.nodes()[node].node_id.map(|id| format!("{id:016x}"));
+    let groups = stage.picture(node).await.and_then(|picture| picture["groups"].as_array().cloned());
+    let is_own = |group: &serde_json::Value| group["leader"].as_str() == id.as_deref();
+    let leads_none = groups.as_ref().is_some_and(|groups| !groups.iter().any(is_own));
+    stage.demand(leads_none, &format!("a node without a majority leads nothing: {groups:?}"));
+}
+
 /// Breaks links. Returns a node that must still serve.
 fn partition(stage: &Stage, round: usize, leader: usize) -> usize {
     let others = stage.others(leader);
@@ -67,7 +83,7 @@ fn partition(stage: &Stage, round: usize, leader: usize) -> usize {
         // The leader receives, but cannot send.
         0 => stage.cut(&[leader], &others),
         // The leader sends, but cannot receive.
-        1 => stage.cut(&others, &[leader]),
+        DEAF => stage.cut(&others, &[leader]),
         // The leader does not receive from one follower, and does not reach another.
         2 => {
             stage.cut(&others[..1], &[leader]);
