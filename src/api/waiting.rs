@@ -62,7 +62,7 @@ impl std::fmt::Debug for WaitingState {
 }
 
 /// The routes of a waiting node. When `whole` is set, requests go to it. Only a node that has founded its cluster by itself goes on
-/// answering [`INIT`] here.
+/// answering `cluster init` here.
 pub fn app_until(state: WaitingState, whole: Arc<OnceLock<Router>>) -> Router {
     let founding = state.init.clone();
     let waiting = Router::new()
