@@ -7,8 +7,9 @@ use std::iter::Sum;
 
 /// Fewer tombstones than this are not worth the syncs of a flush and a merge.
 pub(super) const TOMBSTONES_MIN: u64 = 4_096;
-/// A rewrite reads at most so many rows for each tombstone that it drops.
-const ROWS_PER_TOMBSTONE_MAX: u64 = 3;
+/// A rewrite reads at most so many rows for each tombstone that it drops. A task that is created, deleted and expired leaves three rows
+/// for one tombstone, so this must be well above three.
+const ROWS_PER_TOMBSTONE_MAX: u64 = 6;
 /// Largest table that is rewritten while removals go on, in bytes. Its other merges wait meanwhile.
 const BUSY_BYTES_MAX: u64 = 256 << 20;
 /// While removals go on, a table is rewritten at most once in so many polls.
@@ -92,8 +93,9 @@ mod tests {
     #[test]
     fn a_table_is_rewritten_when_the_removals_have_ended_and_it_is_worth_it() {
         assert_eq!(due([poll(2 * MANY, MANY); 2], u64::MAX), [1]);
+        assert_eq!(due([poll(3 * MANY + 64, MANY); 2], u64::MAX), [1], "expired tasks");
         assert!(
-            due([poll(4 * MANY, MANY); 2], u64::MAX).is_empty(),
+            due([poll(7 * MANY, MANY); 2], u64::MAX).is_empty(),
             "most rows would stay"
         );
         assert!(due([poll(200, 100); 2], u64::MAX).is_empty(), "there are few");
