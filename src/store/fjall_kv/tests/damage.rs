@@ -155,14 +155,16 @@ fn an_old_directory_that_was_copied_over_a_newer_one_is_refused() {
 
 #[test]
 fn a_checkpoint_opens_only_on_its_own_tables() {
-    let (directory, other) = (tempfile::tempdir().expect("a temporary directory"), prepared());
+    let [directory, other] = [(); 2].map(|()| tempfile::tempdir().expect("a temporary directory"));
+    // Of a store without files. One whose merges are further along is refused by an earlier check.
+    let foreign = saved(&opened(other.path()), everywhere(3));
     let (state, path) = (directory.path(), directory.path().join("checkpoint"));
     let kv = opened(state);
     let old = saved(&kv, everywhere(1));
     let flushed_one = saved(&kv, everywhere(2));
     kv.flush().expect("there is room");
     drop(kv);
-    for wrong in [old, fs::read(other.path().join("checkpoint")).expect("it is there")] {
+    for wrong in [old, foreign] {
         fs::write(&path, wrong).expect("writable");
         expect_refused(state, &path, 0);
     }
