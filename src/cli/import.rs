@@ -20,7 +20,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use crate::cli::online::{Api, Online};
 use crate::cli::{complain, print};
 use crate::clock::Clock;
-use crate::core::export::{Loss, Overdue};
+use crate::core::export::{Loss, Overdue, QuotaLine};
 use crate::limits::QUOTAS_MAX;
 
 use foreign::Foreign;
@@ -175,7 +175,7 @@ async fn import(api: &Api, parts: Parts<'_, impl BufRead>, progress: &ProgressBa
         }
         quotas.extend(part.quotas.into_iter().map(|line| (line.namespace.clone(), line)));
         ensure!(
-            quotas.len() <= QUOTAS_MAX,
+            quotas.len() - usize::from(quotas.contains_key(QuotaLine::DEFAULT)) <= QUOTAS_MAX,
             "the input has more than {QUOTAS_MAX} quotas, which no cluster can hold"
         );
     }

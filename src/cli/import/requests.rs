@@ -15,7 +15,7 @@ use crate::core::export::PlannedTask;
 use crate::core::form::json::JsonMembers;
 use crate::core::form::merge::merge;
 use crate::core::instant::rfc3339_ms;
-use crate::core::quota::Quota;
+use crate::core::quota::FullQuota;
 use crate::limits::BATCH_ITEM_BYTES_MAX;
 
 /// Single tasks of one part that are created at the same time.
@@ -54,7 +54,7 @@ pub(super) struct Found {
     pub(super) paused: Value,
     pub(super) rate: Option<String>,
     pub(super) concurrency: Option<u32>,
-    pub(super) quota: Quota,
+    pub(super) quota: FullQuota,
 }
 
 #[derive(Deserialize)]
