@@ -1,4 +1,5 @@
-//! `/v1/namespaces`: the quotas of namespaces, and how much of them is used. `router/quotas.rs` keeps them.
+//! `/v1/namespaces` and `/v1/default-quota`: the quotas of namespaces, and how much of them is used. `core/quota.rs` has their
+//! meaning.
 
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, Request, State};
@@ -18,16 +19,17 @@ use crate::api::reference::routes::Routes;
 use crate::api::reference::{Answer, BODIES, Body, Call, Parameter};
 use crate::api::{ApiState, Shared};
 use crate::core::access::Scope;
-use crate::core::directory::Edit;
+use crate::core::directory::{Directory, Edit};
 use crate::core::form::fields::Fields;
 use crate::core::form::invalid::{Invalid, malformed};
 use crate::core::form::table::{FieldKind, Form, FormField};
 use crate::core::form::task::NAMESPACE;
-use crate::core::quota::Quota;
+use crate::core::quota::FullQuota;
 use crate::id::Namespace;
 
 const PENDING_MAX: u64 = 1 << 40;
-const CREATES_MAX: u64 = 1_000_000;
+/// Highest limit on creates, attempts and callbacks.
+const COUNT_MAX: u64 = 1_000_000;
 const TASK_BYTES_MAX: u64 = 1 << 30;
 const NAME: Parameter = Parameter::path("name", NAMESPACE, "The name of the namespace", "billing");
 const FIELDS: Form = Form::new(
@@ -36,17 +38,27 @@ const FIELDS: Form = Form::new(
         FormField::new(
             "pending",
             FieldKind::Integer(1, PENDING_MAX),
-            "Most tasks that wait for a due time. Default: no limit",
+            "Most tasks that wait for a due time",
         ),
         FormField::new(
             "creates_per_second",
-            FieldKind::Integer(1, CREATES_MAX),
-            "Most tasks that are created in a second. Default: no limit",
+            FieldKind::Integer(1, COUNT_MAX),
+            "Most tasks that are created in a second",
         ),
         FormField::new(
             "task_bytes",
             FieldKind::Integer(1, TASK_BYTES_MAX),
-            "Most bytes of one task, with its URL, headers and body. Default: no limit of its own",
+            "Most bytes of one task, with its URL, headers and body",
+        ),
+        FormField::new(
+            "attempts_per_second",
+            FieldKind::Integer(1, COUNT_MAX),
+            "Most attempts that begin in a second",
+        ),
+        FormField::new(
+            "callbacks_in_flight",
+            FieldKind::Integer(1, COUNT_MAX),
+            "Most callbacks at the same time",
         ),
     ],
 );
@@ -71,7 +83,8 @@ static SHOW: Call = Call {
 static PUT: Call = Call {
     id: "putNamespace",
     title: "Sets the quota of a namespace",
-    about: "It holds in the whole cluster. A namespace may pass it by what is accepted in two seconds. A limit that is left out is removed.",
+    about: "It holds in the whole cluster. A namespace may pass it by what is accepted in two seconds. A limit that is left out is \
+            removed: then that of the default quota holds.",
     parameters: &[NAME],
     body: Some(Body::new(
         &FIELDS,
@@ -85,9 +98,34 @@ static PUT: Call = Call {
     problems: &[BODIES, &[&codes::NAME_TAKEN, &codes::UNKNOWN]],
     ..Call::new("PUT", "/v1/namespaces/{name}")
 };
+static SHOW_DEFAULT: Call = Call {
+    id: "getDefaultQuota",
+    title: "Shows the default quota",
+    answers: &[Answer::json::<ShownDefault>(200, "The default quota")],
+    ..Call::get("/v1/default-quota")
+};
+static PUT_DEFAULT: Call = Call {
+    id: "putDefaultQuota",
+    title: "Sets the default quota",
+    about: "Each of its limits holds for every namespace that does not have that limit itself, `default` included. A limit that is \
+            left out is removed.",
+    body: Some(Body::new(
+        &FIELDS,
+        &[r#"{"attempts_per_second":500,"callbacks_in_flight":200}"#, "{}"],
+    )),
+    answers: &[Answer::json::<ShownDefault>(200, "The new default quota")],
+    needs: Some(Scope::Admin),
+    problems: &[BODIES, &[&codes::UNKNOWN]],
+    ..Call::new("PUT", "/v1/default-quota")
+};
 
 pub(super) fn routes() -> Routes {
-    Routes::default().on(&LIST, list).on(&SHOW, show).on(&PUT, put)
+    Routes::default()
+        .on(&LIST, list)
+        .on(&SHOW, show)
+        .on(&PUT, put)
+        .on(&SHOW_DEFAULT, show_default)
+        .on(&PUT_DEFAULT, put_default)
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -100,7 +138,10 @@ struct Listed<'a> {
 #[schemars(rename = "Namespace")]
 struct Shown<'a> {
     name: &'a str,
+    /// The limits that it has itself.
     quota: ShownQuota,
+    /// The limits that hold: its own, and for the rest those of the default quota.
+    effective: ShownQuota,
     /// Tasks that wait for a due time, about a second ago. Null without a quota.
     pending: Option<u64>,
 }
@@ -111,17 +152,34 @@ struct ShownQuota {
     pending: Option<u64>,
     creates_per_second: Option<u32>,
     task_bytes: Option<u32>,
+    attempts_per_second: Option<u32>,
+    callbacks_in_flight: Option<u32>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "DefaultQuota")]
+struct ShownDefault {
+    quota: ShownQuota,
+}
+
+impl From<FullQuota> for ShownQuota {
+    fn from(quota: FullQuota) -> Self {
+        Self {
+            pending: quota.pending,
+            creates_per_second: quota.creates_per_second,
+            task_bytes: quota.task_bytes,
+            attempts_per_second: quota.attempts_per_second,
+            callbacks_in_flight: quota.callbacks_in_flight,
+        }
+    }
 }
 
 impl<'a> Shown<'a> {
-    fn new(api: &ApiState, name: &'a str, quota: Quota) -> Self {
+    fn new(api: &ApiState, directory: &Directory, name: &'a str) -> Self {
         Self {
             name,
-            quota: ShownQuota {
-                pending: quota.pending,
-                creates_per_second: quota.creates_per_second,
-                task_bytes: quota.task_bytes,
-            },
+            quota: directory.own_quota(name).into(),
+            effective: directory.quota(name).into(),
             pending: api.tasks.pending_of(name),
         }
     }
@@ -145,8 +203,8 @@ fn json(value: &impl Serialize) -> Response {
 async fn list(State(api): Shared) -> Response {
     match known(&api) {
         Ok(directory) => {
-            let quotas = directory.quotas.iter();
-            let namespaces = quotas.map(|(name, quota)| Shown::new(&api, name, *quota)).collect();
+            let names = directory.with_quotas().into_iter();
+            let namespaces = names.map(|name| Shown::new(&api, &directory, name)).collect();
             json(&Listed { namespaces })
         }
         Err(error) => problem::of(&error),
@@ -161,36 +219,58 @@ async fn show(State(api): Shared, name: Name) -> Response {
 
 fn shown(api: &ApiState, name: &Namespace) -> Result<Response, ApiError> {
     let directory = known(api)?;
-    let quota = directory.quotas.get(name.as_str()).copied().unwrap_or_default();
-    Ok(json(&Shown::new(api, name.as_str(), quota)))
+    Ok(json(&Shown::new(api, &directory, name.as_str())))
 }
 
 /// `PUT /v1/namespaces/{name}`.
 async fn put(State(api): Shared, name: Name, request: Request) -> Response {
-    let context = Context::of(&request, api.entropy.as_ref());
     let changed = async {
         let name = named(name)?;
-        let WholeBody {
-            bytes,
-            reservation: _reservation,
-        } = read(request, &context).await?;
-        let full = "as many namespaces have quotas as can: remove that of another one";
-        let wanted = Edit::LimitNamespace(name.to_string(), quota(&bytes)?);
-        edit(&api, context.limit, wanted, full).await?;
+        set(&api, Some(&name), request).await?;
         shown(&api, &name)
     };
     changed.await.unwrap_or_else(|error| problem::of(&error))
 }
 
-fn quota(body: &[u8]) -> Result<Quota, Invalid> {
+/// `GET /v1/default-quota`.
+async fn show_default(State(api): Shared) -> Response {
+    shown_default(&api).unwrap_or_else(|error| problem::of(&error))
+}
+
+fn shown_default(api: &ApiState) -> Result<Response, ApiError> {
+    let quota = known(api)?.default_quota.into();
+    Ok(json(&ShownDefault { quota }))
+}
+
+/// `PUT /v1/default-quota`.
+async fn put_default(State(api): Shared, request: Request) -> Response {
+    let changed = set(&api, None, request).await.and_then(|()| shown_default(&api));
+    changed.unwrap_or_else(|error| problem::of(&error))
+}
+
+/// Sets the quota of a namespace, or the default quota.
+async fn set(api: &ApiState, name: Option<&Namespace>, request: Request) -> Result<(), ApiError> {
+    let context = Context::of(&request, api.entropy.as_ref());
+    let WholeBody {
+        bytes,
+        reservation: _reservation,
+    } = read(request, &context).await?;
+    let full = "as many namespaces have quotas as can: remove that of another one, and use the default quota";
+    let wanted = Edit::quota(name.map(Namespace::to_string), quota(&bytes)?);
+    edit(api, context.limit, wanted, full).await
+}
+
+fn quota(body: &[u8]) -> Result<FullQuota, Invalid> {
     let fields = Fields::of_request(body, &FIELDS)?;
     let count = |name, most| -> Result<Option<u32>, Invalid> {
         let count = fields.integer(name, 1..=most)?;
         Ok(count.and_then(|count| u32::try_from(count).ok()))
     };
-    Ok(Quota {
+    Ok(FullQuota {
         pending: fields.integer("pending", 1..=PENDING_MAX)?,
-        creates_per_second: count("creates_per_second", CREATES_MAX)?,
+        creates_per_second: count("creates_per_second", COUNT_MAX)?,
         task_bytes: count("task_bytes", TASK_BYTES_MAX)?,
+        attempts_per_second: count("attempts_per_second", COUNT_MAX)?,
+        callbacks_in_flight: count("callbacks_in_flight", COUNT_MAX)?,
     })
 }

@@ -2,14 +2,14 @@
 //!
 //! Owns its content and the effect of an edit. `router/directory.rs` keeps the directory of each node up to date.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::core::access::Token;
 use crate::core::flow::{FlowLimits, FlowPause, Pace};
 use crate::core::instant::rfc3339_ms;
-use crate::core::quota::Quota;
+use crate::core::quota::{FireQuota, FullQuota, Quota};
 use crate::core::release::{FIRST, SECOND};
 use crate::id::NodeId;
 use crate::limits::{FLOWS_MAX, QUOTAS_MAX, TOKENS_MAX};
@@ -30,8 +30,12 @@ pub struct Directory {
     pub tokens: BTreeMap<String, Token>,
     /// The limits of flows, by `core/flow.rs::flow_key`. To list them, use [`Self::user_flows`].
     pub flows: BTreeMap<String, FlowLimits>,
-    /// The quotas of namespaces, by name.
+    /// The limits on tasks that namespaces have themselves, by name. [`Self::quota`] has what holds.
     pub quotas: BTreeMap<String, Quota>,
+    /// The same for callbacks.
+    pub fire_quotas: BTreeMap<String, FireQuota>,
+    /// Each of its limits holds for the namespaces that do not have that limit themselves.
+    pub default_quota: FullQuota,
     /// Since when no node may begin a callback, in milliseconds since the Unix epoch. Only a restore or a recovery sets it.
     pub firing_held_ms: Option<u64>,
     /// The nodes that an operator has removed, the oldest first. They get no replicas.
@@ -51,12 +55,14 @@ pub enum Edit {
     PaceFlow(String, Pace),
     /// Pauses a flow, or resumes it.
     PauseFlow(String, Option<FlowPause>),
-    /// Sets the quota of a namespace.
+    /// Sets the quota of a namespace, without limits on callbacks.
     LimitNamespace(String, Quota),
     /// Sets [`Directory::firing_held_ms`].
     HoldFiring(Option<u64>),
     /// Adds a node to [`Directory::removed_nodes`].
     RemoveNode(NodeId),
+    /// Sets the quota of a namespace, or the default quota.
+    SetQuota(Option<String>, Quota, FireQuota),
 }
 
 impl Edit {
@@ -64,6 +70,14 @@ impl Edit {
     pub fn backed_up(at_ms: u64) -> Self {
         let note = String::new();
         Self::PauseFlow(LAST_BACKUP.to_owned(), Some(FlowPause { at_ms, note }))
+    }
+
+    /// Sets the quota of a namespace, or the default quota, in a form that the first release reads if there is one.
+    pub fn quota(namespace: Option<String>, quota: FullQuota) -> Self {
+        match namespace {
+            Some(name) if quota.fires() == FireQuota::default() => Self::LimitNamespace(name, quota.tasks()),
+            namespace => Self::SetQuota(namespace, quota.tasks(), quota.fires()),
+        }
     }
 
     /// The first release that can read this edit, and the directory after it.
@@ -75,7 +89,7 @@ impl Edit {
             | Self::PaceFlow(..)
             | Self::PauseFlow(..)
             | Self::LimitNamespace(..) => FIRST,
-            Self::HoldFiring(_) | Self::RemoveNode(_) => SECOND,
+            Self::HoldFiring(_) | Self::RemoveNode(_) | Self::SetQuota(..) => SECOND,
         }
     }
 }
@@ -84,6 +98,34 @@ impl Directory {
     /// The flows that users have limited, by key.
     pub fn user_flows(&self) -> impl Iterator<Item = (&String, &FlowLimits)> {
         self.flows.iter().filter(|(key, _)| *key != LAST_BACKUP)
+    }
+
+    /// The namespaces that have limits of their own.
+    pub fn with_quotas(&self) -> BTreeSet<&String> {
+        self.quotas.keys().chain(self.fire_quotas.keys()).collect()
+    }
+
+    /// The limits that the namespace has itself.
+    pub fn own_quota(&self, namespace: &str) -> FullQuota {
+        FullQuota::new(
+            self.quotas.get(namespace).copied().unwrap_or_default(),
+            self.fire_quotas.get(namespace).copied().unwrap_or_default(),
+        )
+    }
+
+    /// The limits that hold for the namespace: its own, and for the rest those of the default quota.
+    pub fn quota(&self, namespace: &str) -> FullQuota {
+        self.own_quota(namespace).or(self.default_quota)
+    }
+
+    /// The part of [`Self::quota`] that limits callbacks.
+    pub fn fire_quota(&self, namespace: &str) -> FireQuota {
+        self.quota(namespace).fires()
+    }
+
+    /// Whether the callbacks of any namespace are limited.
+    pub fn has_fire_quotas(&self) -> bool {
+        !self.fire_quotas.is_empty() || self.default_quota.fires() != FireQuota::default()
     }
 
     /// When the last backup was completed, in milliseconds since the Unix epoch.
@@ -122,12 +164,9 @@ impl Directory {
                 next.removed_nodes.push(*node);
             }
             Edit::PaceFlow(key, pace) => next.limit(key, |limits| limits.pace = *pace)?,
-            Edit::LimitNamespace(name, quota) => {
-                next.quotas.remove(name);
-                if *quota != Quota::default() {
-                    put_new(&mut next.quotas, name, quota, QUOTAS_MAX)?;
-                }
-            }
+            Edit::LimitNamespace(name, tasks) => next.set_quota(name, *tasks, FireQuota::default())?,
+            Edit::SetQuota(Some(name), tasks, fires) => next.set_quota(name, *tasks, *fires)?,
+            Edit::SetQuota(None, tasks, fires) => next.default_quota = FullQuota::new(*tasks, *fires),
             Edit::PauseFlow(key, pause) => next.limit(key, |limits| limits.pause.clone_from(pause))?,
             Edit::HoldFiring(since_ms) => next.firing_held_ms = *since_ms,
         }
@@ -147,6 +186,19 @@ impl Directory {
             self.flows.insert(key.to_owned(), limits);
         }
         (self.flows.len() <= FLOWS_MAX).then_some(())
+    }
+
+    /// Replaces the quota of a namespace. An empty part is not stored. `None`: there is no room for more.
+    fn set_quota(&mut self, name: &str, tasks: Quota, fires: FireQuota) -> Option<()> {
+        self.quotas.remove(name);
+        self.fire_quotas.remove(name);
+        if tasks != Quota::default() {
+            self.quotas.insert(name.to_owned(), tasks);
+        }
+        if fires != FireQuota::default() {
+            self.fire_quotas.insert(name.to_owned(), fires);
+        }
+        (self.with_quotas().len() <= QUOTAS_MAX).then_some(())
     }
 }
 
@@ -259,6 +311,54 @@ mod tests {
         );
         assert!(crate::id::Namespace::parse(crate::core::flow::parts_of(LAST_BACKUP).0).is_err());
         assert_eq!(edit.needs(), FIRST);
+    }
+
+    fn quota(pending: Option<u64>, attempts_per_second: Option<u32>) -> FullQuota {
+        FullQuota {
+            pending,
+            attempts_per_second,
+            ..FullQuota::default()
+        }
+    }
+
+    fn with_quota(directory: &Directory, name: Option<&str>, quota: FullQuota) -> Option<Directory> {
+        directory.edited(&Edit::quota(name.map(str::to_owned), quota))
+    }
+
+    #[test]
+    fn the_default_quota_gives_each_limit_that_a_namespace_lacks() {
+        let own = with_quota(&Directory::default(), Some("a"), quota(Some(100), None)).expect("room");
+        assert!(!own.has_fire_quotas());
+        let both = with_quota(&own, None, quota(Some(5), Some(7))).expect("room");
+        assert_eq!(both.quota("a"), quota(Some(100), Some(7)));
+        assert_eq!(both.quota("b"), quota(Some(5), Some(7)));
+        assert_eq!(both.fire_quota("b").attempts_per_second, Some(7));
+        assert!(both.has_fire_quotas());
+    }
+
+    #[test]
+    fn a_quota_without_limits_on_callbacks_removes_them_and_the_first_release_reads_it() {
+        let limited = with_quota(&Directory::default(), Some("a"), quota(Some(1), Some(2))).expect("room");
+        assert!(limited.has_fire_quotas());
+        let needs = |name: Option<&str>, quota| Edit::quota(name.map(str::to_owned), quota).needs();
+        assert_eq!(needs(Some("a"), quota(Some(1), None)), FIRST);
+        assert_eq!(needs(Some("a"), quota(None, Some(2))), SECOND);
+        assert_eq!(needs(None, quota(Some(1), None)), SECOND);
+        let plain = with_quota(&limited, Some("a"), quota(Some(1), None)).expect("room");
+        assert!(!plain.has_fire_quotas());
+    }
+
+    #[test]
+    fn quotas_of_both_kinds_share_one_bound() {
+        let mut directory = Directory::default();
+        for number in 1..QUOTAS_MAX {
+            let fires = quota(None, Some(1)).fires();
+            directory.fire_quotas.insert(number.to_string(), fires);
+        }
+        let full = with_quota(&directory, Some("last"), quota(Some(1), None)).expect("the last place");
+        assert_eq!(with_quota(&full, Some("more"), quota(Some(1), None)), None);
+        assert!(with_quota(&full, Some("1"), quota(Some(1), Some(1))).is_some());
+        assert!(with_quota(&full, None, quota(Some(1), None)).is_some());
     }
 
     #[test]

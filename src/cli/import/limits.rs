@@ -8,7 +8,6 @@ use serde_json::json;
 use crate::cli::import::requests::send;
 use crate::cli::online::Api;
 use crate::core::export::{FlowLine, QuotaLine};
-use crate::core::quota::Quota;
 
 /// Every node knows the new limits of a flow after this time: each reads them once a second.
 pub(super) const SPREAD: Duration = Duration::from_secs(2);
@@ -56,9 +55,12 @@ pub(super) async fn import_flow(api: &Api, flow: &FlowLine) -> anyhow::Result<Ou
 }
 
 pub(super) async fn import_quota(api: &Api, line: &QuotaLine) -> anyhow::Result<Outcome> {
-    let path = format!("/v1/namespaces/{}", escaped(&line.namespace));
+    let path = match line.namespace.as_str() {
+        QuotaLine::DEFAULT => "/v1/default-quota".to_owned(),
+        name => format!("/v1/namespaces/{}", escaped(name)),
+    };
     let done = match send(api, Method::GET, &path, "").await? {
-        Ok(found) if found.quota == Quota::default() => {
+        Ok(found) if found.quota.is_free() => {
             send(api, Method::PUT, &path, &serde_json::to_string(&line.quota)?).await?
         }
         Ok(found) if found.quota != line.quota => return Ok(Err("it has another quota in this cluster".to_owned())),

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::core::directory::Directory;
 use crate::core::export::LINE_V1;
 use crate::core::flow::parts_of;
-use crate::core::quota::Quota;
+use crate::core::quota::FullQuota;
 
 /// One line. It has a flow or a quota.
 #[derive(Debug, Serialize, Deserialize)]
@@ -34,9 +34,15 @@ pub struct FlowPauseLine {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct QuotaLine {
+    /// A name, or [`Self::DEFAULT`].
     pub namespace: String,
     #[serde(flatten)]
-    pub quota: Quota,
+    pub quota: FullQuota,
+}
+
+impl QuotaLine {
+    /// Stands for the namespace in the line of the default quota.
+    pub const DEFAULT: &str = "*";
 }
 
 /// The lines of all flows and quotas, each with its end.
@@ -53,11 +59,12 @@ pub fn limit_lines(directory: &Directory) -> String {
         });
         LimitLine { v, flow, quota: None }
     });
-    let quotas = directory.quotas.iter().map(|(namespace, quota)| {
-        let quota = Some(QuotaLine {
-            namespace: namespace.clone(),
-            quota: *quota,
-        });
+    let own = directory.with_quotas().into_iter();
+    let own = own.map(|namespace| (namespace.as_str(), directory.own_quota(namespace)));
+    let default = (!directory.default_quota.is_free()).then_some((QuotaLine::DEFAULT, directory.default_quota));
+    let quotas = own.chain(default).map(|(namespace, quota)| {
+        let namespace = namespace.to_owned();
+        let quota = Some(QuotaLine { namespace, quota });
         LimitLine { v, flow: None, quota }
     });
     let text = |line| serde_json::to_string(&line).expect("plain structs always encode") + "\n";

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::directory::Directory;
+use crate::core::quota::FullQuota;
 use crate::core::stored::sections::Sections;
 use crate::core::stored::{RecordError, decode, versioned};
 
@@ -18,7 +19,18 @@ const FLOWS: u8 = 3;
 const QUOTAS: u8 = 4;
 const FIRING_HELD: u8 = 5;
 const REMOVED_NODES: u8 = 6;
-const SECTIONS: [u8; 6] = [REPLICAS, TOKENS, FLOWS, QUOTAS, FIRING_HELD, REMOVED_NODES];
+const FIRE_QUOTAS: u8 = 7;
+const DEFAULT_QUOTA: u8 = 8;
+const SECTIONS: [u8; 8] = [
+    REPLICAS,
+    TOKENS,
+    FLOWS,
+    QUOTAS,
+    FIRING_HELD,
+    REMOVED_NODES,
+    FIRE_QUOTAS,
+    DEFAULT_QUOTA,
+];
 
 #[derive(Serialize, Deserialize)]
 struct DirectoryV1<'a> {
@@ -36,6 +48,9 @@ pub fn encode_directory(directory: &Directory) -> Vec<u8> {
     sections.put(FIRING_HELD, directory.firing_held_ms);
     let removed_nodes = Some(&directory.removed_nodes).filter(|nodes| !nodes.is_empty());
     sections.put(REMOVED_NODES, removed_nodes);
+    sections.put(FIRE_QUOTAS, unless_empty(&directory.fire_quotas));
+    let default_quota = Some(directory.default_quota).filter(|quota| !quota.is_free());
+    sections.put(DEFAULT_QUOTA, default_quota.map(|quota| (quota.tasks(), quota.fires())));
     let record = DirectoryV1 {
         revision: directory.revision,
         sections,
@@ -51,13 +66,50 @@ fn unless_empty<T>(table: &BTreeMap<String, T>) -> Option<&BTreeMap<String, T>> 
 pub fn decode_directory(bytes: &[u8]) -> Result<Directory, RecordError> {
     let record: DirectoryV1<'_> = decode(WHAT, DIRECTORY_V1, bytes)?;
     record.sections.check(WHAT, &SECTIONS)?;
+    let (tasks, fires) = record.sections.get(WHAT, DEFAULT_QUOTA)?.unwrap_or_default();
     Ok(Directory {
         revision: record.revision,
         replicas: record.sections.get(WHAT, REPLICAS)?,
         tokens: record.sections.get(WHAT, TOKENS)?.unwrap_or_default(),
         flows: record.sections.get(WHAT, FLOWS)?.unwrap_or_default(),
         quotas: record.sections.get(WHAT, QUOTAS)?.unwrap_or_default(),
+        fire_quotas: record.sections.get(WHAT, FIRE_QUOTAS)?.unwrap_or_default(),
+        default_quota: FullQuota::new(tasks, fires),
         firing_held_ms: record.sections.get(WHAT, FIRING_HELD)?,
         removed_nodes: record.sections.get(WHAT, REMOVED_NODES)?.unwrap_or_default(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::directory::Edit;
+
+    #[test]
+    fn the_new_quotas_are_frozen_and_leave_no_trace_when_they_are_removed() {
+        let quota = FullQuota {
+            pending: Some(4),
+            attempts_per_second: Some(5),
+            callbacks_in_flight: Some(6),
+            ..FullQuota::default()
+        };
+        let both = |directory: Directory, quota| {
+            let edits = [Edit::quota(Some("n".to_owned()), quota), Edit::quota(None, quota)];
+            edits
+                .iter()
+                .fold(directory, |all, edit| all.edited(edit).expect("room"))
+        };
+        let edit = postcard::to_stdvec(&Edit::quota(Some("n".to_owned()), quota));
+        assert_eq!(edit.expect("it encodes"), [8, 1, 1, b'n', 1, 4, 0, 0, 1, 5, 1, 6]);
+        let limited = both(Directory::default(), quota);
+        let frozen = [
+            &[1, 2, 3][..],
+            &[4, 7, 1, 1, b'n', 1, 4, 0, 0],
+            &[7, 7, 1, 1, b'n', 1, 5, 1, 6],
+            &[8, 8, 1, 4, 0, 0, 1, 5, 1, 6],
+        ];
+        assert_eq!(encode_directory(&limited), frozen.concat());
+        assert_eq!(decode_directory(&frozen.concat()).as_ref(), Ok(&limited));
+        assert_eq!(encode_directory(&both(limited, FullQuota::default())), [1, 4, 0]);
+    }
 }
