@@ -51,6 +51,7 @@ mod reference;
 mod request;
 mod schedule;
 mod server;
+mod sight;
 mod tls;
 mod tokens;
 mod v1;

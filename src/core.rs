@@ -31,5 +31,6 @@ pub mod schedule;
 pub mod stored;
 pub mod target;
 pub mod task;
+pub mod text;
 pub mod verify;
 pub mod walk;

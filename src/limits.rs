@@ -29,6 +29,8 @@ pub const BODY_BYTES_MAX: usize = 64 << 10;
 /// Most headers that a client can set for a callback, and the bytes of their names and values together.
 pub const HEADERS_MAX: usize = 32;
 pub const HEADER_BYTES_MAX: usize = 8 << 10;
+/// Longest `content_type` of a callback, in bytes. A multipart type with all its parameters has about 300.
+pub const CONTENT_TYPE_BYTES_MAX: usize = 1_024;
 /// Longest name of a task for people, in characters.
 pub const NAME_CHARS_MAX: usize = 128;
 /// Most labels of a task, and the longest name or value of one, in characters.

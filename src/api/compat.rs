@@ -17,6 +17,7 @@ use crate::api::problem::codes;
 use crate::api::reference::{Answer, Body, CONSISTENCY, Call, NAMESPACE, Parameter, ignored};
 use crate::api::request::{forms, options};
 use crate::api::schedule::in_seconds;
+use crate::api::sight::Sight;
 use crate::api::{self, ApiState, Shared, problem, request};
 use crate::core::form::read::OPTIONS;
 use crate::core::intent::{Condition, Intent};
@@ -157,12 +158,13 @@ pub(super) async fn query(State(api): Shared, request: Request) -> Response {
     answer(&api, &context, &QUERY, async {
         let consistency = request.uri().query().map_or(Ok(Consistency::default()), consistency)?;
         let namespace = namespace(request.uri().query().unwrap_or_default())?;
+        let sight = Sight::of(&request);
         let id = match request.uri().query().and_then(request::id_in_query) {
             Some(id) => id?,
             None => id_in_body(request, &context).await?,
         };
         let view = show(&api, limit, id.within(&namespace), consistency, "task_id").await?;
-        Ok(Data::Task(Box::new(view)))
+        Ok(Data::Task(Box::new(view), sight))
     })
     .await
 }

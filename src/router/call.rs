@@ -149,6 +149,7 @@ impl Router {
     }
 
     async fn write(&self, request: Request) -> CallResult<Written> {
+        self.check_release(&request)?;
         let group = self.group_of(&request.id);
         match self.search(group, &GroupCall::Write(Box::new(request))).await? {
             GroupReply::Written(written) => Ok(written),

@@ -32,4 +32,5 @@ mod readme;
 mod receivers;
 mod releases;
 mod targets;
+mod text;
 mod watching;

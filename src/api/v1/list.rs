@@ -19,6 +19,7 @@ use crate::api::error::{ApiError, Kind, read_error};
 use crate::api::reference::{
     Answer, Call, LABEL, NAMESPACE, NEXT_PAGE, PAGE_SIZE, PAGE_TOKEN, Parameter, READS, TARGET,
 };
+use crate::api::sight::Sight;
 use crate::api::v1::paging::{
     Incomplete, due_text, foreign_token, instant, label, link_next, malformed, page_size, parameters, read_due, target,
     unknown,
@@ -184,11 +185,12 @@ struct Rest<'a> {
 pub(super) async fn tasks(State(api): State<Arc<ApiState>>, request: Request) -> Response {
     let limit = Context::of(&request, api.entropy.as_ref()).limit;
     let query = request.uri().query().unwrap_or_default().to_owned();
+    let sight = Sight::of(&request);
     drop(request);
-    answer(&api, &LIST, page(&api, limit, &query)).await
+    answer(&api, &LIST, page(&api, limit, &query, sight)).await
 }
 
-async fn page(api: &ApiState, limit: Option<Duration>, query: &str) -> Result<Response, ApiError> {
+async fn page(api: &ApiState, limit: Option<Duration>, query: &str, sight: Sight) -> Result<Response, ApiError> {
     let parameters = Parameters::read(query)?;
     let check = parameters.filter.check(api.cluster.id());
     let from = match &parameters.page_token {
@@ -199,7 +201,7 @@ async fn page(api: &ApiState, limit: Option<Duration>, query: &str) -> Result<Re
     let page = within(limit, find(api, &parameters.filter, from, page_size)).await;
     let page = page.unwrap_or_else(|| Err(timed_out(limit, "the tasks were not read", "try again")))?;
     let token = page.next.as_ref().map(|next| next.token(check));
-    let mut response = respond(StatusCode::OK, json(&page, token.as_deref())?);
+    let mut response = respond(StatusCode::OK, json(&page, token.as_deref(), sight)?);
     if let Some(token) = &token {
         link_next(&mut response, "/v1/tasks", query, token);
     }
@@ -266,13 +268,13 @@ async fn stored(api: &ApiState, filter: &Filter, mut from: Cursor, page_size: us
 }
 
 /// `{"tasks": [...], "next_page_token": ..., "incomplete": [...]}`.
-fn json(page: &TaskPage, token: Option<&str>) -> Result<Vec<u8>, ApiError> {
+fn json(page: &TaskPage, token: Option<&str>, sight: Sight) -> Result<Vec<u8>, ApiError> {
     let mut json = br#"{"tasks":["#.to_vec();
     for (at, view) in page.tasks.iter().enumerate() {
         if at > 0 {
             json.push(b',');
         }
-        json.extend(task::json(view)?);
+        json.extend(task::json(view, sight)?);
     }
     let rest = Rest {
         next_page_token: token,

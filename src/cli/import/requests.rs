@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use hyper::Method;
-use hyper::header::HeaderMap;
+use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -74,7 +74,7 @@ type Imported = (String, Result<(), Refused>);
 pub(super) async fn create_tasks(api: &Api, tasks: Vec<(String, PlannedTask)>) -> anyhow::Result<Vec<Imported>> {
     let (mut plain, single): (Vec<_>, Vec<_>) = tasks
         .into_iter()
-        .partition(|(_, task)| !is_staged(task) && task.definition.len() < BATCH_ITEM_BYTES_MAX);
+        .partition(|(_, task)| !is_staged(task) && !task.is_oversize() && task.definition.len() < BATCH_ITEM_BYTES_MAX);
     // One request takes the tasks of one namespace.
     plain.sort_by(|(_, one), (_, other)| one.namespace.cmp(&other.namespace));
     let single = stream::iter(single).map(|(name, task)| async move { anyhow::Ok((name, create(api, task).await?)) });
@@ -239,11 +239,16 @@ async fn act(api: &Api, task: &PlannedTask, call: &str, body: &str) -> anyhow::R
 /// Sends a request that is safe to repeat, and repeats it while the cluster cannot take it.
 pub(super) async fn send(api: &Api, method: Method, path: &str, body: &str) -> anyhow::Result<Result<Found, Refused>> {
     let (url, body) = (api.url(path), Bytes::copy_from_slice(body.as_bytes()));
+    // With it a task may exceed the limits that its release did not have.
+    let headers = HeaderMap::from_iter([(
+        HeaderName::from_static("xcron-import"),
+        HeaderValue::from_static("true"),
+    )]);
     let mut tries = 1;
     loop {
         let asked = api
             .client()
-            .ask(&url, method.clone(), HeaderMap::new(), body.clone())
+            .ask(&url, method.clone(), headers.clone(), body.clone())
             .await;
         let (status, _, answer) = asked.context("the outcome is unknown; import again")?;
         let is_node = || format!("{url} answered {status}: is that the API of a node?");

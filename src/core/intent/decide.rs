@@ -13,8 +13,8 @@ use crate::core::intent::{Condition, Intent, Rejection, Request, Written};
 use crate::core::op::{Create, Delete, Op, Passed, Stamp};
 use crate::core::schedule::{Seed, Timetable};
 use crate::core::stored;
-use crate::core::target::{target_in, target_of};
-use crate::core::task::{Callback, Definition, Life, Schedule, Task, TaskState};
+use crate::core::target::target_in;
+use crate::core::task::{Definition, Life, Schedule, Task, TaskState};
 use crate::id::TaskKey;
 use crate::limits::RECEIVED_BEFORE_MS_MAX;
 
@@ -95,15 +95,13 @@ impl View for Unused {
     }
 }
 
-/// The definition with its hidden header values replaced by those that the old one has, if the callback goes to the same target: who may
-/// not read the values may not send them elsewhere either. Most have none, and are not copied.
+/// The definition with its hidden values replaced by those that the old one has. Most have none, and are not copied.
 fn without_hidden<'d>(definition: &'d Definition, old: Option<&Definition>) -> Result<Cow<'d, Definition>, Rejection> {
     if !definition.callback.has_hidden() {
         return Ok(Cow::Borrowed(definition));
     }
     let mut definition = definition.clone();
-    let goes_there = |old: &&Callback| target_of(&old.url) == target_of(&definition.callback.url);
-    let old = old.map(|old| &old.callback).filter(goes_there);
+    let old = old.map(|old| &old.callback);
     read::refuse_hidden(&mut definition.callback, old).map_err(Rejection::Invalid)?;
     Ok(Cow::Owned(definition))
 }
