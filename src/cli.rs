@@ -33,6 +33,7 @@ mod shell;
 mod signals;
 mod systemd;
 mod task;
+mod terminal;
 mod token;
 
 use std::ffi::OsString;
@@ -145,12 +146,7 @@ fn start(command: Command) -> anyhow::Result<ExitCode> {
         Command::Bench(args) => bench::run(args, Arc::new(SystemClock::default())),
         Command::Cron(args) => {
             let clock = SystemClock::default();
-            Ok(cron::run(
-                args,
-                &clock,
-                &mut io::stdout().lock(),
-                &mut io::stderr().lock(),
-            ))
+            Ok(cron::run(args, &clock, &mut terminal::out(), &mut terminal::errors()))
         }
         Command::Cluster(args) => cluster::run(args),
         Command::Profile(args) => profile::run(args),
@@ -185,7 +181,12 @@ fn or_serve(cli: Cli) -> Result<Command, clap::Error> {
 /// Prints help (exit code 0) or an error in the arguments (exit code 2).
 fn usage(mut error: clap::Error, arguments: &[OsString]) -> anyhow::Result<ExitCode> {
     name_variable(&mut error, arguments);
-    unless_closed(error.print())?;
+    if error.use_stderr() {
+        // It repeats the wrong argument, which a script may have taken from a task.
+        complain(error.render().to_string().trim_end());
+    } else {
+        unless_closed(error.print())?;
+    }
     // For a monitor, 2 would mean that the cluster is down.
     if error.use_stderr() && arguments.get(1).is_some_and(|command| command == "check") {
         return Ok(ExitCode::from(check::Level::Unknown as u8));
@@ -214,13 +215,13 @@ fn name_variable(error: &mut clap::Error, arguments: &[OsString]) {
 
 /// Prints to stdout. A closed pipe is not an error: `head` closes it.
 fn print(text: &str) -> io::Result<()> {
-    let mut stdout = io::stdout().lock();
+    let mut stdout = terminal::out();
     unless_closed(stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()))
 }
 
 /// Prints to stderr. Errors are ignored: nothing else could report them.
 fn complain(text: &str) {
-    let _ = writeln!(io::stderr().lock(), "{text}");
+    let _ = writeln!(terminal::errors(), "{text}");
 }
 
 /// Prints an error, and returns the exit code that it has.

@@ -13,7 +13,7 @@ use ring::hmac::{self, HMAC_SHA256};
 
 use crate::core::op::Op;
 use crate::core::stored;
-use crate::core::task::{SEALED, Task, is_secret};
+use crate::core::task::{SEALED, Task};
 use crate::secret::{SecretError, derive, key_lines};
 
 /// These values are part of the key derivation, and must never change.
@@ -43,13 +43,14 @@ impl HeaderKeys {
             return;
         };
         let mut task = stored::decode_task(encoded).expect("a release reads what it writes");
-        let (key, headers) = (task.id.key().0, &mut task.definition.callback.headers);
-        if headers.is_empty() {
+        let (key, callback) = (task.id.key().0, &mut task.definition.callback);
+        if callback.headers.is_empty() {
             return;
         }
+        let mut headers = std::mem::take(&mut callback.headers);
         for (_, value) in headers
             .iter_mut()
-            .filter(|(name, value)| is_secret(name) && !value.starts_with(SEALED))
+            .filter(|(name, value)| callback.is_secret(name) && !value.starts_with(SEALED))
         {
             // A synthetic nonce, as in RFC 5297: it repeats only with the same value of the same task.
             let digest = hmac::sign(nonces, &[&key, value.as_bytes()].concat());
@@ -63,6 +64,7 @@ impl HeaderKeys {
                 STANDARD_NO_PAD.encode([&nonce, bytes.as_slice()].concat())
             );
         }
+        callback.headers = headers;
         *encoded = stored::encode_task(&task).into();
     }
 

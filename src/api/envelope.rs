@@ -2,6 +2,8 @@
 //!
 //! `error.rs` owns the kinds of errors. This file maps them to codes and bytes.
 
+use std::borrow::Cow;
+
 use axum::body::Body;
 use axum::response::Response;
 use base64::Engine as _;
@@ -16,6 +18,7 @@ use uuid::Uuid;
 
 use crate::api::error::{ApiError, Kind};
 use crate::api::reference::schema;
+use crate::api::sight::Sight;
 use crate::core::form::ScheduleForm;
 use crate::core::form::schedule::TIMEZONE_DEFAULT;
 use crate::core::instant::rfc3339_ms;
@@ -63,7 +66,7 @@ pub(super) enum Data {
     None,
     /// The id of the created task.
     Created(TaskId),
-    Task(Box<TaskView>),
+    Task(Box<TaskView>, Sight),
 }
 
 /// The form of every answer of the original API.
@@ -112,7 +115,7 @@ struct TaskFields<'a> {
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "OriginalCallback")]
 struct CallbackFields<'a> {
-    url: &'a str,
+    url: Cow<'a, str>,
     #[schemars(with = "serde_json::Value")]
     body: &'a RawValue,
     /// A body that is no JSON object. The original API has none.
@@ -121,7 +124,7 @@ struct CallbackFields<'a> {
 }
 
 impl<'a> TaskFields<'a> {
-    fn new(view: &'a TaskView) -> Result<Self, ApiError> {
+    fn new(view: &'a TaskView, sight: Sight) -> Result<Self, ApiError> {
         let TaskView { task, state } = view;
         let definition = &task.definition;
         // The instant of a one-shot. Rounded up, so that a client that reads only `format` does not expect the callback too early.
@@ -175,7 +178,7 @@ impl<'a> TaskFields<'a> {
             delivery: is_once.then(|| definition.delivery.name()),
             skipped_count: is_once.then_some(state.counts.skipped),
             callback: CallbackFields {
-                url: &definition.callback.url,
+                url: sight.url(&definition.callback.url),
                 body,
                 body_base64: (!is_object).then(|| STANDARD.encode(&definition.callback.body)),
             },
@@ -188,7 +191,7 @@ impl<'a> DataFields<'a> {
         Ok(match data {
             Data::None => None,
             Data::Created(id) => Some(Self::Created { task_id: id.id() }),
-            Data::Task(view) => Some(Self::Task(Box::new(TaskFields::new(view)?))),
+            Data::Task(view, sight) => Some(Self::Task(Box::new(TaskFields::new(view, *sight)?))),
         })
     }
 }

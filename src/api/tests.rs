@@ -58,6 +58,7 @@ mod openapi;
 mod pages;
 mod repeat;
 mod routes;
+mod secrets;
 mod v1;
 
 /// 2026-03-01T00:00:00.500Z: half a second after a full second, so that rounding shows.

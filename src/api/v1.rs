@@ -25,6 +25,7 @@ use crate::api::reference::{
     Answer, BODIES, Body, CONSISTENCY, Call, DEFINITIONS, IDEMPOTENCY_KEY, NAMESPACE, Parameter, READS, REVISION,
     TASK_ID, WRITES,
 };
+use crate::api::sight::Sight;
 use crate::api::{ApiState, Shared, call, problem, request};
 use crate::core::form::read as form;
 use crate::core::form::table::FieldKind;
@@ -53,6 +54,7 @@ mod list;
 mod operations;
 mod paging;
 mod redrive;
+mod sizes;
 mod task;
 
 /// The task that a request is about: its id stands in the path, and its namespace in the query string. Handlers look at an error
@@ -103,7 +105,7 @@ static CREATE: Call = Call {
     title: "Creates a task",
     about: "Choose an `id` that says what the task is: then the request can be sent again after any failure. The same request gets \
             the same success, and makes no second task.",
-    parameters: &[NAMESPACE, DRY_RUN, IDEMPOTENCY_KEY],
+    parameters: &[NAMESPACE, DRY_RUN, IDEMPOTENCY_KEY, sizes::IMPORT],
     body: Some(Body::new(
         &TASK,
         &[
@@ -133,7 +135,15 @@ static PUT: Call = Call {
     title: "Replaces a task, or creates it",
     about: "After the answer no attempt of the old definition starts. A write that changes nothing is a success and leaves the \
             revision as it is.",
-    parameters: &[TASK_ID, NAMESPACE, DRY_RUN, IF_MATCH, IF_NONE_MATCH, IDEMPOTENCY_KEY],
+    parameters: &[
+        TASK_ID,
+        NAMESPACE,
+        DRY_RUN,
+        IF_MATCH,
+        IF_NONE_MATCH,
+        IDEMPOTENCY_KEY,
+        sizes::IMPORT,
+    ],
     body: Some(Body::new(
         &DEFINITION,
         &[r#"{"schedule":{"every":"1h"},"callback":{"url":"http://127.0.0.1:9000/clear","body":{"day":"new"}}}"#],
@@ -265,6 +275,7 @@ async fn create(State(api): Shared, request: Request) -> Response {
     answer(&api, &CREATE, async {
         let key = headers::idempotency_key(request.headers())?;
         let is_dry_run = is_dry_run(&request, &CREATE)?;
+        let is_import = sizes::is_import(&request);
         let namespace = namespace(request.uri().query().unwrap_or_default())?;
         let WholeBody {
             bytes,
@@ -278,6 +289,9 @@ async fn create(State(api): Shared, request: Request) -> Response {
             (None, Some(key)) => Some(request::task_id(&format!("{key:032x}"), "id")?.within(&namespace)),
             (None, None) => None,
         };
+        if !is_import {
+            sizes::check(&api, limit, id.as_ref(), &definition.callback).await?;
+        }
         if is_dry_run {
             return dry_run::answer(&api, limit, id, Intent::Create(definition), &words("stored")).await;
         }
@@ -296,6 +310,7 @@ async fn create(State(api): Shared, request: Request) -> Response {
 async fn show(State(api): Shared, id: TaskInPath, request: Request) -> Response {
     let limit = Context::of(&request, api.entropy.as_ref()).limit;
     let consistency = request.uri().query().map_or(Ok(Consistency::default()), consistency);
+    let sight = Sight::of(&request);
     // The compiler wants it dropped here: a `Request` cannot be held across an await.
     drop(request);
     answer(&api, &SHOW, async {
@@ -305,7 +320,7 @@ async fn show(State(api): Shared, id: TaskInPath, request: Request) -> Response 
             status: StatusCode::OK,
             revision: view.state.revision,
             location: None,
-            json: task::json(&view)?,
+            json: task::json(&view, sight)?,
         })
     })
     .await
@@ -319,6 +334,7 @@ async fn put(State(api): Shared, id: TaskInPath, request: Request) -> Response {
         let condition = headers::condition(request.headers())?;
         let key = headers::idempotency_key(request.headers())?;
         let is_dry_run = is_dry_run(&request, &PUT)?;
+        let is_import = sizes::is_import(&request);
         let WholeBody {
             bytes,
             reservation: _reservation,
@@ -326,8 +342,11 @@ async fn put(State(api): Shared, id: TaskInPath, request: Request) -> Response {
         let id = id.0?;
         let key = headers::request_key(key, "PUT", condition, &bytes);
         let definition = form::whole(&bytes, id.namespace(), api.clock.wall_ms())?;
-        let intent = Intent::Put(definition, condition);
         drop(bytes);
+        if !is_import {
+            sizes::check(&api, limit, Some(&id), &definition.callback).await?;
+        }
+        let intent = Intent::Put(definition, condition);
         if is_dry_run {
             return dry_run::answer(&api, limit, Some(id), intent, &words("changed")).await;
         }

@@ -4,6 +4,8 @@
 
 use hyper::header::{HeaderMap, HeaderValue};
 
+use crate::core::text::JSON_BLANKS;
+
 /// Bytes of a body that are printed.
 const SHOWN_BYTES_MAX: usize = 200;
 
@@ -48,12 +50,11 @@ impl<'a> ReceivedCallback<'a> {
     }
 }
 
-/// The beginning of a body, without line ends.
+/// The beginning of a body, without line ends. Other control characters are escaped when it is printed.
 pub fn shown(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(&body[..body.len().min(SHOWN_BYTES_MAX)]);
     let rest = if body.len() > SHOWN_BYTES_MAX { "..." } else { "" };
-    let text: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
-    text + rest
+    text.replace(JSON_BLANKS, " ") + rest
 }
 
 /// Milliseconds since the epoch of `YYYY-MM-DDThh:mm:ss.mmmZ`, the only form in a callback. Years from 1970.

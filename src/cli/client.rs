@@ -23,6 +23,7 @@ use rustls::{ClientConfig, RootCertStore, crypto};
 use rustls_platform_verifier::Verifier;
 
 use crate::cli::exit::{Complaint, Exit, usage};
+use crate::core::text::escaped;
 
 /// Longest time for an answer. `/v1/cluster` waits up to a second for each node that does not answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -203,7 +204,7 @@ pub(super) fn success(url: &str, status: StatusCode, headers: &HeaderMap, body: 
                 .into(),
         );
     };
-    let mut complaint = Complaint::new(Exit::of(status), words);
+    let mut complaint = Complaint::new(Exit::of(status), escaped(words));
     let wait = headers.get(RETRY_AFTER).and_then(|seconds| seconds.to_str().ok());
     complaint.next = match (wait, json["code"].as_str()) {
         (Some(seconds), _) => Some(format!("wait {seconds} s, and try again")),

@@ -50,7 +50,7 @@ pub(super) struct Args {
 /// Runs the command.
 pub(super) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut out = BufWriter::new(io::stdout().lock());
+    let mut out = BufWriter::new(super::terminal::exact());
     let exported = match args.data.take() {
         Some(data) => runtime.block_on(of_directory(data, &args, &mut out)),
         None => runtime.block_on(of_cluster(&args, &mut out)),
@@ -110,7 +110,9 @@ async fn limits_of_cluster(api: &Api) -> anyhow::Result<(String, usize)> {
 /// pauses a flow before its tasks exist.
 fn write_limits(lines: &str, tokens: usize, is_wanted: bool, out: &mut impl Write) -> anyhow::Result<()> {
     if is_wanted {
-        out.write_all(lines.as_bytes())?;
+        for line in lines.lines() {
+            writeln!(out, "{}", crate::core::text::escaped_json(line))?;
+        }
     } else if !lines.is_empty() {
         let limits: Vec<LimitLine> = lines.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
         let flows = || limits.iter().filter_map(|line| line.flow.as_ref());

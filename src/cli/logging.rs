@@ -6,7 +6,6 @@
 //! Events contain text from clients, such as ids, URLs and time zones. Control characters in it are escaped, so that a client
 //! cannot end a line, forge one, or control a terminal.
 
-use std::borrow::Cow;
 use std::io::{self, Write};
 use std::sync::OnceLock;
 
@@ -15,6 +14,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::prelude::*;
 
 use crate::config::{Log, LogFormat};
+use crate::core::text::escaped;
 use crate::store::fjall_kv::OPENING_THREAD;
 use lines::Lines;
 
@@ -89,7 +89,7 @@ impl Write for OneLine {
 
 /// An event as a line: escaped and cut.
 fn line(event: &[u8]) -> Vec<u8> {
-    let mut line = clean(&String::from_utf8_lossy(event)).into_owned();
+    let mut line = clean(&String::from_utf8_lossy(event));
     if line.len() > LINE_BYTES_MAX {
         line.truncate(line.floor_char_boundary(LINE_BYTES_MAX));
         line.push_str("...\n");
@@ -97,29 +97,10 @@ fn line(event: &[u8]) -> Vec<u8> {
     line.into_bytes()
 }
 
-/// Replaces each control character except the final line feed by its Rust escape.
-fn clean(event: &str) -> Cow<'_, str> {
+/// Escapes each control character except the final line feed. A line of JSON stays JSON.
+fn clean(event: &str) -> String {
     let (line, end) = event.strip_suffix('\n').map_or((event, ""), |line| (line, "\n"));
-    if !line.contains(is_control) {
-        return Cow::Borrowed(event);
-    }
-    let mut cleaned = String::with_capacity(event.len() + 16);
-    for character in line.chars() {
-        if is_control(character) {
-            cleaned.extend(character.escape_unicode());
-        } else {
-            cleaned.push(character);
-        }
-    }
-    cleaned.push_str(end);
-    Cow::Owned(cleaned)
-}
-
-/// Control characters, and characters that add line breaks or change the order of text.
-fn is_control(character: char) -> bool {
-    character.is_control()
-        || matches!(character, '\u{2028}' | '\u{2029}' | '\u{200e}' | '\u{200f}')
-        || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    escaped(line).into_owned() + end
 }
 
 #[cfg(test)]
@@ -129,6 +110,7 @@ mod tests {
     use parking_lot::Mutex;
 
     use super::*;
+    use crate::core::text::is_control;
 
     #[test]
     fn a_clean_line_is_unchanged() {
@@ -140,9 +122,9 @@ mod tests {
     fn control_characters_are_escaped() {
         assert_eq!(
             clean("a\nb\r\t\u{1b}[2J\u{9b}\u{7f}\0\n"),
-            "a\\u{a}b\\u{d}\\u{9}\\u{1b}[2J\\u{9b}\\u{7f}\\u{0}\n"
+            "a\\nb\\r\\t\\u001b[2J\\u009b\\u007f\\u0000\n"
         );
-        assert_eq!(clean("x\u{2028}y\u{202e}z"), "x\\u{2028}y\\u{202e}z");
+        assert_eq!(clean("x\u{2028}y\u{202e}z"), "x\\u2028y\\u202ez");
     }
 
     #[test]

@@ -14,6 +14,7 @@ use crate::cli::client::{Client, Credentials};
 use crate::cli::exit::{Complaint, Exit, usage};
 use crate::cli::profile::{Profile, Profiles};
 use crate::cli::{client, print};
+use crate::core::text::shell_word;
 use crate::entropy::{Entropy, SystemEntropy};
 use crate::id::Namespace;
 
@@ -21,7 +22,7 @@ const DEFAULT_URL: &str = "http://127.0.0.1:8000";
 const API_HELP: &str =
     "API of any node of the cluster [env: XCRON_API] [default: that of the profile in use, or http://127.0.0.1:8000]";
 const API_VARIABLE: &str = "XCRON_API";
-const NAMESPACE_HELP: &str = "Namespace of the tasks [env: XCRON_NAMESPACE] [default: default]";
+const NAMESPACE_HELP: &str = "Namespace of the tasks [env: XCRON_NAMESPACE] [default: that of the token, or default]";
 const NAMESPACE_VARIABLE: &str = "XCRON_NAMESPACE";
 const TOKEN_VARIABLE: &str = "XCRON_TOKEN";
 const CA_VARIABLE: &str = "XCRON_CA_FILE";
@@ -157,11 +158,12 @@ impl Api {
         self.is_namespace_told.then(|| self.namespace.as_str())
     }
 
-    /// The URL of a path of the API. Calls on tasks get the namespace, unless it is `default` or stands there already.
+    /// The URL of a path of the API. A call that has a namespace gets the one that was named, even `default`: without it, the node
+    /// would take that of the token.
     pub(super) fn url(&self, path: &str) -> String {
         let Self { base, namespace, .. } = self;
-        let is_told = namespace.is_default() || path.contains("namespace=");
-        if is_told || !WITH_NAMESPACE.iter().any(|start| path.starts_with(start)) {
+        let is_there = path.contains("?namespace=") || path.contains("&namespace=");
+        if !self.is_namespace_told || is_there || !WITH_NAMESPACE.iter().any(|start| path.starts_with(start)) {
             return format!("{base}{path}");
         }
         let separator = if path.contains('?') { '&' } else { '?' };
@@ -260,26 +262,21 @@ impl Api {
         if *method != (if body.is_empty() { Method::GET } else { Method::POST }) {
             line = format!("{line} -X {method}");
         }
-        line = format!("{line} {}", quoted(&self.url(path)));
+        line = format!("{line} {}", shell_word(&self.url(path)));
         if self.client.has_token() {
             line = format!("{line} -H \"authorization: Bearer ${TOKEN_VARIABLE}\"");
         }
         if let Some(file) = &self.ca_file {
-            line = format!("{line} --cacert {}", quoted(&file.display().to_string()));
+            line = format!("{line} --cacert {}", shell_word(&file.display().to_string()));
         }
         if let Some(key) = &self.key {
-            line = format!("{line} -H {}", quoted(&format!("idempotency-key: {key}")));
+            line = format!("{line} -H {}", shell_word(&format!("idempotency-key: {key}")));
         }
         if !body.is_empty() {
-            line = format!("{line} -d {}", quoted(body));
+            line = format!("{line} -d {}", shell_word(body));
         }
         line
     }
-}
-
-/// A text as one word of a shell.
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 fn random_key() -> String {
@@ -323,6 +320,7 @@ mod tests {
     fn calls_on_tasks_name_the_namespace() {
         let api = Api {
             namespace: Namespace::parse("billing").expect("a name"),
+            is_namespace_told: true,
             ..api(None)
         };
         for (path, whole) in [
@@ -336,6 +334,19 @@ mod tests {
         ] {
             assert_eq!(api.url(path), format!("http://h:1{whole}"));
         }
+    }
+
+    #[test]
+    fn the_namespace_default_is_sent_if_it_was_named() {
+        let url = |is_namespace_told| {
+            let api = Api {
+                is_namespace_told,
+                ..api(None)
+            };
+            api.url("/v1/tasks/a")
+        };
+        assert_eq!(url(true), "http://h:1/v1/tasks/a?namespace=default");
+        assert_eq!(url(false), "http://h:1/v1/tasks/a");
     }
 
     #[tokio::test]

@@ -1,7 +1,7 @@
 //! What a command prints of a node's answer: `-o table|wide|json|yaml|id`.
 //!
-//! Values are printed as the node wrote them: members keep their order, and numbers their digits. `output/yaml.rs` has the rules
-//! of YAML. Used by all commands that show something.
+//! Values are printed as the node wrote them: members keep their order, and numbers their digits. Only control characters
+//! are escaped, so that a value stays on its line. `output/yaml.rs` has the rules of YAML. Used by all commands that show something.
 
 use anyhow::Context;
 use comfy_table::Table;
@@ -11,6 +11,7 @@ use serde_json::value::RawValue;
 
 use crate::cli::print;
 use crate::core::form::json::JsonMembers;
+use crate::core::text::{escaped, escaped_json};
 
 mod yaml;
 
@@ -108,7 +109,7 @@ impl Show {
 
     fn list_text(self, items: &[Box<RawValue>], listing: &Listing) -> anyhow::Result<String> {
         match self.form() {
-            Form::Json => Ok(items.iter().flat_map(|item| [item.get(), "\n"]).collect()),
+            Form::Json => Ok(items.iter().map(|item| escaped_json(item.get()) + "\n").collect()),
             Form::Yaml => yaml::list(items),
             Form::Id => items
                 .iter()
@@ -127,7 +128,7 @@ impl Show {
             .load_style(UTF8_FULL_CONDENSED)
             .set_header(columns.iter().map(|column| column.name));
         for item in items {
-            let value: Value = serde_json::from_str(item.get())?;
+            let value = with_escapes(serde_json::from_str(item.get())?);
             table.add_row(columns.iter().map(|column| (column.cell)(&value)));
         }
         Ok(format!("{table}\n"))
@@ -137,7 +138,7 @@ impl Show {
         let raw: &RawValue =
             serde_json::from_slice(answer).context("the answer is no JSON: is that the API of a node?")?;
         match self.form() {
-            Form::Json => Ok(format!("{}\n", raw.get())),
+            Form::Json => Ok(escaped_json(raw.get()) + "\n"),
             Form::Yaml => yaml::one(raw),
             Form::Id => id_line(answer, id),
             Form::Table | Form::Wide => {
@@ -151,6 +152,17 @@ impl Show {
     }
 }
 
+/// Escapes every text before a cell is made of it: widths are then right, and a line break in a cell is the column's own.
+fn with_escapes(value: Value) -> Value {
+    let member = |(name, value): (String, Value)| (escaped(&name).into_owned(), with_escapes(value));
+    match value {
+        Value::String(text) => escaped(&text).into(),
+        Value::Array(values) => values.into_iter().map(with_escapes).collect(),
+        Value::Object(members) => members.into_iter().map(member).collect(),
+        other => other,
+    }
+}
+
 fn id_line(item: &[u8], id: &str) -> anyhow::Result<String> {
     let value: Value = serde_json::from_slice(item)?;
     Ok(text(&value[id]) + "\n")
@@ -161,12 +173,12 @@ fn flatten(prefix: &str, raw: &RawValue, with_empty: bool, fields: &mut Vec<(Str
     if !raw.get().starts_with('{') {
         let value: Value = serde_json::from_str(raw.get())?;
         let shown = if let Value::String(text) = value {
-            text
+            escaped(&text).into_owned()
         } else {
-            raw.get().to_owned()
+            escaped_json(raw.get())
         };
         if with_empty || !matches!(shown.as_str(), "" | "null" | "[]") {
-            fields.push((prefix.to_owned(), shown));
+            fields.push((escaped(prefix).into_owned(), shown));
         }
         return Ok(());
     }
@@ -186,7 +198,7 @@ fn flatten(prefix: &str, raw: &RawValue, with_empty: bool, fields: &mut Vec<(Str
 pub(super) fn text(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
-        Value::String(text) => text.clone(),
+        Value::String(text) => escaped(text).into_owned(),
         other => other.to_string(),
     }
 }
@@ -236,6 +248,19 @@ mod tests {
         assert!(one(Form::Wide).contains("a.x  null\n"));
         assert_eq!(one(Form::Json), format!("{ITEM}\n"));
         assert_eq!(one(Form::Id), "b\n");
+    }
+
+    #[test]
+    fn a_value_stays_on_its_line_in_every_form() {
+        let item = "{\"id\":\"a\\nb\",\"c\\nd\":[1,\r\n\t2]}";
+        for (form, wanted) in [
+            (Form::Table, "id    a\\nb\nc\\nd  [1,   2]\n"),
+            (Form::Json, "{\"id\":\"a\\nb\",\"c\\nd\":[1,   2]}\n"),
+            (Form::Id, "a\\nb\n"),
+        ] {
+            let shown = Show { form, json: false }.one_text(item.as_bytes(), "id");
+            assert_eq!(shown.expect("JSON"), wanted);
+        }
     }
 
     #[test]

@@ -1,12 +1,13 @@
 //! What a shell needs to know of the command line: completions and manual pages. Both come from the declaration in `cli.rs`.
 
+use std::io::Write;
 use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Command;
 use clap_complete::Shell;
 
-use crate::cli::print;
+use crate::cli::{print, terminal, unless_closed};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -25,7 +26,8 @@ impl Completion {
     pub(super) fn run(&self, mut command: Command) -> anyhow::Result<()> {
         let mut text = Vec::new();
         clap_complete::generate(self.shell, &mut command, "xcron", &mut text);
-        Ok(print(&String::from_utf8_lossy(&text))?)
+        let mut out = terminal::exact();
+        Ok(unless_closed(out.write_all(&text).and_then(|()| out.flush()))?)
     }
 }
 

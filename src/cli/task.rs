@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{ArgGroup, Subcommand};
 use hyper::Method;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::cli::exit::usage;
 use crate::cli::online::{Api, Online};
@@ -138,11 +138,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
                         "nothing to change: name what is to be different, such as --cron '0 2 * * *'",
                     ));
                 }
-                if let Some(schedule) = change.get_mut("schedule") {
-                    let stored = api.look_up(&path(&id, "")?).await?;
-                    let stored: Value = serde_json::from_slice(&stored).context("the answer is no JSON")?;
-                    definition::keep_rest(schedule, &stored["schedule"]);
-                }
+                keep_stored(&api, &id, &mut change).await?;
                 let change = definition.text(change);
                 let answer = api.send(Method::PATCH, &path(&id, "")?, change).await?;
                 show.done(&id, &answer, &format!("updated {id}"))?;
@@ -181,6 +177,26 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         Ok(ExitCode::SUCCESS)
     })
+}
+
+/// Adds to a patch what its flags do not name: the API replaces a schedule and the list of secret headers as a whole.
+async fn keep_stored(api: &Api, id: &str, change: &mut Map<String, Value>) -> anyhow::Result<()> {
+    let has_marks = (change.get("callback")).is_some_and(|callback| callback["secret_headers"].is_array());
+    if !has_marks && !change.contains_key("schedule") {
+        return Ok(());
+    }
+    let stored = api.look_up(&path(id, "")?).await?;
+    let stored: Value = serde_json::from_slice(&stored).context("the answer is no JSON")?;
+    if let Some(schedule) = change.get_mut("schedule") {
+        definition::keep_rest(schedule, &stored["schedule"]);
+    }
+    let marks = change
+        .get_mut("callback")
+        .and_then(|callback| callback.get_mut("secret_headers"));
+    if let (Some(Value::Array(new)), Value::Array(old)) = (marks, &stored["callback"]["secret_headers"]) {
+        new.extend_from_slice(old);
+    }
+    Ok(())
 }
 
 /// The error for flags that make no definition.

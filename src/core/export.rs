@@ -18,10 +18,10 @@ use serde_json::value::RawValue;
 
 use crate::core::form::DefinitionForm;
 use crate::core::instant::rfc3339_ms;
-use crate::core::task::{BodyForm, Life, Task, TaskState, Trigger};
+use crate::core::task::{BodyForm, Life, Task, TaskState, Trigger, secret};
+use crate::core::text::{escaped_json, is_control};
 
 pub const LINE_V1: u32 = 1;
-const LINE_BREAKS: [char; 2] = ['\n', '\r'];
 
 /// One line to write.
 #[derive(Debug, Serialize)]
@@ -29,7 +29,7 @@ pub struct Line<'a> {
     v: u32,
     task: TaskLine<'a>,
     state: StateLine<'a>,
-    /// The exact text of a JSON body with line breaks. In `task`, [`text`] turns them into spaces.
+    /// The exact text of a JSON body with control characters. In `task`, [`text`] turns them into spaces and escapes.
     #[serde(skip_serializing_if = "Option::is_none")]
     body: Option<&'a str>,
 }
@@ -139,7 +139,8 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
     } else {
         0
     };
-    let mut definition = DefinitionForm::whole(stored)?.going_on(created_ms - rounding_ms, state.begun);
+    let definition = DefinitionForm::whole(stored)?.with_urls(|url| secret::literal(url).into());
+    let mut definition = definition.going_on(created_ms - rounding_ms, state.begun);
     // A claimed run may have been sent, and must not be sent again.
     let mut unclaimed = state.live.iter().filter(|live| !live.is_claimed());
     let retry = unclaimed.find(|live| !is_periodic && live.fire.trigger == Trigger::Schedule);
@@ -173,21 +174,13 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
             open_runs: Some(state.live.len()).filter(|count| *count > 0),
             retrying: retry.is_some(),
         },
-        body: body.filter(|body| stored.callback.form == BodyForm::Json && body.contains(LINE_BREAKS)),
+        body: body.filter(|body| stored.callback.form == BodyForm::Json && body.contains(is_control)),
     })
 }
 
 /// The [`line()`] of a task as exactly one line of text, with its end.
 pub fn text(task: &Task, state: &TaskState) -> Result<String, serde_json::Error> {
-    let line = line(task, state)?;
-    let text = serde_json::to_string(&line)?;
-    // JSON has line breaks only between its tokens.
-    let text = if line.body.is_some() {
-        text.replace(LINE_BREAKS, " ")
-    } else {
-        text
-    };
-    Ok(text + "\n")
+    Ok(escaped_json(&serde_json::to_string(&line(task, state)?)?) + "\n")
 }
 
 #[cfg(test)]

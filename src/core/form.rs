@@ -10,6 +10,7 @@ mod outcome;
 pub mod read;
 pub mod schedule;
 mod show;
+pub mod sizes;
 pub mod table;
 pub mod task;
 mod url;

@@ -9,17 +9,19 @@ mod fire;
 mod history;
 mod outcome;
 mod policy;
+pub mod secret;
 mod state;
 #[cfg(test)]
 pub mod testing;
 
-pub use callback::{BodyForm, Callback, HIDDEN, Method, OnResult, SEALED, Success, is_secret};
+pub use callback::{BodyForm, Callback, Method, OnResult, SEALED, Success};
 pub use definition::{Bounds, Definition, Delivery, Exclusion, Schedule};
 pub use extract::{Extract, ResultCall};
 pub use fire::{FireKey, LiveFire, Origin, Phase, Trigger};
 pub use history::{AttemptRecord, HistoryLimit, HistoryPage, HistoryPages};
 pub use outcome::{GONE, Outcome, Verdict, Verdicts};
 pub use policy::{Misfire, MisfirePolicy, Overlap};
+pub use secret::{HIDDEN, is_secret};
 pub use state::{Answered, Counts, Life, PauseState, TaskState};
 
 use std::iter;

@@ -21,7 +21,7 @@ async fn secret_headers_are_encrypted_on_disk_and_fires_wait_for_their_key() {
         let headers = json!({"authorization": format!("hush-{id}"), "accept": "for-all-eyes"});
         json!({"id": id, "schedule": {"after": "30d"}, "callback": {"url": sink.url("/ok/x"), "headers": headers}})
     };
-    let patch = json!({"callback": {"headers": {"x-api-key": "hush-patched"}}});
+    let patch = json!({"callback": {"headers": {"x-api-key": "hush-patched", "x-pin": "hush-marked"}, "secret_headers": ["x-pin"]}});
     for (method, path, body) in [
         (Method::POST, "/v1/tasks", task("a")),
         (Method::POST, "/v1/tasks", task("a")),
@@ -70,7 +70,7 @@ async fn secret_headers_are_encrypted_on_disk_and_fires_wait_for_their_key() {
     let _node = with_keys.start().await;
     let headers = &sink.wait_for("a", 1).await[0].headers;
     assert_eq!(
-        [&headers["authorization"], &headers["x-api-key"]],
-        ["hush-a", "hush-patched"]
+        [&headers["authorization"], &headers["x-api-key"], &headers["x-pin"]],
+        ["hush-a", "hush-patched", "hush-marked"]
     );
 }

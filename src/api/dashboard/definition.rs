@@ -14,6 +14,7 @@ use crate::api::dashboard::visit::Visit;
 use crate::core::form::json::JsonMembers;
 use crate::core::form::merge::canonical;
 use crate::core::form::task::DEFINITION;
+use crate::core::text::{JSON_BLANKS, escaped_except};
 
 /// The fields for which `xcron task create` has a flag.
 const FLAGS: [(&str, &str); 16] = [
@@ -61,7 +62,7 @@ impl Definition {
     }
 
     pub(super) fn indented(&self) -> String {
-        indented(&self.0, 0)
+        escaped_except(&indented(&self.0, 0), &JSON_BLANKS).into_owned()
     }
 
     /// The merge patch that makes the other one of this, and what it changes.
@@ -82,7 +83,7 @@ impl Definition {
         format!("curl -X PUT {}{token} -d {}", quoted(&url), quoted(&self.0))
     }
 
-    /// `None` if a field has no flag: the command would make another task.
+    /// `None` if no flag can carry a field: the command would make another task.
     pub(super) fn command(&self, id: &str) -> Option<String> {
         Some(format!("xcron task create{}{}", flag("id", id), flags("", &self.0)?))
     }
@@ -165,12 +166,18 @@ fn patch(path: &str, before: &str, after: &str, differences: &mut Vec<Difference
 
 fn flags(path: &str, json: &str) -> Option<String> {
     let text = serde_json::from_str::<String>(json).unwrap_or_else(|_| json.to_owned());
+    // The command trims both parts of a pair.
+    let is_trimmed = |name: &str| name.trim() == name && text.trim() == text;
     if let Some((_, name)) = FLAGS.iter().find(|(known, _)| *known == path) {
-        Some(flag(name, &text))
+        // No argument can have a zero byte.
+        (!text.contains('\0')).then(|| flag(name, &text))
     } else if let Some(name) = path.strip_prefix("labels.") {
-        Some(flag("label", &format!("{name}={text}")))
+        is_trimmed(name).then(|| flag("label", &format!("{name}={text}")))
     } else if let Some(name) = path.strip_prefix("callback.headers.") {
-        Some(flag("header", &format!("{name}: {text}")))
+        is_trimmed(name).then(|| flag("header", &format!("{name}: {text}")))
+    } else if path == "callback.secret_headers" {
+        let names: Vec<String> = serde_json::from_str(json).ok()?;
+        Some(names.iter().map(|name| flag("secret-header", name)).collect())
     } else if path == "callback.body" {
         Some(flag("body", json))
     } else if path == "delivery" {
@@ -230,5 +237,11 @@ mod tests {
             Some(format!(r#"{start} --body='{{"z":12345678901234567890123, "a":null}}'"#))
         );
         assert_eq!(command(&STORED.replace("jitter", "start_at")), None);
+        assert_eq!(command(&STORED.replace("it's", r"\u0000")), None);
+        assert_eq!(command(r#"{"labels":{"a":" b"}}"#), None);
+        assert_eq!(
+            command(r#"{"callback":{"headers":{"a":"***"},"secret_headers":["a"]}}"#).as_deref(),
+            Some("xcron task create --id=-t --header='a: ***' --secret-header=a")
+        );
     }
 }

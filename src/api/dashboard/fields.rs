@@ -3,6 +3,8 @@
 use serde_json::Value;
 use url::form_urlencoded;
 
+use crate::core::text::shell_word;
+
 /// Empty values count as left out.
 #[derive(Default)]
 pub(super) struct Fields(Vec<(String, String)>);
@@ -75,5 +77,5 @@ pub(super) fn quoted(text: &str) -> String {
     if text.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_./:".contains(&b)) {
         return text.to_owned();
     }
-    format!("'{}'", text.replace('\'', r"'\''"))
+    shell_word(text)
 }

@@ -2,8 +2,8 @@
 
 use crate::core::form::table::{FieldKind, Form, FormField, names};
 use crate::core::form::task::{
-    self, CONTENT_TYPE, FLOW, HEADERS, HISTORY_KEPT, LABELS, METHOD, NAME, ON_RESULT_CALL, RETRY_RULE, SIGN_WITH,
-    SUCCESS, TIMEOUT,
+    self, CONTENT_TYPE, FLOW, HEADERS, HISTORY_KEPT, LABELS, METHOD, NAME, ON_RESULT_CALL, RETRY_RULE, SECRET_HEADERS,
+    SIGN_WITH, SUCCESS, TIMEOUT,
 };
 use crate::core::task::Delivery;
 use crate::limits::{TIMEZONE_BYTES_MAX, URL_BYTES_MAX};
@@ -53,6 +53,7 @@ pub(in crate::api) const CALLBACK: Form = Form::open(
         FormField::new("body", FieldKind::Object(&ANY), "A JSON object. Default `{}`"),
         METHOD,
         HEADERS,
+        SECRET_HEADERS,
         CONTENT_TYPE,
         TIMEOUT,
         SUCCESS,

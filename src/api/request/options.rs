@@ -9,6 +9,8 @@ use crate::core::form::read::{OPTIONS, add_options};
 use crate::core::task::Definition;
 
 const IN_CALLBACK: &str = "callback.";
+const HEADERS: &str = "callback.headers";
+const SECRET_HEADERS: &str = "callback.secret_headers";
 
 /// One of [`OPTIONS`], with its value.
 type Given<'a> = (&'static str, &'a RawValue);
@@ -25,8 +27,16 @@ pub(in crate::api) fn add_valid(bytes: &[u8], definition: &mut Definition) -> Re
         };
         Some((path, *value?))
     });
-    // No option depends on another, so each can be tried alone.
-    let is_valid = |option: &Given<'_>| add_options(&request_of(&[*option]), &mut definition.clone()).is_ok();
+    // Each option is tried alone, except the one that names headers.
+    let headers = callback.get("headers").map(|value| (HEADERS, *value));
+    let is_valid = |option: &Given<'_>| {
+        let tried: Vec<_> = headers
+            .filter(|_| option.0 == SECRET_HEADERS)
+            .into_iter()
+            .chain([*option])
+            .collect();
+        add_options(&request_of(&tried), &mut definition.clone()).is_ok()
+    };
     let (valid, invalid): (Vec<_>, Vec<_>) = given.partition(is_valid);
     add_options(&request_of(&valid), definition)?;
     Ok(invalid.into_iter().map(|(path, _)| path.to_owned()).collect())

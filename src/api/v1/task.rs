@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use crate::api::error::{ApiError, Kind};
 use crate::api::reference::schema;
+use crate::api::sight::Sight;
 use crate::core::form::{DefinitionForm, OutcomeForm};
 use crate::core::instant::rfc3339_ms;
 use crate::core::task::{Counts, LiveFire, Phase, TaskState, TaskView};
@@ -85,7 +86,7 @@ pub(super) struct Written<'a> {
     revision: u32,
 }
 
-pub(super) fn json(view: &TaskView) -> Result<Vec<u8>, ApiError> {
+pub(super) fn json(view: &TaskView, sight: Sight) -> Result<Vec<u8>, ApiError> {
     let TaskView { task, state } = view;
     let definition = DefinitionForm::public(&task.definition).map_err(|error| {
         ApiError::new(
@@ -98,7 +99,7 @@ pub(super) fn json(view: &TaskView) -> Result<Vec<u8>, ApiError> {
         namespace: task.id.namespace(),
         revision: state.revision,
         status: state.life.name(),
-        definition,
+        definition: definition.with_urls(|url| sight.url(url)),
         created_at: rfc3339_ms(task.created_ms),
         next_due_at: state.next_due_ms.map(rfc3339_ms),
         next_start_at: state.next_start_ms().filter(|_| state.delay_ms != 0).map(rfc3339_ms),

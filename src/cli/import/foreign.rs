@@ -197,7 +197,7 @@ fn agrees(is_answerable: bool, count: usize) -> anyhow::Result<bool> {
         complain("--yes creates them");
         return Ok(false);
     }
-    let mut stderr = io::stderr().lock();
+    let mut stderr = crate::cli::terminal::errors();
     write!(stderr, "create these {count} tasks? [y/N] ")?;
     stderr.flush()?;
     let mut answer = String::new();

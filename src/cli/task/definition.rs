@@ -40,6 +40,9 @@ pub(super) struct Definition {
     /// A header of the callback, such as 'x-api-key: secret'; may be repeated
     #[arg(long = "header", value_name = "NAME: VALUE")]
     headers: Vec<String>,
+    /// A header whose value is secret although its name does not tell, or the name of such a header; may be repeated
+    #[arg(long = "secret-header", value_name = "NAME[: VALUE]")]
+    secret_headers: Vec<String>,
     /// Longest time of an attempt, such as 30s
     #[arg(long, value_name = "TIME")]
     timeout: Option<String>,
@@ -249,7 +252,13 @@ impl Definition {
         if !on_result.is_empty() {
             callback.insert("on_result".to_owned(), on_result.into());
         }
-        let headers = pairs(&self.headers, ':', "--header", "'name: value'")?;
+        let secrets = self.secret_headers.iter();
+        if !self.secret_headers.is_empty() {
+            let names = secrets.clone().map(|text| text.split(':').next().map(str::trim));
+            callback.insert("secret_headers".to_owned(), names.collect());
+        }
+        let headers = self.headers.iter().chain(secrets.filter(|text| text.contains(':')));
+        let headers = pairs(headers, ':', "--header", "'name: value'")?;
         callback.extend(headers.map(|headers| ("headers".to_owned(), headers)));
         Ok(callback)
     }
@@ -306,7 +315,12 @@ fn exclusion(text: &str) -> Value {
 }
 
 /// An object of the names and values before and after `between`. `None` if there are none.
-fn pairs(texts: &[String], between: char, flag: &str, form: &str) -> anyhow::Result<Option<Value>> {
+fn pairs<'t>(
+    texts: impl IntoIterator<Item = &'t String>,
+    between: char,
+    flag: &str,
+    form: &str,
+) -> anyhow::Result<Option<Value>> {
     let mut pairs = Map::new();
     for text in texts {
         let (name, value) = text

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::cli::bench::{counted, thousands};
 use crate::cli::online::Api;
 use crate::cli::output::text;
-use crate::cli::{complain, print};
+use crate::cli::{complain, print, terminal};
 
 /// How often the operation is looked at.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -146,7 +146,7 @@ fn is_wanted(question: &str) -> anyhow::Result<bool> {
     if !io::stdin().is_terminal() {
         bail!("{question}\nthere is no terminal to answer on: give --yes");
     }
-    let mut stderr = io::stderr().lock();
+    let mut stderr = terminal::errors();
     write!(stderr, "{question}")?;
     stderr.flush()?;
     let mut answer = String::new();
@@ -162,14 +162,9 @@ async fn follow(api: &Api, mut operation: Operation) -> anyhow::Result<Operation
         let answer =
             answer.context("the operation cannot be followed: it ends if its node does; the same command goes on")?;
         operation = serde_json::from_slice(&answer)?;
-        if io::stderr().is_terminal() {
-            // The progress is for people: it may be lost.
-            drop(write!(io::stderr(), "\r{}", counted(operation.done, "task")));
-        }
+        terminal::progress(&counted(operation.done, "task"));
     }
-    if io::stderr().is_terminal() {
-        drop(write!(io::stderr(), "\r"));
-    }
+    terminal::progress("");
     Ok(operation)
 }
 

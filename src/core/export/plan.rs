@@ -4,13 +4,16 @@
 
 use serde::Deserialize;
 use serde_json::json;
+use serde_json::value::RawValue;
 
-use crate::core::export::{LINE_BREAKS, ReadLine, ReadState};
+use crate::core::export::{ReadLine, ReadState};
 use crate::core::form::merge::merge;
-use crate::core::form::read;
+use crate::core::form::{json, read, sizes};
 use crate::core::instant::{duration_ms, instant_ms, rfc3339_ms};
 use crate::core::schedule::{Seed, Timetable};
+use crate::core::text::escaped_json;
 use crate::id::Namespace;
+use crate::limits::{CONTENT_TYPE_BYTES_MAX, REQUEST_BYTES_MAX};
 
 /// What happens to a one-shot whose instant has passed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,6 +60,19 @@ pub struct PlannedTask {
     pub touches: Vec<u64>,
     /// The body for its `/pause`, if it is paused.
     pub pause: Option<String>,
+}
+
+impl PlannedTask {
+    /// Whether it exceeds a limit of new tasks. A node takes it only as an import, and not in a batch.
+    pub fn is_oversize(&self) -> bool {
+        let read = || {
+            let namespace = Namespace::parse(&self.namespace).ok()?;
+            read::new_task(self.definition.as_bytes(), &namespace, 0).ok()
+        };
+        // Most tasks are shorter than the least of these limits, and need not be read.
+        self.definition.len() > CONTENT_TYPE_BYTES_MAX
+            && read().is_some_and(|(_, definition)| sizes::check(&definition.callback, None).is_err())
+    }
 }
 
 /// The fields of a definition that a plan needs. The node checks all of them.
@@ -126,13 +142,21 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
     Ok(plan)
 }
 
-/// The definition, with the line breaks of its body.
+/// The definition, with the exact text of its body.
 fn definition(line: &ReadLine<'_>) -> String {
-    let Some(body) = &line.body else {
-        return line.task.get().to_owned();
-    };
-    let exact = format!("\"body\":{body}");
-    line.task.get().replacen(&exact.replace(LINE_BREAKS, " "), &exact, 1)
+    let task = line.task.get();
+    if let Some(body) = &line.body {
+        let exact = format!("\"body\":{body}");
+        return task.replacen(&escaped_json(&exact), &exact, 1);
+    }
+    if task.len() <= REQUEST_BYTES_MAX {
+        return task.to_owned();
+    }
+    // An export has more escapes than JSON needs. Without them, a text fits into a request as it did when the task was created.
+    let callback = json::fields(task.as_bytes()).remove("callback");
+    let members = json::fields(callback.map_or("", RawValue::get).as_bytes());
+    let text = members.get("body_text").and_then(|raw| json::string(raw, "").ok());
+    merge(task, &json!({"callback": {"body_text": text}}).to_string())
 }
 
 /// The pause, unless it is over.

@@ -18,19 +18,21 @@ use crate::core::form::merge::merge;
 use crate::core::form::schedule::read_schedule;
 use crate::core::form::show::DefinitionForm;
 use crate::core::form::task::{BATCH_ITEM, CALLBACK, DEFINITION, HISTORY, MISFIRE, ON_RESULT, RETRY, TASK};
-use crate::core::form::url;
+use crate::core::form::{sizes, url};
 use crate::core::retry::{AGE_MS_MAX, ATTEMPTS_MAX, DELAY_MS_MAX, RetryPolicy};
+use crate::core::target::target_of;
+use crate::core::task::secret::{self, ASTERISKS};
 use crate::core::task::{
     BodyForm, Callback, Definition, Delivery, HIDDEN, HistoryLimit, Method, Misfire, MisfirePolicy, OnResult, Overlap,
     Success, Verdicts,
 };
 use crate::id::{Namespace, TaskId};
 use crate::limits::{
-    ATTEMPT_TIMEOUT_MS_MAX, BODY_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX, HISTORY_FIRES_MAX, LABEL_CHARS_MAX,
-    LABELS_MAX, NAME_CHARS_MAX, RETENTION_MS_MAX,
+    ATTEMPT_TIMEOUT_MS_MAX, BODY_BYTES_MAX, HEADERS_MAX, HISTORY_FIRES_MAX, LABEL_CHARS_MAX, LABELS_MAX,
+    NAME_CHARS_MAX, RETENTION_MS_MAX,
 };
 
-/// Reads a new task of this namespace, and its id if the client has chosen one.
+/// Reads a new task of this namespace, and its id if the client has chosen one. The caller checks its [`sizes`].
 pub fn new_task(bytes: &[u8], namespace: &Namespace, now_ms: u64) -> Result<(Option<TaskId>, Definition), Invalid> {
     read_new(&Fields::of_request(bytes, &TASK)?, namespace, now_ms)
 }
@@ -82,6 +84,7 @@ pub fn batch_item(bytes: &[u8], namespace: &Namespace, now_ms: u64) -> Result<Ba
     let fields = Fields::of_request(bytes, &BATCH_ITEM)?;
     let Some(id) = fields.text("delete")? else {
         let (id, definition) = read_new(&fields, namespace, now_ms)?;
+        sizes::check(&definition.callback, None)?;
         return Ok(BatchItem::Create(id, definition));
     };
     if !fields.is_alone("delete") {
@@ -90,7 +93,7 @@ pub fn batch_item(bytes: &[u8], namespace: &Namespace, now_ms: u64) -> Result<Ba
     Ok(BatchItem::Delete(parse_id("delete", &id, namespace)?))
 }
 
-/// Reads the whole definition of a task whose id is in the path.
+/// Reads the whole definition of a task whose id is in the path. The caller checks its [`sizes`].
 pub fn whole(bytes: &[u8], namespace: &str, now_ms: u64) -> Result<Definition, Invalid> {
     let fields = Fields::of_request(bytes, &TASK)?;
     check_namespace(&fields, namespace)?;
@@ -115,6 +118,17 @@ pub fn check_patch(bytes: &[u8], namespace: &str) -> Result<String, Invalid> {
         fields.object("retry", "retry.", &RETRY)?;
     }
     Ok(String::from_utf8_lossy(bytes).into_owned())
+}
+
+/// Whether a merge patch has what [`Callback::needs_second_release`].
+pub fn patch_needs_second_release(patch: &str) -> bool {
+    fn member<'j>(object: &'j str, name: &str) -> Option<&'j str> {
+        json::fields(object.as_bytes()).get(name).map(|raw| raw.get())
+    }
+    let callback = member(patch, "callback").unwrap_or_default();
+    let objects = [Some(callback), member(callback, "on_result")].into_iter().flatten();
+    let mut urls = objects.filter_map(|object| serde_json::from_str::<String>(member(object, "url")?).ok());
+    member(callback, "secret_headers").is_some() || urls.any(|url| secret::has_hidden(&url))
 }
 
 /// Applies a merge patch (RFC 7396) to a definition. The schedule is replaced as a whole. Also returns whether the patch has one. Secret
@@ -145,7 +159,17 @@ pub fn patched(old: &Definition, patch: &str, now_ms: u64) -> Result<(Definition
             text = merge(&text, &format!(r#"{{"callback":{{"{other}":null}}}}"#));
         }
     }
+    // A header that the patch removes takes its mark with it.
+    let keeps_marks = inner.iter().all(|(name, _)| name != "secret_headers");
+    if keeps_marks && !old.callback.secret_headers.is_empty() {
+        text = merge(&text, r#"{"callback":{"secret_headers":null}}"#);
+    }
     let mut new = definition(&Fields::of_request(merge(&text, patch).as_bytes(), &TASK)?, now_ms)?;
+    if keeps_marks {
+        let marked = old.callback.secret_headers.iter();
+        new.callback.secret_headers = marked.filter(|name| new.callback.has_header(name)).cloned().collect();
+    }
+    sizes::check(&new.callback, Some(&old.callback))?;
     if !has_schedule {
         new.schedule.clone_from(&old.schedule);
         new.bounds.clone_from(&old.bounds);
@@ -154,12 +178,13 @@ pub fn patched(old: &Definition, patch: &str, now_ms: u64) -> Result<(Definition
 }
 
 /// The fields that a createTask may have besides those of the original API.
-pub const OPTIONS: [&str; 12] = [
+pub const OPTIONS: [&str; 13] = [
     "name",
     "labels",
     "retry",
     "callback.method",
     "callback.headers",
+    "callback.secret_headers",
     "callback.content_type",
     "callback.timeout",
     "callback.success",
@@ -283,10 +308,13 @@ fn read_callback(fields: &Fields<'_>) -> Result<Callback, Invalid> {
     {
         return Err(fields.must_be("content_type", "a media type, such as \"application/json\""));
     }
+    let url = fields.text("url")?.unwrap_or_default().into_owned();
+    let headers = read_headers(fields)?;
     Ok(Callback {
-        url: fields.text("url")?.unwrap_or_default().into_owned(),
+        url,
         method,
-        headers: read_headers(fields)?,
+        secret_headers: read_marks(fields, &headers)?,
+        headers,
         body,
         form,
         content_type,
@@ -360,10 +388,8 @@ fn read_headers(fields: &Fields<'_>) -> Result<Vec<(String, String)>, Invalid> {
         name.make_ascii_lowercase();
     }
     headers.sort();
-    let bytes: usize = headers.iter().map(|(name, value)| name.len() + value.len()).sum();
-    if headers.len() > HEADERS_MAX || bytes > HEADER_BYTES_MAX {
-        let what = format!("at most {HEADERS_MAX} headers with {HEADER_BYTES_MAX} bytes in all");
-        return Err(fields.must_be("headers", &what));
+    if headers.len() > HEADERS_MAX {
+        return Err(sizes::too_many_headers());
     }
     for (at, (name, value)) in headers.iter().enumerate() {
         let is_repeated = headers[..at].iter().any(|(other, _)| other == name);
@@ -379,6 +405,24 @@ fn read_headers(fields: &Fields<'_>) -> Result<Vec<(String, String)>, Invalid> {
         return Err(malformed(format!("`callback.headers` has {name:?}: {why}{hint}")));
     }
     Ok(headers)
+}
+
+/// Each name must be that of a header: a misspelt one would leave a secret in plain sight.
+fn read_marks(fields: &Fields<'_>, headers: &[(String, String)]) -> Result<Vec<String>, Invalid> {
+    let Some(raw) = fields.raw("secret_headers") else {
+        return Ok(Vec::new());
+    };
+    let what = "a list of names that `callback.headers` has";
+    let mut names: Vec<String> = serde_json::from_str(raw.get()).map_err(|_| fields.must_be("secret_headers", what))?;
+    for name in &mut names {
+        name.make_ascii_lowercase();
+        if !headers.iter().any(|(header, _)| header == name) {
+            return Err(fields.must_be("secret_headers", &format!("{what}, and {name:?} is not there")));
+        }
+    }
+    names.sort();
+    names.dedup();
+    Ok(names)
 }
 
 fn read_success(fields: &Fields<'_>) -> Result<Success, Invalid> {
@@ -463,12 +507,23 @@ pub fn check_url(url: &str) -> Result<(), Invalid> {
     url::check(url).map_err(|error| Invalid::new(Fault::BadUrl, error.to_string()))
 }
 
-/// Refuses a header value that stands for a hidden one: there is no old value.
+/// Replaces each `***` by the value that the `old` callback has, if it goes to the same target: who may not read a value may not send it
+/// elsewhere either. Refuses one without such a value, and a callback that is too large with the values.
 pub fn refuse_hidden(callback: &mut Callback, old: Option<&Callback>) -> Result<(), Invalid> {
-    callback.restore_secrets(old).map_err(|name| {
+    let missing = |field: &str, name: &str, hint: &str| {
         malformed(format!(
-            "`callback.headers` needs the value of {name:?}: {HIDDEN:?} stands for a stored value, which goes only to the scheme, host and \
-             port that it was given for"
+            "`{field}` needs the value of {name:?}: {HIDDEN:?} stands for a stored value, which goes only to the scheme, host and port \
+             that it was given for{hint}"
         ))
-    })
+    };
+    let at_same_target = old.filter(|old| target_of(&old.url) == target_of(&callback.url));
+    let restored = callback.restore_secrets(at_same_target);
+    restored.map_err(|name| missing("callback.headers", &name, ""))?;
+    for (field, url) in callback.urls_mut() {
+        let mut stored = old.into_iter().flat_map(Callback::urls);
+        let stored = stored.find(|(other, stored)| *other == field && target_of(stored) == target_of(url));
+        let restored = secret::restored(url, stored.map_or("", |(_, stored)| stored));
+        *url = restored.map_err(|name| missing(field, &name, &format!(". Write {ASTERISKS} for three asterisks")))?;
+    }
+    sizes::check(callback, old)
 }

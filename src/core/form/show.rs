@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use crate::core::instant::{duration, rfc3339_ms};
 use crate::core::retry::RetryPolicy;
 use crate::core::task::{
-    BodyForm, Callback, Definition, Exclusion, HIDDEN, HistoryLimit, Misfire, Overlap, Schedule, Success, is_secret,
+    BodyForm, Callback, Definition, Exclusion, HIDDEN, HistoryLimit, Misfire, Overlap, Schedule, Success,
 };
 
 /// The fields of a definition; doc/api.md describes them.
@@ -91,17 +91,19 @@ struct HistoryForm {
 
 #[derive(Debug, Serialize)]
 struct OnResultForm<'a> {
-    url: &'a str,
+    url: Cow<'a, str>,
     when: Vec<&'static str>,
 }
 
 #[derive(Debug, Serialize)]
 struct CallbackForm<'a> {
-    url: &'a str,
+    url: Cow<'a, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     method: Option<&'static str>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     headers: BTreeMap<&'a str, &'a str>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    secret_headers: &'a [String],
     /// The client's bytes, unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     body: Option<&'a RawValue>,
@@ -161,11 +163,23 @@ impl<'a> DefinitionForm<'a> {
     /// The same with secret header values hidden, for answers.
     pub fn public(definition: &'a Definition) -> Result<Self, serde_json::Error> {
         let mut form = Self::whole(definition)?;
-        let secrets = form.callback.headers.iter_mut().filter(|(name, _)| is_secret(name));
-        for (_, value) in secrets {
+        let headers = form.callback.headers.iter_mut();
+        for (_, value) in headers.filter(|(name, _)| definition.callback.is_secret(name)) {
             *value = HIDDEN;
         }
         Ok(form)
+    }
+
+    /// The same definition with each URL as `shown` writes it.
+    #[must_use]
+    pub fn with_urls(mut self, shown: impl Fn(&str) -> Cow<'_, str>) -> Self {
+        let told = self.callback.on_result.iter_mut().map(|told| &mut told.url);
+        for url in told.chain([&mut self.callback.url]) {
+            if let Cow::Owned(other) = shown(url) {
+                *url = other.into();
+            }
+        }
+        self
     }
 
     /// The same definition with one instant as its schedule: a client has moved the one-shot there.
@@ -206,9 +220,10 @@ impl<'a> CallbackForm<'a> {
         let is_json = callback.form == BodyForm::Json && !callback.body.is_empty();
         let text = (callback.form == BodyForm::Text).then(|| String::from_utf8_lossy(&callback.body));
         Ok(Self {
-            url: &callback.url,
+            url: callback.url.as_str().into(),
             method: (callback.method as u8 != 0).then(|| callback.method.name()),
             headers: pairs(&callback.headers),
+            secret_headers: &callback.secret_headers,
             body: is_json.then(|| serde_json::from_slice(&callback.body)).transpose()?,
             body_text: text,
             body_base64: (callback.form == BodyForm::Bytes).then(|| STANDARD.encode(&callback.body)),
@@ -217,7 +232,7 @@ impl<'a> CallbackForm<'a> {
             success: statuses(&callback.success),
             sign_with: callback.sign_with.as_deref(),
             on_result: callback.on_result.as_ref().map(|told| OnResultForm {
-                url: &told.url,
+                url: told.url.as_str().into(),
                 when: told.when.names(),
             }),
         })

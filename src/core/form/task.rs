@@ -4,8 +4,8 @@ use crate::core::form::table::{FieldKind, Form, FormField, names};
 use crate::core::retry::{AGE_MS_MAX, ATTEMPTS_MAX, DELAY_MS_MAX, RetryPolicy};
 use crate::core::task::{Delivery, Method, MisfirePolicy, Overlap, Verdicts};
 use crate::limits::{
-    ATTEMPT_TIMEOUT_MS_MAX, CRON_BYTES_MAX, HEADERS_MAX, HISTORY_FIRES_MAX, INSTANT_MS_MAX, INTERVAL_MS_MIN,
-    JITTER_MS_MAX, LABELS_MAX, NAME_CHARS_MAX, RETENTION_MS_MAX, TIMEZONE_BYTES_MAX, URL_BYTES_MAX,
+    ATTEMPT_TIMEOUT_MS_MAX, CRON_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX, HISTORY_FIRES_MAX, INSTANT_MS_MAX,
+    INTERVAL_MS_MIN, JITTER_MS_MAX, LABELS_MAX, NAME_CHARS_MAX, RETENTION_MS_MAX, TIMEZONE_BYTES_MAX, URL_BYTES_MAX,
 };
 
 /// The form of a task id.
@@ -227,10 +227,11 @@ pub const CALLBACK: Form = Form::new(
         FormField::required(
             "url",
             FieldKind::Text(URL_BYTES_MAX),
-            "Where the request goes: `http://` or `https://`",
+            "Where the request goes: `http://` or `https://`. A token with the scope `read` sees the secrets in its query as `***`",
         ),
         METHOD,
         HEADERS,
+        SECRET_HEADERS,
         FormField::new(
             "body",
             FieldKind::Json,
@@ -286,10 +287,15 @@ pub const HEADERS: FormField = FormField::new(
     FieldKind::Texts(HEADERS_MAX),
     "Your own headers. Answers show the values of secret ones as `***`",
 );
+pub const SECRET_HEADERS: FormField = FormField::new(
+    "secret_headers",
+    FieldKind::List(&FieldKind::Text(HEADER_BYTES_MAX)),
+    "The names of those of your headers that are secret although their names do not tell",
+);
 pub const CONTENT_TYPE: FormField = FormField::new(
     "content_type",
     FieldKind::Pattern("^[ -~]+$"),
-    "The type of the body. Default: `application/json`, or what fits the kind of body",
+    "The type of the body, in at most 1,024 bytes. Default: `application/json`, or what fits the kind of body",
 );
 pub const TIMEOUT: FormField = FormField::new(
     "timeout",

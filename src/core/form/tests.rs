@@ -11,6 +11,7 @@ use crate::core::task::{
 };
 use crate::id::Namespace;
 
+mod secrets;
 mod tables;
 
 const NOW: u64 = 1_772_323_200_000;

@@ -44,7 +44,8 @@ const FLOW: u8 = 18;
 const HISTORY: u8 = 19;
 const ON_RESULT: u8 = 20;
 const SIGN_WITH: u8 = 21;
-const SECTIONS: [(u8, u16); 21] = [
+const SECRET_HEADERS: u8 = 22;
+const SECTIONS: [(u8, u16); 22] = [
     (DELIVERY, FIRST),
     (TIMEOUT, FIRST),
     (METHOD, FIRST),
@@ -66,6 +67,7 @@ const SECTIONS: [(u8, u16); 21] = [
     (HISTORY, FIRST),
     (ON_RESULT, FIRST),
     (SIGN_WITH, FIRST),
+    (SECRET_HEADERS, SECOND),
 ];
 
 #[derive(Serialize, Deserialize)]
@@ -211,6 +213,8 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
         let on_result = callback.on_result.as_ref();
         sections.put(ON_RESULT, on_result.map(|told| (&told.url, told.when)));
         sections.put(SIGN_WITH, callback.sign_with.as_ref());
+        let marked = &callback.secret_headers;
+        sections.put(SECRET_HEADERS, (!marked.is_empty()).then_some(marked));
         Self {
             schedule: schedule.into(),
             url: &callback.url,
@@ -262,6 +266,7 @@ impl TryFrom<DefinitionRecord<'_>> for Definition {
                 url: record.url.to_owned(),
                 method: ordinal("method", method, &Method::ALL.map(|(_, method)| method))?,
                 headers: sections.get(WHAT, HEADERS)?.unwrap_or_default(),
+                secret_headers: sections.get(WHAT, SECRET_HEADERS)?.unwrap_or_default(),
                 body: record.body.to_vec(),
                 form: ordinal(
                     "form of the body",

@@ -292,6 +292,16 @@ fn flow_history_and_results_are_frozen() {
 }
 
 #[test]
+fn marked_headers_are_frozen_and_need_the_second_release() {
+    let mut task = plain();
+    task.definition.callback.secret_headers = vec!["h".to_owned()];
+    let bytes = encode_task(&task);
+    assert!(bytes.ends_with(&[1, 22, 3, 1, 1, b'h']), "{bytes:?}");
+    assert_eq!(task_since(&bytes), crate::core::release::SECOND);
+    assert_eq!(decode_task(&bytes), Ok(task));
+}
+
+#[test]
 fn a_list_of_schedules_is_frozen() {
     let hex = |bytes: Vec<u8>| bytes.iter().fold(String::new(), |text, b| text + &format!("{b:02x}"));
     let definition = "0109302031202a202a202a03555443 09687474703a2f2f612f 077b226e223a317d";

@@ -1,12 +1,13 @@
 //! The HTTP request of a task, and the answers that it accepts.
 
-use crate::core::task::outcome::{GONE, Verdicts};
+use std::iter;
 
-/// A header whose name has one of these parts, or ends like this, has a secret value.
-const SECRET_PARTS: [&str; 7] = ["auth", "cookie", "credential", "passw", "secret", "session", "token"];
-const SECRET_END: &str = "key";
-/// Stands for a secret value in answers.
-pub const HIDDEN: &str = "***";
+use crate::core::task::outcome::{GONE, Verdicts};
+use crate::core::task::secret::{self, HIDDEN};
+
+/// The paths of the fields that have a URL.
+const URL_FIELD: &str = "callback.url";
+const RESULT_URL_FIELD: &str = "callback.on_result.url";
 
 /// The HTTP request of a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,6 +16,8 @@ pub struct Callback {
     pub method: Method,
     /// The client's headers in lower case, sorted by name.
     pub headers: Vec<(String, String)>,
+    /// The names of those that the client has marked as secret, sorted.
+    pub secret_headers: Vec<String>,
     /// The client's body, byte for byte. May be empty.
     pub body: Vec<u8>,
     /// How the client has written the body.
@@ -49,13 +52,43 @@ impl Callback {
 
     /// Bytes of the texts in it: how much of an answer or a page it fills.
     pub fn bytes(&self) -> usize {
-        let headers = self.headers.iter().map(|(name, value)| name.len() + value.len());
-        self.url.len() + self.body.len() + headers.sum::<usize>()
+        let urls = self.urls().map(|(_, url)| url.len());
+        let others = self.content_type.iter().chain(&self.secret_headers).map(String::len);
+        self.body.len() + self.header_bytes() + urls.chain(others).sum::<usize>()
     }
 
-    /// Whether a header value stands for a hidden one.
+    /// Bytes of the names and values of the client's headers.
+    pub fn header_bytes(&self) -> usize {
+        self.headers.iter().map(|(name, value)| name.len() + value.len()).sum()
+    }
+
+    /// Its URLs, each after the path of its field.
+    pub fn urls(&self) -> impl Iterator<Item = (&'static str, &String)> {
+        iter::once((URL_FIELD, &self.url)).chain(self.on_result.iter().map(|told| (RESULT_URL_FIELD, &told.url)))
+    }
+
+    pub fn urls_mut(&mut self) -> impl Iterator<Item = (&'static str, &mut String)> {
+        let told = self.on_result.iter_mut().map(|told| (RESULT_URL_FIELD, &mut told.url));
+        iter::once((URL_FIELD, &mut self.url)).chain(told)
+    }
+
+    pub fn has_header(&self, name: &str) -> bool {
+        self.headers.iter().any(|(other, _)| other == name)
+    }
+
+    /// Whether the value of this header is not shown: by its name, or by the client's mark.
+    pub fn is_secret(&self, header: &str) -> bool {
+        secret::is_secret(header) || self.secret_headers.iter().any(|marked| marked == header)
+    }
+
+    /// Whether a header value or a secret in a URL stands for a stored one.
     pub fn has_hidden(&self) -> bool {
-        self.headers.iter().any(|(_, value)| value == HIDDEN)
+        self.headers.iter().any(|(_, value)| value == HIDDEN) || self.urls().any(|(_, url)| secret::has_hidden(url))
+    }
+
+    /// Whether the first release would misread it: that one knows no marks, and takes `***` in a URL for the value.
+    pub fn needs_second_release(&self) -> bool {
+        !self.secret_headers.is_empty() || self.urls().any(|(_, url)| secret::has_hidden(url))
     }
 
     /// Whether a header value is encrypted with a key that this node does not have.
@@ -63,13 +96,18 @@ impl Callback {
         self.headers.iter().any(|(_, value)| value.starts_with(SEALED))
     }
 
-    /// Replaces each header value that stands for a hidden one by the value that `old` has. The error is the name of a header
-    /// without an old value.
+    /// Replaces each header value that stands for a hidden one by the value that `old` has. A marked value stays marked, or
+    /// whoever may change the task could read it. The error is the name of a header without an old value.
     pub fn restore_secrets(&mut self, old: Option<&Self>) -> Result<(), String> {
         for (name, value) in self.headers.iter_mut().filter(|(_, value)| value == HIDDEN) {
             let known = old.and_then(|old| old.headers.iter().find(|(other, _)| other == name));
             let (_, known) = known.ok_or_else(|| name.clone())?;
             value.clone_from(known);
+            if old.is_some_and(|old| old.secret_headers.contains(name))
+                && let Err(at) = self.secret_headers.binary_search(name)
+            {
+                self.secret_headers.insert(at, name.clone());
+            }
         }
         Ok(())
     }
@@ -77,11 +115,6 @@ impl Callback {
 
 /// Begins a stored header value that is encrypted. No value of a client has this character.
 pub const SEALED: char = '\u{1}';
-
-/// Whether the value of this header is not shown.
-pub fn is_secret(header: &str) -> bool {
-    header.ends_with(SECRET_END) || SECRET_PARTS.iter().any(|part| header.contains(part))
-}
 
 /// The ordinals are stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -180,16 +213,5 @@ mod tests {
         assert_eq!(new.restore_secrets(None), Err("x-api-key".to_owned()));
         assert_eq!(new.restore_secrets(Some(&with("secret"))), Ok(()));
         assert_eq!(new, with("secret"));
-        for name in [
-            "authorization",
-            "proxy-authorization",
-            "x-auth-token",
-            "apikey",
-            "x-password",
-            "set-cookie",
-        ] {
-            assert!(is_secret(name), "{name}");
-        }
-        assert!(!is_secret("accept") && !is_secret("x-keys"));
     }
 }

@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use crate::core::intent::{Request, Written};
+use crate::core::form::read::patch_needs_second_release;
+use crate::core::intent::{Intent, Request, Written};
+use crate::core::release::SECOND;
 use crate::id::{GroupId, NodeId};
 use crate::router::call::{FORWARD_DEADLINE, Router, SEARCH, SEARCH_PAUSE, Trail, last, unavailable};
 use crate::router::refusal::Refusal;
+use crate::router::replica::OLDER_RELEASE;
 use crate::router::wire::{GroupCall, GroupReply};
 use crate::router::{CallResult, Failed};
 
@@ -28,7 +31,10 @@ impl Router {
         let mut results = vec![Err(unavailable("")); requests.len()];
         let mut parts: BTreeMap<GroupId, Part> = BTreeMap::new();
         for (place, request) in requests.iter().enumerate() {
-            parts.entry(self.group_of(&request.id)).or_default().places.push(place);
+            match self.check_release(request) {
+                Ok(()) => parts.entry(self.group_of(&request.id)).or_default().places.push(place),
+                Err(failed) => results[place] = Err(failed),
+            }
         }
         loop {
             let left = end.saturating_sub(self.0.clock.monotonic()).min(FORWARD_DEADLINE);
@@ -66,6 +72,20 @@ impl Router {
             }
             tokio::time::sleep(SEARCH_PAUSE).await;
         }
+    }
+
+    /// Refuses a write that a leader of an older release would misread.
+    pub(super) fn check_release(&self, request: &Request) -> CallResult<()> {
+        let is_too_new = self.release() < SECOND
+            && match &request.intent {
+                Intent::Create(definition) | Intent::Put(definition, _) => definition.callback.needs_second_release(),
+                Intent::Patch(patch, _) => patch_needs_second_release(patch),
+                _ => false,
+            };
+        if is_too_new {
+            return Err(unavailable(OLDER_RELEASE));
+        }
+        Ok(())
     }
 
     /// Does the writes on this node's own replicas, or sends them to another node.

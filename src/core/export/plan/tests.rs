@@ -110,7 +110,11 @@ impl Alone {
 
     fn planned(&self, overdue: Overdue, now_ms: u64) -> ImportPlan {
         let text = text(&self.0.task, &self.0.state).expect("JSON");
-        assert_eq!(text.find(LINE_BREAKS), Some(text.len() - 1), "one line: {text}");
+        assert_eq!(
+            text.find(crate::core::text::is_control),
+            Some(text.len() - 1),
+            "one line: {text}"
+        );
         plan(&serde_json::from_str(&text).expect("a line"), overdue, now_ms).expect("a plan")
     }
 }

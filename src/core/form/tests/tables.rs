@@ -45,6 +45,7 @@ fn samples(kind: &FieldKind) -> (Vec<Value>, Vec<Value>) {
             vec![json!(names())],
             vec![json!([]), json!(["other"]), json!(names()[0])],
         ),
+        FieldKind::List(FieldKind::Text(_)) => (vec![json!([])], vec![json!([1]), json!("x")]),
         FieldKind::List(_) => (
             vec![json!(["2xx", 409, "410"])],
             vec![json!([]), json!([199]), json!("2xx")],

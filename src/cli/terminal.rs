@@ -1,0 +1,80 @@
+//! Standard output and standard error of every command. What is written here has no control character but the line feed, so no text
+//! of a user or of a node can command the terminal.
+//!
+//! Only the caller knows whether a line feed is its own: `output.rs` and `client.rs` escape those in the values of a node.
+
+use std::io::{self, IsTerminal, Write};
+
+use crate::core::text::escaped_except;
+
+/// Escapes what is written. Each write must end with a whole character, as those of `write!` do.
+struct Escaping<W>(W);
+
+impl<W: Write> Write for Escaping<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(bytes);
+        self.0.write_all(escaped_except(&text, &['\n']).as_bytes())?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+pub(super) fn out() -> impl Write {
+    Escaping(io::stdout().lock())
+}
+
+pub(super) fn errors() -> impl Write {
+    Escaping(io::stderr().lock())
+}
+
+/// Standard output for what a file must get byte for byte: scripts and exports. On a terminal it is escaped like everything else.
+pub(super) fn exact() -> Box<dyn Write> {
+    if io::stdout().is_terminal() {
+        Box::new(out())
+    } else {
+        Box::new(io::stdout().lock())
+    }
+}
+
+/// Writes over the current line of standard error, if that is a terminal. It is for people, and may be lost.
+pub(super) fn progress(text: &str) {
+    if io::stderr().is_terminal() {
+        drop(io::stderr().write_all(b"\r"));
+        drop(errors().write_all(text.as_bytes()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use super::*;
+
+    #[test]
+    fn nothing_but_a_line_feed_reaches_the_terminal() {
+        let mut out = Escaping(Vec::new());
+        out.write_all("ü\u{1b}]0;\u{7}\r\u{9b}\u{202e}\n".as_bytes())
+            .and_then(|()| out.write_all(b"\x9b"))
+            .expect("memory");
+        let text = String::from_utf8(out.0).expect("UTF-8");
+        assert_eq!(text, "ü\\u001b]0;\\u0007\\r\\u009b\\u202e\n\u{fffd}");
+    }
+
+    #[test]
+    fn no_command_writes_past_this_file() {
+        let cli = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/cli");
+        let mut paths = vec![cli.with_extension("rs"), cli];
+        while let Some(path) = paths.pop() {
+            if let Ok(entries) = path.read_dir() {
+                paths.extend(entries.map(|entry| entry.expect("readable").path()));
+            } else if !path.ends_with("terminal.rs") {
+                let code = std::fs::read_to_string(&path).expect("text");
+                let ways = ["io::stdout(", "stderr().lock(", "stderr().write", "!(io::stderr()"];
+                assert!(!ways.iter().any(|way| code.contains(way)), "{}", path.display());
+            }
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Keeps users' text from acting as anything else: in a terminal, in the log, and in a shell.
+
+use std::borrow::Cow;
+use std::fmt::Write;
+
+/// The control characters that JSON allows between its tokens, and nowhere else.
+pub const JSON_BLANKS: [char; 3] = ['\t', '\n', '\r'];
+
+/// Whether a character is a command to whatever displays it: C0, DEL and C1, the separators of lines and paragraphs, and those with
+/// Unicode's property `Bidi_Control`.
+pub fn is_control(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// The text on one line, with an escape for each [control character](is_control). The escapes are valid in strings of JSON and YAML.
+pub fn escaped(text: &str) -> Cow<'_, str> {
+    escaped_except(text, &[])
+}
+
+/// As [`escaped`], but the characters in `kept` stay.
+pub fn escaped_except<'t>(text: &'t str, kept: &[char]) -> Cow<'t, str> {
+    let needs_escape = |c: char| is_control(c) && !kept.contains(&c);
+    if !text.contains(needs_escape) {
+        return Cow::Borrowed(text);
+    }
+    let mut escaped = String::with_capacity(text.len() + 16);
+    for c in text.chars() {
+        match c {
+            _ if !needs_escape(c) => escaped.push(c),
+            '\t' => escaped.push_str(r"\t"),
+            '\n' => escaped.push_str(r"\n"),
+            '\r' => escaped.push_str(r"\r"),
+            _ => write!(escaped, "\\u{:04x}", u32::from(c)).expect("a string takes every text"),
+        }
+    }
+    Cow::Owned(escaped)
+}
+
+/// JSON of the same meaning, on one line and without [control characters](is_control).
+pub fn escaped_json(json: &str) -> String {
+    escaped_except(json, &JSON_BLANKS).replace(JSON_BLANKS, " ")
+}
+
+/// One word of a POSIX shell that expands to exactly this text, and has no [control character](is_control) itself. No word can
+/// expand to a zero byte.
+pub fn shell_word(text: &str) -> String {
+    if !text.contains(is_control) {
+        return format!("'{}'", text.replace('\'', r"'\''"));
+    }
+    // Some shells still lack `$'...'`. So it is used only for the line feeds at the end, which a command substitution would drop.
+    let start = text.trim_end_matches('\n');
+    let mut word = String::from("\"$(printf %b '");
+    for c in start.chars() {
+        // An interactive bash may expand a `!` between double quotes.
+        if is_control(c) || matches!(c, '\\' | '\'' | '!') {
+            for byte in c.encode_utf8(&mut [0; 4]).bytes() {
+                write!(word, "\\0{byte:03o}").expect("a string takes every text");
+            }
+        } else {
+            word.push(c);
+        }
+    }
+    word + "')\"" + &r"$'\n'".repeat(text.len() - start.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn control_and_direction_characters_are_escaped_and_no_others() {
+        assert_eq!(
+            escaped("a\t\r\n\0\u{1b}[2J\u{7f}\u{9b}\u{61c}\u{200f}\u{2028}\u{202e}\u{2069}"),
+            r"a\t\r\n\u0000\u001b[2J\u007f\u009b\u061c\u200f\u2028\u202e\u2069"
+        );
+        let plain = "zürich 料金 שלום 👩\u{200d}💻 \"a\\b\"";
+        assert_eq!(escaped(plain), plain);
+    }
+
+    #[test]
+    fn a_word_of_a_shell_has_octal_escapes() {
+        assert_eq!(shell_word("it's"), r"'it'\''s'");
+        assert_eq!(
+            shell_word("\u{1b}1\u{9b}'\\!\n"),
+            r#""$(printf %b '\00331\0302\0233\0047\0134\0041')"$'\n'"#
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn escaped_json_means_the_same(name in "[\\x00-\\xa0\u{2020}-\u{2070}]{0,20}", text in "[\\\\\"\\x7f-\\xa0u\u{202e}]{0,20}") {
+            let value = serde_json::json!({ name: [text] });
+            let json = escaped_json(&format!("\t{value:#}\r\n"));
+            prop_assert!(!json.contains(is_control), "{}", json);
+            prop_assert_eq!(serde_json::from_str::<Value>(&json).expect("JSON"), value);
+        }
+    }
+}
