@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::JoinError;
 
-/// Number of threads of a node for blocking work: two for syncs at the same time, and one for short work.
-const THREADS: usize = 3;
+/// Number of threads of a node for blocking work: two for syncs at the same time, one for short work, and one for searches.
+const THREADS: usize = 4;
 
 /// One piece of work.
 pub type Job = Box<dyn FnOnce() + Send>;

@@ -48,7 +48,7 @@ pub fn explain_due(view: &TaskView, history: &[Outcome], due_ms: u64, language: 
     let covers = |ended: &&Outcome| {
         // An outcome for several due times names the first only. The others are known while the schedule is the same.
         let is_known = is_scheduled && ended.revision.saturating_add(state.carried) >= state.revision;
-        let is_among = |timetable: &Timetable| timetable.missed(ended.fire.due_ms, due_ms).skipped < ended.count;
+        let is_among = |timetable: &Timetable| timetable.is_among(due_ms, ended.fire.due_ms, ended.count);
         is_known && timetable.as_ref().is_some_and(is_among)
     };
     let open = state.live.iter().filter(|open| open.fire.due_ms == due_ms);

@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::apply::{DueEntry, TimerKind};
-use crate::core::schedule::Timetable;
+use crate::core::schedule::{Timetable, steps};
 use crate::core::target::Target;
 use crate::id::TaskKey;
+use crate::limits::FORECAST_STEPS_MAX;
 
 const MINUTE_MS: u64 = 60_000;
 /// The minutes of a forecast.
@@ -228,22 +229,24 @@ impl DayCount {
         mut timetable: impl FnMut(TaskKey) -> Result<Option<(Timetable, u64)>, E>,
     ) -> Result<(), E> {
         self.close_minute(1.0);
-        let (mut found, mut minutes) = (Vec::new(), 0);
+        let (mut found, mut spent) = (Vec::new(), 0);
         for (key, (due_ms, target)) in std::mem::take(&mut self.sample) {
             if self.known_below.is_some_and(|known| key >= known) {
                 break;
             }
-            if minutes >= SAMPLE_MINUTES_MAX {
+            if found.len() >= SAMPLE_MINUTES_MAX || spent >= FORECAST_STEPS_MAX {
                 self.known_below = Some(key);
                 break;
             }
-            let Some((timetable, runs)) = timetable(key)? else {
-                continue;
-            };
-            let before = found.len();
-            let later = later_minutes(&timetable, due_ms, self.end_ms(), runs);
-            found.extend(later.map(|(at_ms, fires)| (target, key, at_ms, fires)));
-            minutes += found.len() - before;
+            let (read, taken) = steps::counted(|| {
+                if let Some((timetable, runs)) = timetable(key)? {
+                    let later = later_minutes(&timetable, due_ms, self.end_ms(), runs);
+                    found.extend(later.map(|(at_ms, fires)| (target, key, at_ms, fires)));
+                }
+                Ok::<_, E>(())
+            });
+            read?;
+            spent += taken;
         }
         let share = self.known_below.map_or(1.0, share_below);
         self.is_estimate |= self.known_below.is_some() && !found.is_empty();
@@ -305,7 +308,7 @@ fn share_below(key: TaskKey) -> f64 {
 fn later_minutes(timetable: &Timetable, due_ms: u64, end_ms: u64, runs: u64) -> impl Iterator<Item = (u64, f64)> {
     let (mut last_ms, mut left) = (due_ms, runs);
     std::iter::from_fn(move || {
-        let first_ms = timetable.next_after(last_ms).filter(|at_ms| *at_ms < end_ms)?;
+        let first_ms = timetable.next_between(last_ms, end_ms)?;
         let minute = timetable.missed(first_ms, (first_ms / MINUTE_MS + 1) * MINUTE_MS - 1);
         last_ms = minute.latest_ms;
         let fires = left.min(minute.skipped + 1);

@@ -1,10 +1,12 @@
 //! The writes that clients ask for. The accepting node checks the form and sends the intent to the group's leader. The leader
 //! turns it into an operation or a [`Rejection`] ([`decide()`]).
 
+mod budget;
 mod decide;
 mod rehearse;
 mod reject;
 
+pub use budget::{dues_to_backfill, first_due_of_new, too_many_steps};
 pub use decide::{Decision, Moment, Undecided, decide, decide_unread, is_past, passed};
 pub use rehearse::rehearse;
 pub use reject::Rejection;

@@ -4,6 +4,8 @@
 //! clock: a result depends only on the line, the zone and the release. Called by the API (checks), `core/due.rs` (next and missed
 //! due times) and `cli/cron.rs`.
 
+mod daily;
+mod days;
 mod error;
 mod field;
 mod line;
@@ -14,10 +16,13 @@ mod pattern;
 mod seconds;
 mod seed;
 mod series;
+mod shape;
+pub mod steps;
 #[cfg(test)]
 mod tests;
 mod times;
 mod timetable;
+mod window;
 mod words;
 mod zone;
 
@@ -35,6 +40,11 @@ use zone::{Change, LAST_SECOND, Stretch, Zone};
 
 /// More than the difference between any two offsets, in seconds. A local time that has passed cannot occur again after this span.
 const OFFSETS_APART_MAX: i64 = 3 * DAY;
+
+/// Steps to read a line, and to find its next due time. A far one costs a step more for each of so many seconds.
+const READ_STEPS: u64 = 100;
+const NEXT_STEPS: u64 = 40;
+const SECONDS_PER_STEP: u64 = 64 * DAY.unsigned_abs();
 
 /// A parsed crontab line. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,6 +79,7 @@ impl Cron {
     }
 
     fn of_line(line: &Line<'_>, timezone: &str) -> Result<Self, CronError> {
+        steps::count(READ_STEPS);
         Ok(Self {
             pattern: Pattern::new(&line.fields)?,
             zone: Zone::named(line.timezone.unwrap_or(timezone))?,
@@ -80,7 +91,9 @@ impl Cron {
     /// year 9999.
     pub fn next_after(&self, after_ms: u64) -> Option<u64> {
         let after = i64::try_from(after_ms / 1_000).ok()?;
+        steps::count(NEXT_STEPS);
         let next = self.first_from(after + 1)?;
+        steps::count(next.abs_diff(after) / SECONDS_PER_STEP);
         debug_assert!(next > after, "the next due time is after the given instant");
         u64::try_from(next).ok()?.checked_mul(1_000)
     }

@@ -15,10 +15,12 @@ use crate::clock::Clock;
 use crate::core::apply::View;
 use crate::core::drift::corrected;
 use crate::core::op::{Op, Reply, Reschedule};
+use crate::core::task::{Task, TaskState};
 use crate::failure::Failure;
 use crate::id::GroupId;
 use crate::log_limit::LogLimit;
 use crate::raft::{Group, Groups, Leadership};
+use crate::searches::Searches;
 use crate::store::StoreError;
 use crate::trusted_clock::TrustedClock;
 
@@ -33,6 +35,7 @@ const CHECK_INTERVAL: Duration = Duration::from_hours(24);
 
 pub struct Scrub {
     pub groups: Groups,
+    pub searches: Searches,
     pub trusted_clock: TrustedClock,
     pub clock: Arc<dyn Clock>,
     /// Stops the node after a fault of the store.
@@ -118,7 +121,12 @@ impl Scrub {
             }
             let Some(task) = store.task(*key)? else { continue };
             // A schedule that this release cannot read is reported when it is due.
-            let due_ms = corrected(&task, state, now_ms).unwrap_or_default();
+            let correct = move |task: &Task, state: &TaskState| corrected(task, state, now_ms).unwrap_or_default();
+            let due_ms = self.searches.patiently(task.id.namespace(), (&task, state), correct).await;
+            // Many short searches add up.
+            if task.definition.schedule.is_mixed(&task.definition.bounds) {
+                tokio::task::yield_now().await;
+            }
             ops.extend(due_ms.map(|due_ms| {
                 Op::Reschedule(Reschedule {
                     key: *key,

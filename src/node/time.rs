@@ -9,18 +9,21 @@ use crate::failure::Failure;
 use crate::fire::scrub::Scrub;
 use crate::node::World;
 use crate::raft::Groups;
+use crate::searches::Searches;
 use crate::trusted_clock::{TrustedClock, keep_trusted};
 
 /// Starts the loops.
 pub(super) fn watch_time<P>(
     loops: &mut JoinSet<()>,
     groups: &Groups,
+    searches: &Searches,
     world: &World<P>,
     trusted_clock: &TrustedClock,
     failure: &Failure,
 ) {
     let scrub = Scrub {
         groups: groups.clone(),
+        searches: searches.clone(),
         trusted_clock: trusted_clock.clone(),
         clock: world.clock.clone(),
         failure: failure.clone(),

@@ -26,13 +26,15 @@ pub(super) enum Refusal {
     Quota(Exceeded),
     /// Not done: what the leader's store can take before it has merged its files is reserved for deletes and fires.
     StoreBehind,
+    /// Not done: its schedule takes a long search, and the request has had its share of them. Since 0.2.0.
+    Searches,
 }
 
 impl Refusal {
     /// Whether another try would end in the same way.
     pub(super) fn is_final(&self) -> bool {
         match self {
-            Self::Rejected(_) | Self::DiskReserve | Self::Quota(_) => true,
+            Self::Rejected(_) | Self::DiskReserve | Self::Quota(_) | Self::Searches => true,
             Self::NotLeader(_) | Self::Overloaded | Self::StoreBehind | Self::Unknown | Self::Failed(_) => false,
         }
     }

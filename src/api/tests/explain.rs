@@ -1,6 +1,7 @@
 //! A task in words, and the preview of a schedule.
 
 use super::*;
+use crate::core::task::Exclusion;
 use crate::core::task::testing::{cron, task, view};
 
 #[tokio::test]
@@ -88,4 +89,53 @@ async fn a_schedule_is_previewed() {
         (wrong.status.as_u16(), &wrong.json()["code"]),
         (422, &json!("bad_schedule"))
     );
+}
+
+/// Its due times are the odd seconds of February that are a multiple of 61 s from the anchor. Only single seconds tell that.
+fn costly() -> Value {
+    json!({"every": "61s", "exclude": [{"cron": "*/2 * * * * *"}, {"cron": "1-59/2 * * * 1,3-12 *"}]})
+}
+
+#[tokio::test]
+async fn a_new_schedule_that_takes_too_many_steps_is_refused_with_the_cause() {
+    let (app, _readiness) = app_with(FakeTasks::default());
+    let task = json!({"schedule": costly(), "callback": {"url": "http://h/"}});
+    for (path, body) in [
+        ("/v1/schedules:preview", json!({"schedule": costly()})),
+        ("/v1/tasks?dry_run=true", task.clone()),
+        ("/v1/tasks", task),
+    ] {
+        let request = request(Method::POST, path).body(body.to_string().into());
+        let answer = send(&app, request.expect("a request")).await;
+        let why = answer.json()["detail"].to_string();
+        assert!(answer.status == 422 && why.contains("within 500000 steps"), "{path}: {why}");
+    }
+}
+
+#[tokio::test]
+async fn a_preview_has_one_budget_for_all_its_due_times() {
+    let (app, _readiness) = app_with(FakeTasks::default());
+    let leap_days = json!({"cron": "0 9 * * *", "exclude": [{"cron": "* * * 1,3-12 *"}, {"cron": "* * 1-28 * *"},
+        {"cron": "* * L-1 * *"}]});
+    let preview = async |count: u32| {
+        let body = json!({"schedule": leap_days, "count": count}).to_string();
+        let request = request(Method::POST, "/v1/schedules:preview").body(body.into());
+        send(&app, request.expect("a request")).await.json()
+    };
+    assert_eq!(preview(10).await["next"][9]["at"], "2064-02-29T09:00:00.000Z");
+    let why = preview(1_000).await["detail"].to_string();
+    assert!(why.contains("more than 10000000 steps: give a lower `count`"), "{why}");
+}
+
+#[tokio::test]
+async fn a_stored_schedule_is_explained_however_many_steps_it_takes() {
+    let mut never = cron("* * * * * *", "http://h/");
+    let exclusion = |line: &str| Exclusion::Cron {
+        expression: line.to_owned(),
+        timezone: "UTC".to_owned(),
+    };
+    never.bounds.exclude = vec![exclusion("* * * * *")];
+    let (app, _readiness) = app_with(has(view(task("t", never), NOW_MS + 1_000)));
+    let answer = get(&app, "/v1/tasks/t/explain").await.json();
+    assert_eq!(answer["next"].as_array().map(Vec::len), Some(1), "{answer}");
 }

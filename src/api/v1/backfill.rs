@@ -15,12 +15,13 @@ use crate::api::context::Context;
 use crate::api::error::{ApiError, Kind, Words};
 use crate::api::problem::codes;
 use crate::api::reference::{Answer, BODIES, Body, Call, IDEMPOTENCY_KEY, NAMESPACE, REVISION, TASK_ID, WRITES};
+use crate::api::search::searched;
 use crate::api::v1::{Success, TaskInPath, answer, headers, words};
 use crate::core::form::fields::Fields;
 use crate::core::form::invalid::{Invalid, malformed};
 use crate::core::form::table::{FieldKind, Form, FormField};
 use crate::core::instant::rfc3339_ms;
-use crate::core::intent::{Condition, Intent};
+use crate::core::intent::{Condition, Intent, dues_to_backfill};
 use crate::limits::REPLAYS_MAX;
 use crate::router::Consistency;
 
@@ -78,10 +79,10 @@ pub(super) async fn backfill(State(api): State<Arc<ApiState>>, id: TaskInPath, r
             ));
         }
         let to_ms = to_ms.min(api.clock.wall_ms());
-        let dues = view.task.dues_between(from_ms, to_ms, REPLAYS_MAX + 1);
-        let dues = dues.map_err(|error| ApiError::new(Kind::BadSchedule, error.to_string()))?;
+        let (task, mut revision) = (view.task, view.state.revision);
+        let search = move || dues_to_backfill(&task, from_ms, to_ms).map_err(|why| ApiError::new(Kind::BadSchedule, why));
+        let dues = searched(&api, id.namespace(), search).await?;
         let next_ms = dues.get(REPLAYS_MAX).copied();
-        let mut revision = view.state.revision;
         if !dues.is_empty() {
             let to_ms = next_ms.unwrap_or(to_ms);
             let words = Words {

@@ -10,6 +10,7 @@ use crate::api::ApiState;
 use crate::api::call::{random_key, timed_out, within};
 use crate::api::error::{ApiError, Words, read_error};
 use crate::api::reference::{Call, Parameter};
+use crate::api::search::{bounded, searched};
 use crate::api::v1::explain::{Explanation, explained};
 use crate::api::v1::paging::{malformed, parameters};
 use crate::api::v1::task::Written;
@@ -50,6 +51,7 @@ pub(super) fn is_dry_run(request: &Request, call: &Call) -> Result<bool, ApiErro
 pub(super) async fn answer(
     api: &ApiState,
     limit: Option<Duration>,
+    namespace: &str,
     id: Option<TaskId>,
     intent: Intent,
     words: &Words,
@@ -73,7 +75,8 @@ pub(super) async fn answer(
         intent,
     };
     let rejected = |rejection| words.error(Failed::Rejected(rejection));
-    let view = rehearse(&request, stored, now_ms).map_err(rejected)?;
+    let search = move || bounded("exclude less", || rehearse(&request, stored.clone(), now_ms));
+    let view = searched(api, namespace, search).await?.map_err(rejected)?;
     let view = view.ok_or_else(|| rejected(Rejection::NotFound))?;
     explained(api, &view, id.as_ref().map(TaskId::id), Vec::new(), Language::English).await
 }

@@ -1,5 +1,7 @@
 //! `GET /v1/tasks/{id}/explain` and `POST /v1/schedules:preview`: a task in words, and the next due times of a schedule.
 
+use std::iter::successors;
+
 use axum::extract::{Request, State};
 use axum::response::Response;
 use hyper::StatusCode;
@@ -15,21 +17,23 @@ use crate::api::error::{ApiError, Kind, read_error};
 use crate::api::problem::codes;
 use crate::api::reference::{Answer, BODIES, Body, Call, NAMESPACE, Parameter, READS, TASK_ID};
 use crate::api::request::task_id;
+use crate::api::search::{bounded, searched};
 use crate::api::v1::paging::{instant, parameters};
 use crate::api::v1::{Shared, TaskInPath, answer};
 use crate::core::access::Scope;
 use crate::core::explain::{explain, explain_due, schedule};
 use crate::core::flow::{flow_key_of, parts_of};
 use crate::core::form::fields::Fields;
-use crate::core::form::schedule::{first_due, read_schedule};
+use crate::core::form::schedule::read_schedule;
 use crate::core::form::table::{FieldKind, Form, FormField};
 use crate::core::form::task::{ID, SCHEDULE};
 use crate::core::instant::{duration, rfc3339_ms};
+use crate::core::intent::first_due_of_new;
 use crate::core::language::Language;
-use crate::core::schedule::{Cron, CronError, Seed, Timetable};
+use crate::core::schedule::{Cron, CronError, Seed, Timetable, steps};
 use crate::core::task::{AttemptRecord, Outcome, Schedule, TaskView};
 use crate::id::{Namespace, NodeHex};
-use crate::limits::LIST_TASKS_MAX;
+use crate::limits::{LIST_TASKS_MAX, REQUEST_STEPS_MAX};
 use crate::router::{Consistency, EndedFire};
 
 /// Due times that are shown of a task, and of a schedule if the request does not say more.
@@ -70,7 +74,7 @@ pub(super) static EXPLAIN: Call = Call {
         200,
         "Sentences, and the next due times",
     )],
-    problems: &[READS, &[&codes::TASK_NOT_FOUND, &codes::BAD_SCHEDULE]],
+    problems: &[READS, &[&codes::TASK_NOT_FOUND, &codes::BAD_SCHEDULE, &codes::TOO_MANY_REQUESTS]],
     ..Call::get("/v1/tasks/{id}/explain")
 };
 pub(super) static PREVIEW: Call = Call {
@@ -136,7 +140,9 @@ pub(super) async fn task(State(api): Shared, id: TaskInPath, request: Request) -
             let history = within(limit, history(&api, &view)).await;
             let history = history.ok_or_else(|| timed_out(limit, "the history was not read", "try again"))??;
             let outcomes: Vec<Outcome> = history.iter().map(|fire| fire.outcome).collect();
-            first = explain_due(&view, &outcomes, due_ms, language);
+            let asked = view.clone();
+            let search = move || bounded("ask for another instant", || explain_due(&asked, &outcomes, due_ms, language));
+            first = searched(&api, view.task.id.namespace(), search).await?;
             let fires = history.iter().filter(|fire| fire.outcome.fire.due_ms == due_ms);
             first.extend(
                 fires
@@ -188,9 +194,18 @@ pub(super) async fn explained(
         0 => DUES_SHOWN,
         runs_max => usize::try_from(u64::from(runs_max).saturating_sub(view.state.begun)).unwrap_or(DUES_SHOWN),
     };
-    let (state, count) = (&view.state, DUES_SHOWN.min(runs_left));
-    let next = dues(timetable.as_ref(), state.next_due_ms, state.delay_ms, count).await;
-    let notes = notes(timetable.as_ref(), &next, now_ms, language);
+    let (searched_in, first_ms) = (timetable.clone(), view.state.next_due_ms);
+    let search = move || {
+        // A stored task is explained however long its searches are: with the due times that were found.
+        let mut found = Vec::new();
+        let dues = dues(searched_in.as_ref(), first_ms, DUES_SHOWN.min(runs_left));
+        steps::within(REQUEST_STEPS_MAX, || found.extend(dues));
+        Ok(found)
+    };
+    let dues_ms = searched(api, view.task.id.namespace(), search).await?;
+    let timetable = timetable.as_ref();
+    let next = shown(timetable, &dues_ms, view.state.delay_ms);
+    let notes = notes(timetable, &next, now_ms, language);
     let explanation = Explanation { id, text, next, notes };
     Ok(json(&explanation))
 }
@@ -255,10 +270,10 @@ async fn preview_of(
     let timetable = when
         .timetable(&bounds, seed, now_ms)
         .map_err(|error| unreadable(&error))?;
-    let first_ms = match when {
-        Schedule::Once { at_ms } => at_ms,
-        Schedule::After { after_ms } => now_ms.saturating_add(after_ms),
-        _ => first_due(timetable.as_ref(), &bounds, now_ms).map_err(|why| ApiError::new(Kind::BadSchedule, why))?,
+    let once_ms = match when {
+        Schedule::Once { at_ms } => Some(at_ms),
+        Schedule::After { after_ms } => Some(now_ms.saturating_add(after_ms)),
+        _ => None,
     };
     // `max_runs` counts fires with an attempt: of a new task, all of them.
     let most = match bounds.runs_max {
@@ -273,7 +288,16 @@ async fn preview_of(
         text.push(told.with(jitter).into());
     }
     let delay_ms = own_seed.map_or(0, |seed| seed.delay_ms(bounds.jitter_ms));
-    let next = dues(timetable.as_ref(), Some(first_ms), delay_ms, most).await;
+    let searched_in = timetable.clone();
+    let search = move || {
+        bounded("give a lower `count`", || {
+            let first_ms = once_ms.map_or_else(|| first_due_of_new(searched_in.as_ref(), &bounds, now_ms), Ok);
+            let first_ms = first_ms.map_err(|why| ApiError::new(Kind::BadSchedule, why))?;
+            Ok(dues(searched_in.as_ref(), Some(first_ms), most).collect::<Vec<_>>())
+        })?
+    };
+    let dues_ms = searched(api, namespace.as_str(), search).await?;
+    let next = shown(timetable.as_ref(), &dues_ms, delay_ms);
     let preview = Preview {
         text: text.join(" "),
         notes: notes(timetable.as_ref(), &next, now_ms, language),
@@ -282,21 +306,25 @@ async fn preview_of(
     Ok(json(&preview))
 }
 
-/// `first` and the due times after it.
-async fn dues(timetable: Option<&Timetable>, first: Option<u64>, delay_ms: u64, count: usize) -> Vec<Due> {
-    let (mut dues, mut next_ms) = (Vec::new(), first);
-    while let Some(due_ms) = next_ms.filter(|_| dues.len() < count) {
-        dues.push(Due {
-            at_ms: due_ms,
-            at: rfc3339_ms(due_ms),
-            local: timetable.and_then(|timetable| timetable.local_text(due_ms)),
-            starts_at: (delay_ms != 0).then(|| rfc3339_ms(due_ms + delay_ms)),
-        });
-        next_ms = timetable.and_then(|timetable| timetable.next_after(due_ms));
-        // With exclusions each search may take milliseconds, and others wait for this thread.
-        tokio::task::yield_now().await;
-    }
-    dues
+/// `first` and the due times after it, `count` in all.
+fn dues(timetable: Option<&Timetable>, first: Option<u64>, count: usize) -> impl Iterator<Item = u64> {
+    // Nothing is searched after the last one.
+    let next = move |(number, due_ms): &(usize, u64)| {
+        let next_ms = timetable.filter(|_| *number < count)?.next_after(*due_ms)?;
+        Some((number + 1, next_ms))
+    };
+    let dues = successors(first.map(|first_ms| (1, first_ms)), next);
+    dues.map(|(_, due_ms)| due_ms).take(count)
+}
+
+fn shown(timetable: Option<&Timetable>, dues_ms: &[u64], delay_ms: u64) -> Vec<Due> {
+    let show = |due_ms: u64| Due {
+        at_ms: due_ms,
+        at: rfc3339_ms(due_ms),
+        local: timetable.and_then(|timetable| timetable.local_text(due_ms)),
+        starts_at: (delay_ms != 0).then(|| rfc3339_ms(due_ms + delay_ms)),
+    };
+    dues_ms.iter().copied().map(show).collect()
 }
 
 fn unreadable(error: &CronError) -> ApiError {

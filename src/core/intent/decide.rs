@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use crate::core::apply::View;
 use crate::core::form::read;
 use crate::core::form::schedule::first_due;
-use crate::core::intent::{Condition, Intent, Rejection, Request, Written};
+use crate::core::intent::{Condition, Intent, Rejection, Request, Written, first_due_of_new};
 use crate::core::op::{Create, Delete, Op, Passed, Stamp};
 use crate::core::schedule::{Seed, Timetable};
 use crate::core::stored;
@@ -133,7 +133,7 @@ impl<V: View> Decider<'_, V> {
             Intent::Delete(_) => Ok(Decision::Already(written(0))),
             Intent::Create(definition) => {
                 // A create for an instant that has passed gets that error first.
-                self.first_due(definition, self.at.now_ms, 0)?;
+                self.first_due(definition, self.at.now_ms)?;
                 Err(Rejection::Taken.into())
             }
             Intent::Put(..) => Err(Rejection::Deleted.into()),
@@ -143,7 +143,7 @@ impl<V: View> Decider<'_, V> {
 
     fn create(&self, definition: &Definition, stamp: Option<Stamp>) -> Decided<V> {
         let definition = without_hidden(definition, None)?;
-        let due_ms = self.first_due(&definition, self.received_ms, 0)?;
+        let due_ms = self.first_due(&definition, self.received_ms)?;
         let id = &self.request.id;
         let create = Create {
             key: self.key,
@@ -170,7 +170,7 @@ impl<V: View> Decider<'_, V> {
         if without_hidden(definition, Some(&old)).is_ok_and(|definition| definition.is_same(&old)) {
             return Ok(Decision::Already(written(state.revision)));
         }
-        self.first_due(definition, self.at.now_ms, 0)?;
+        self.first_due(definition, self.at.now_ms)?;
         Err(Rejection::Taken.into())
     }
 
@@ -198,8 +198,20 @@ impl<V: View> Decider<'_, V> {
             .ok_or(Undecided::Raced)
     }
 
-    /// The first due time of a definition: after the request came, and after `fired_ms`.
-    fn first_due(&self, definition: &Definition, created_ms: u64, fired_ms: u64) -> Result<u64, Rejection> {
+    /// The first due time of a new task.
+    fn first_due(&self, definition: &Definition, created_ms: u64) -> Result<u64, Rejection> {
+        self.first_due_after(0, definition, created_ms, false)
+    }
+
+    /// The first due time of a definition: after the request came, and after `fired_ms`. A schedule that `is_stored` stays valid
+    /// however many steps it takes.
+    fn first_due_after(
+        &self,
+        fired_ms: u64,
+        definition: &Definition,
+        created_ms: u64,
+        is_stored: bool,
+    ) -> Result<u64, Rejection> {
         match definition.schedule {
             Schedule::Once { at_ms } if is_past(at_ms, self.received_ms) => return Err(self.past()),
             Schedule::Once { at_ms } => return Ok(at_ms),
@@ -209,7 +221,8 @@ impl<V: View> Decider<'_, V> {
         let timetable = definition.timetable(self.seed(), created_ms);
         let timetable = timetable.map_err(|error| Rejection::BadSchedule(error.to_string()))?;
         let after_ms = self.received_ms.max(fired_ms);
-        first_due(timetable.as_ref(), &definition.bounds, after_ms).map_err(Rejection::BadSchedule)
+        let search = if is_stored { first_due } else { first_due_of_new };
+        search(timetable.as_ref(), &definition.bounds, after_ms).map_err(Rejection::BadSchedule)
     }
 
     /// The due times that passed during a pause. Reads the task only if there are any.

@@ -3,8 +3,13 @@
 //! After a day of downtime there may be millions of tasks, each with up to 1,440 missed due times. So the count works by days:
 //! its cost does not depend on the number of due times.
 
-use crate::core::schedule::Cron;
+use crate::core::schedule::times::DAY;
+use crate::core::schedule::{Cron, steps};
 use crate::core::schedule::zone::LAST_SECOND;
+
+/// Steps for a period between two clock changes, and for each of its days.
+const STRETCH_STEPS: u64 = 40;
+const DAY_STEPS: u64 = 5;
 
 /// The due times that have passed since a given one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +33,9 @@ impl Cron {
         while from <= last {
             let stretch = self.zone.stretch(from);
             let end = stretch.end.min(last + 1);
+            if steps::spend(STRETCH_STEPS + ((end - from) / DAY).unsigned_abs() * DAY_STEPS).is_none() {
+                break;
+            }
             let start = self.start_of_first_pass(from);
             let (mut count, mut latest) = self.pattern.count(start + stretch.offset, end + stretch.offset);
             latest = latest.map(|local| local - stretch.offset);

@@ -68,6 +68,7 @@ impl Seconds {
     }
 
     /// The number of seconds in the range, and the last one.
+    #[cfg(test)]
     pub(super) fn count(&self, range: Range<i64>) -> (u64, Option<i64>) {
         self.words(range).fold((0, None), |(count, last), (at, word)| {
             let highest = word.checked_ilog2().map(|highest| at + i64::from(highest));

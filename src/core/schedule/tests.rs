@@ -5,6 +5,7 @@ mod dialect;
 mod laws;
 mod mixed;
 mod refusals;
+mod windows;
 mod words;
 
 use super::Cron;

@@ -2,7 +2,8 @@
 
 use crate::core::schedule::mixed::Mixed;
 use crate::core::schedule::series::Series;
-use crate::core::schedule::{Cron, Missed};
+use crate::core::schedule::{Cron, Missed, steps};
+use crate::limits::SCHEDULE_STEPS_MAX;
 
 /// The rhythm and its bounds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,8 +36,32 @@ impl Timetable {
 
     /// The first due time after `after_ms`. `None` if there is none.
     pub fn next_after(&self, after_ms: u64) -> Option<u64> {
-        let next_ms = self.rhythm.next_after(after_ms.max(self.start_ms.saturating_sub(1)));
-        next_ms.filter(|next_ms| *next_ms < self.end_ms)
+        self.next_between(after_ms, u64::MAX)
+    }
+
+    /// The first due time after `after_ms` and before `end_ms`. The search ends there.
+    pub fn next_between(&self, after_ms: u64, end_ms: u64) -> Option<u64> {
+        let (after_ms, end_ms) = (after_ms.max(self.start_ms.saturating_sub(1)), end_ms.min(self.end_ms));
+        let next_ms = match &self.rhythm {
+            Rhythm::Single(series) => series.next_after(after_ms),
+            Rhythm::Mixed(mixed) => steps::within(SCHEDULE_STEPS_MAX, || mixed.next_between(after_ms, end_ms))
+                .unwrap_or_else(|| mixed.next_by_days(after_ms)),
+        };
+        next_ms.filter(|next_ms| *next_ms < end_ms)
+    }
+
+    /// Whether `at_ms` is not after the last of `count` due times that begin with `due_ms`. The cost depends on the span of these
+    /// due times, however far away `at_ms` is.
+    pub fn is_among(&self, at_ms: u64, due_ms: u64, count: u64) -> bool {
+        let mut span_ms: u64 = 60_000;
+        loop {
+            let until_ms = at_ms.min(due_ms.saturating_add(span_ms));
+            let is_among = self.missed(due_ms, until_ms).skipped < count;
+            if !is_among || until_ms == at_ms {
+                return is_among;
+            }
+            span_ms = span_ms.saturating_mul(2);
+        }
     }
 
     /// Counts from `due_ms`, a due time, to `now_ms`, which is not before it.
@@ -77,13 +102,6 @@ const GAPS_SEEN: usize = 50;
 const GAP_MS_MAX: u64 = 40 * 24 * 60 * 60 * 1_000;
 
 impl Rhythm {
-    fn next_after(&self, after_ms: u64) -> Option<u64> {
-        match self {
-            Self::Single(series) => series.next_after(after_ms),
-            Self::Mixed(mixed) => mixed.next_after(after_ms),
-        }
-    }
-
     fn missed(&self, due_ms: u64, now_ms: u64) -> Missed {
         match self {
             Self::Single(series) => series.missed(due_ms, now_ms),

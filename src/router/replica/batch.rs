@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use tokio::sync::Mutex;
 
 use crate::core::intent::{Decision, Request, Undecided, Written, decide, decide_unread};
 use crate::core::op::{EncodedOps, Op, Reply};
@@ -14,6 +15,7 @@ use crate::raft::Group;
 use crate::router::read::READS_MAX;
 use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
+use crate::router::replica::search::Spent;
 
 /// The operations of one log entry. Each has the place of its write, and the result of the write once it is applied.
 #[derive(Default)]
@@ -42,9 +44,11 @@ impl Replicas {
             let group = self.groups().group_of(*key);
             groups.entry(group).or_default().push(place);
         }
+        // The lock also makes the groups decide one after the other, so that one pause lets other tasks run.
+        let spent = Mutex::default();
         let done = groups.into_iter().map(async |(group, places)| {
             let own = places.iter().map(|place| writes[*place]).collect();
-            (places, self.write_group(group, own).await)
+            (places, self.write_group(group, own, &spent).await)
         });
         let mut results = vec![Err(Refusal::Unknown); writes.len()];
         for (places, done) in join_all(done).await {
@@ -55,7 +59,7 @@ impl Replicas {
         results
     }
 
-    async fn write_group(&self, id: GroupId, requests: Vec<(TaskKey, &Request)>) -> Vec<Result<Written, Refusal>> {
+    async fn write_group(&self, id: GroupId, requests: Vec<(TaskKey, &Request)>, spent: &Mutex<Spent>) -> Vec<Result<Written, Refusal>> {
         let group = match self.led(id) {
             Ok(group) => group,
             Err(refusal) => return vec![Err(refusal); requests.len()],
@@ -67,7 +71,7 @@ impl Replicas {
             refused: BTreeMap::new(),
         };
         for _ in 0..READS_MAX {
-            let (entries, needs_barrier) = batch.decide(self, &group);
+            let (entries, needs_barrier) = batch.decide(self, &group, &mut *spent.lock().await).await;
             let proposed = entries.into_iter().map(async |entry| {
                 let replies = self.propose_all(&group, entry.ops).await;
                 (entry.writes, replies)
@@ -95,16 +99,15 @@ impl Replicas {
 impl GroupBatch<'_> {
     /// Decides the writes without a result. Returns the operations, and whether a read barrier is needed before the rest can be
     /// decided.
-    fn decide(&mut self, replicas: &Replicas, group: &Group) -> (Vec<EntryPart>, bool) {
-        let (moment, limits) = (replicas.moment(), replicas.limits());
+    async fn decide(&mut self, replicas: &Replicas, group: &Group, spent: &mut Spent) -> (Vec<EntryPart>, bool) {
+        let (mut moment, limits) = (replicas.moment(), replicas.limits());
         let (mut entries, mut needs_barrier) = (vec![EntryPart::default()], false);
         // The tasks with a write that has no result in this round. Their later writes wait for the next one.
         let mut changing = BTreeSet::new();
         // A batch is mostly new or repeated as a whole. So after the first new task, further creates are proposed without a read.
         let mut has_new_task = false;
-        let open = self.results.iter_mut().zip(&self.requests).enumerate();
-        for (place, (result, &(key, request))) in open.filter(|(_, (result, _))| result.is_none()) {
-            if changing.contains(&key) {
+        for (place, (result, &(key, request))) in self.results.iter_mut().zip(&self.requests).enumerate() {
+            if result.is_some() || changing.contains(&key) {
                 continue;
             }
             if let Some(refusal) = self.refused.get(&key) {
@@ -113,8 +116,31 @@ impl GroupBatch<'_> {
             }
             let is_new =
                 has_new_task && !self.is_settled && limits.takes_more && !replicas.quotas().has(request.id.namespace());
-            let unread = is_new.then(|| decide_unread(request, moment)).flatten();
-            *result = match unread.map_or_else(|| decide(request, group.store().as_ref(), moment), Ok) {
+            if spent.must_yield() {
+                tokio::task::yield_now().await;
+                moment = replicas.moment();
+            }
+            let quick = spent.quickly(|| {
+                let unread = is_new.then(|| decide_unread(request, moment)).flatten();
+                unread.map_or_else(|| decide(request, group.store().as_ref(), moment), Ok)
+            });
+            let decided = match quick {
+                Some(decided) => decided,
+                // Before the barrier a rejection is not valid, and the long search would have to be made twice.
+                None if !self.is_settled => {
+                    needs_barrier = true;
+                    break;
+                }
+                None => match Box::pin(replicas.decide_apart(group, request, spent)).await {
+                    Ok(decided) => decided,
+                    Err(refusal) => {
+                        self.refused.insert(key, refusal.clone());
+                        *result = Some(Err(refusal));
+                        continue;
+                    }
+                },
+            };
+            *result = match decided {
                 Ok(Decision::Propose(mut op, written)) => match replicas.check(limits, group, &op, written, request) {
                     Ok(()) => {
                         group.store().header_keys.seal(&mut op);

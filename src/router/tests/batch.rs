@@ -1,7 +1,9 @@
 //! Many writes at once, over replicas in one process.
 
 use super::*;
-use crate::limits::ENTRY_OPS_MAX;
+use crate::core::task::Exclusion;
+use crate::core::task::testing::cron;
+use crate::limits::{BATCH_STEPS_MAX, ENTRY_OPS_MAX, SCHEDULE_STEPS_MAX};
 use crate::raft::testing::applied_entries;
 
 fn requests(intents: Vec<(String, Intent)>) -> Vec<Request> {
@@ -99,4 +101,23 @@ async fn a_batch_finds_the_new_leader_and_says_what_it_does_not_know() {
         matches!(result, Err(Failed::Unknown | Failed::NotDone(NotDone::Unavailable(_))))
     };
     assert!(lost.iter().all(is_honest), "{lost:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_long_searches_of_a_batch_have_one_budget() {
+    let (_cluster, _, router, _) = three().await;
+    let mut never = cron("0 9 * * *", "http://y/");
+    let (expression, timezone) = ("* 9 * * *".to_owned(), "UTC".to_owned());
+    never.bounds.exclude = vec![Exclusion::Cron { expression, timezone }];
+    let mut intents: Vec<_> = (0..1_000).map(|n| (format!("n-{n}"), Intent::Create(never.clone()))).collect();
+    intents.push(("plain".to_owned(), Intent::Create(cron("0 9 * * *", "http://y/"))));
+    let mut results = write_all(&router, intents).await;
+    assert_eq!(results.pop(), Some(NEW));
+    let is_searched = |result: &&CallResult<Written>| matches!(result, Err(Failed::Rejected(Rejection::BadSchedule(_))));
+    let searched = results.iter().take_while(is_searched).count();
+    assert!((1..=BATCH_STEPS_MAX / SCHEDULE_STEPS_MAX).contains(&(searched as u64)), "{searched}");
+    for result in &results[searched..] {
+        let is_named = matches!(result, Err(Failed::NotDone(NotDone::TooMany { limit, .. })) if *limit == "schedule_searches");
+        assert!(is_named, "{result:?}");
+    }
 }

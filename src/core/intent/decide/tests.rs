@@ -524,6 +524,12 @@ fn exclusions_that_leave_nothing_are_refused() {
     let mut never = hourly();
     let (expression, timezone) = ("0 * * * *".to_owned(), "UTC".to_owned());
     never.bounds.exclude = vec![Exclusion::Cron { expression, timezone }];
+    let refused = decided(&Stored::default(), Intent::Create(never.clone()));
+    assert!(
+        matches!(&refused, Err(Rejection::BadSchedule(why)) if why.contains("not found within 500000 steps")),
+        "{refused:?}"
+    );
+    never.bounds.end_ms = Some(NOW + 10_000 * HOUR);
     let why = "`schedule.exclude` passes over every due time that the schedule has left".to_owned();
     assert_eq!(
         decided(&Stored::default(), Intent::Create(never)),

@@ -133,7 +133,7 @@ impl<V: View> Decider<'_, V> {
         if counts_on && state.begun >= runs_max {
             return Err(Rejection::Finished);
         }
-        let due = self.first_due(definition, old.created_ms, state.latest_due_ms().unwrap_or(0));
+        let due = self.first_due_after(state.latest_due_ms().unwrap_or(0), definition, old.created_ms, stays);
         let due_ms = due.map_err(|rejection| match rejection {
             // The client has not touched it.
             Rejection::BadSchedule(_) if stays => Rejection::Finished,

@@ -3,7 +3,7 @@
 
 use crate::core::apply::View;
 use crate::core::intent::decide::{Decided, Decider, Decision, is_past, written};
-use crate::core::intent::{Intent, Rejection, When};
+use crate::core::intent::{Intent, Rejection, When, dues_to_backfill};
 use crate::core::op::{Backfill, Op, Pause, Redrive, Resume, Run, SkipNext, Touch};
 use crate::core::task::{FireKey, Life, TaskState};
 use crate::id::FireId;
@@ -113,8 +113,7 @@ impl<V: View> Decider<'_, V> {
         // A pause fires none of the due times that it holds, so they may be made up for.
         let next_ms = state.next_due_ms.filter(|_| state.pause.is_none());
         let to_ms = to_ms.min(self.at.now_ms).min(next_ms.unwrap_or(u64::MAX));
-        let dues_ms = task.dues_between(from_ms, to_ms, REPLAYS_MAX + 1);
-        let dues_ms = dues_ms.map_err(|error| Rejection::BadSchedule(error.to_string()))?;
+        let dues_ms = dues_to_backfill(&task, from_ms, to_ms).map_err(Rejection::BadSchedule)?;
         if dues_ms.is_empty() {
             return Ok(Decision::Already(written(state.revision)));
         }

@@ -102,3 +102,24 @@ fn a_hidden_header_goes_only_to_the_target_that_it_was_given_for() {
         assert!(decided(&stored, Intent::Put(whole, Condition::None)).is_err());
     }
 }
+
+#[test]
+fn a_stored_schedule_that_takes_too_many_steps_stays_valid() {
+    let mut costly = hourly();
+    costly.schedule = Schedule::Every {
+        interval_ms: 61_000,
+        anchor_ms: Some(0),
+    };
+    let exclusion = |line: &str| Exclusion::Cron {
+        expression: line.to_owned(),
+        timezone: "UTC".to_owned(),
+    };
+    costly.bounds.exclude = ["*/2 * * * * *", "1-59/2 * * * 1,3-12 *"].map(exclusion).into();
+    let put = || Intent::Put(costly.clone(), Condition::None);
+    let refused = decided(&has(hourly(), NOW + HOUR), put());
+    assert!(matches!(refused, Err(Rejection::BadSchedule(_))), "{refused:?}");
+    let ended = but(has(costly.clone(), NOW), |state| {
+        (state.life, state.next_due_ms) = (Life::Finished, None);
+    });
+    assert!(due_of(&proposed(&ended, put())) > NOW + 300 * 24 * HOUR);
+}

@@ -1,0 +1,35 @@
+//! Refuses schedules and requests whose searches take too many steps.
+
+use crate::core::form::schedule::first_due;
+use crate::core::schedule::{Rhythm, Timetable, steps};
+use crate::core::task::{Bounds, Task};
+use crate::limits::{REPLAYS_MAX, REQUEST_STEPS_MAX, SCHEDULE_STEPS_MAX};
+
+/// [`first_due`] of a schedule that is not stored yet. Its checks and the search for its second due time have one budget.
+pub fn first_due_of_new(timetable: Option<&Timetable>, bounds: &Bounds, after_ms: u64) -> Result<u64, String> {
+    let checked = steps::within(SCHEDULE_STEPS_MAX, || {
+        let due_ms = first_due(timetable, bounds, after_ms)?;
+        if let Some(timetable) = timetable.filter(|timetable| matches!(timetable.rhythm, Rhythm::Mixed(_))) {
+            timetable.following(due_ms, 1);
+        }
+        Ok(due_ms)
+    });
+    checked.unwrap_or_else(|| {
+        Err(format!(
+            "`schedule.exclude` passes over every due time, or over so many that the next ones are not found within \
+             {SCHEDULE_STEPS_MAX} steps: exclude less, use fewer lines and time zones, or give `start_at` or `end_at`"
+        ))
+    })
+}
+
+/// The due times of a backfill, and one more than it takes.
+pub fn dues_to_backfill(task: &Task, from_ms: u64, to_ms: u64) -> Result<Vec<u64>, String> {
+    let dues = steps::within(REQUEST_STEPS_MAX, || task.dues_between(from_ms, to_ms, REPLAYS_MAX + 1));
+    let dues = dues.ok_or_else(|| too_many_steps("give a shorter span"))?;
+    dues.map_err(|error| error.to_string())
+}
+
+/// The text for a request that has used up [`REQUEST_STEPS_MAX`].
+pub fn too_many_steps(advice: &str) -> String {
+    format!("the search for these due times takes more than {REQUEST_STEPS_MAX} steps: {advice}")
+}
