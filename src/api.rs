@@ -19,6 +19,7 @@ use crate::pace::CreatePace;
 use crate::readiness::Readiness;
 use crate::recent::Recent;
 use crate::router::{DirectoryCalls, Outlook, Tasks};
+use crate::searches::Searches;
 use reference::pages;
 use reference::routes::Routes;
 
@@ -50,6 +51,7 @@ mod rate;
 mod reference;
 mod request;
 mod schedule;
+mod search;
 mod server;
 mod sight;
 mod tls;
@@ -98,6 +100,8 @@ pub struct ApiState {
     pub batches: Arc<BatchPlaces>,
     /// Makes creates give way to the fires.
     pub pace: Arc<CreatePace>,
+    /// Runs long searches in schedules.
+    pub searches: Searches,
     /// The setting of the same name; 0: no limit.
     pub requests_per_second: u32,
 }

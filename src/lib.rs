@@ -35,6 +35,7 @@ pub mod raft;
 pub mod readiness;
 pub mod recent;
 pub mod router;
+pub mod searches;
 pub mod secret;
 pub mod signature;
 pub mod space;

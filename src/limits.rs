@@ -97,8 +97,21 @@ pub const MISFIRES_FIRED_MAX: u64 = 1_000;
 /// Most schedules in one list, and most exclusions of a task.
 pub const SCHEDULES_MAX: usize = 8;
 pub const EXCLUSIONS_MAX: usize = 32;
-/// Work of the search for a due time that no crontab line excludes: a day costs 1, and 1 for each line that has a match on it. It
-/// reaches over nine years of a daily task with one such line, and takes at most some 50 ms.
+/// Steps of searches in schedules that any thread may take for one request or fire. Longer ones wait for their turn: see
+/// doc/decisions/044-searches.md.
+pub const QUICK_STEPS_MAX: u64 = 25_000;
+/// Steps in which the first due times of a new schedule must be found.
+pub const SCHEDULE_STEPS_MAX: u64 = 500_000;
+/// Steps of a preview, an explanation, a dry run or a backfill.
+pub const REQUEST_STEPS_MAX: u64 = 10_000_000;
+/// Steps of the items of a batch that one leader decides at the same time.
+pub const BATCH_STEPS_MAX: u64 = 50_000_000;
+/// Steps of the forecast of one group. The tasks that are not read then are estimated.
+pub const FORECAST_STEPS_MAX: u64 = 4_000_000;
+/// How long a request waits for its turn to search, in milliseconds.
+pub const SEARCH_WAIT_MS_MAX: u64 = 1_000;
+/// Work of the search day by day, for a stored schedule beyond [`SCHEDULE_STEPS_MAX`]: a day costs 1, and 1 for each line that has a
+/// match on it. It reaches over nine years of a daily task with one such line. Frozen: stored tasks end where it ends.
 pub const EXCLUDED_WORK_MAX: usize = 10_000;
 /// Longest jitter of a task, in milliseconds: a day.
 pub const JITTER_MS_MAX: u64 = 24 * 60 * 60 * 1_000;

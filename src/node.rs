@@ -318,6 +318,7 @@ impl Node {
             audit,
             batches: Arc::default(),
             pace: self.dispatcher.pace().clone(),
+            searches: self.dispatcher.searches().clone(),
             requests_per_second: self.config.requests_per_second,
         })
     }

@@ -397,6 +397,7 @@ pub(super) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
         audit: super::Audit::default(),
         batches: Arc::default(),
         pace: Arc::default(),
+        searches: crate::searches::Searches::default(),
         requests_per_second: 0,
     };
     (open(app(state)), readiness)

@@ -293,7 +293,15 @@ async fn create(State(api): Shared, request: Request) -> Response {
             sizes::check(&api, limit, id.as_ref(), &definition.callback).await?;
         }
         if is_dry_run {
-            return dry_run::answer(&api, limit, id, Intent::Create(definition), &words("stored")).await;
+            return dry_run::answer(
+                &api,
+                limit,
+                namespace.as_str(),
+                id,
+                Intent::Create(definition),
+                &words("stored"),
+            )
+            .await;
         }
         let id = id.unwrap_or_else(|| random_id(&api, &namespace));
         let words = Words {
@@ -348,7 +356,7 @@ async fn put(State(api): Shared, id: TaskInPath, request: Request) -> Response {
         }
         let intent = Intent::Put(definition, condition);
         if is_dry_run {
-            return dry_run::answer(&api, limit, Some(id), intent, &words("changed")).await;
+            return dry_run::answer(&api, limit, id.namespace(), Some(id.clone()), intent, &words("changed")).await;
         }
         let written = write(&api, limit, key, id.clone(), intent, &words("changed")).await?;
         Ok(Success::written(&id, written).into())
@@ -373,7 +381,7 @@ async fn patch(State(api): Shared, id: TaskInPath, request: Request) -> Response
         let intent = Intent::Patch(form::check_patch(&bytes, id.namespace())?, condition);
         drop(bytes);
         if is_dry_run {
-            return dry_run::answer(&api, limit, Some(id), intent, &words("changed")).await;
+            return dry_run::answer(&api, limit, id.namespace(), Some(id.clone()), intent, &words("changed")).await;
         }
         let written = write(&api, limit, key, id.clone(), intent, &words("changed")).await?;
         Ok(Success::written(&id, written).into())

@@ -54,9 +54,9 @@ impl Task {
             return Ok(Vec::new());
         };
         // An instant is a due time if it is the next one after the millisecond before it.
-        let first = timetable.next_after(from_ms.saturating_sub(1));
-        let dues = iter::successors(first, |due_ms| timetable.next_after(*due_ms));
-        Ok(dues.take_while(|due_ms| *due_ms < to_ms).take(limit).collect())
+        let first = timetable.next_between(from_ms.saturating_sub(1), to_ms);
+        let dues = iter::successors(first, |due_ms| timetable.next_between(*due_ms, to_ms));
+        Ok(dues.take(limit).collect())
     }
 }
 

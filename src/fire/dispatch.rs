@@ -30,6 +30,7 @@ use crate::fire::windows::Windows;
 use crate::id::{GroupId, TaskKey};
 use crate::pace::CreatePace;
 use crate::raft::{Group, Groups};
+use crate::searches::Searches;
 use crate::trusted_clock::TrustedClock;
 
 use self::throttle::Throttle;
@@ -124,6 +125,7 @@ struct Inner {
     /// Tells of the fires that end.
     events: Events,
     pace: Arc<CreatePace>,
+    searches: Searches,
     /// When this dispatcher was created, by the monotonic clock.
     started_ms: u64,
     queues: Mutex<Queues<Target, Queued>>,
@@ -160,6 +162,7 @@ impl Dispatcher {
             per_group_max,
             events: Events::default(),
             pace: Arc::default(),
+            searches: Searches::new(parts.groups.blocking().clone()),
             parts,
             started_ms,
             queues,
@@ -178,6 +181,11 @@ impl Dispatcher {
     /// What happens on this node.
     pub fn events(&self) -> &Events {
         &self.0.events
+    }
+
+    /// The long searches in schedules. Fires take turns with all others of this node.
+    pub fn searches(&self) -> &Searches {
+        &self.0.searches
     }
 
     /// Makes creates give way to the fires.

@@ -55,7 +55,7 @@ impl Node {
         watches.spawn(trim::trim_history(&groups, &space, &world.view, &failure));
         let verify_interval = Duration::from_secs(config.store.verify_interval_secs);
         watches.spawn(groups.clone().keep_verified(verify_interval));
-        let replicas = replicas(&config, &world, &groups, space.clone(), &trusted_clock);
+        let replicas = replicas(&config, &world, &groups, &dispatcher, space.clone(), &trusted_clock);
         let routes = Routes {
             direct: call,
             links: Arc::default(),
@@ -76,7 +76,14 @@ impl Node {
             trusted_clock.clone(),
         );
         loops.spawn(cluster::log_nodes(world.view.clone(), dispatcher.events().clone()));
-        watch_time(&mut loops, &groups, &world, &trusted_clock, &failure);
+        watch_time(
+            &mut loops,
+            &groups,
+            dispatcher.searches(),
+            &world,
+            &trusted_clock,
+            &failure,
+        );
         Ok(Self {
             config,
             clock: world.clock,
@@ -301,6 +308,7 @@ fn replicas<P>(
     config: &Config,
     world: &World<P>,
     groups: &Groups,
+    dispatcher: &Dispatcher,
     space: Space,
     trusted_clock: &TrustedClock,
 ) -> Replicas {
@@ -314,6 +322,7 @@ fn replicas<P>(
         flows: FlowLedgers::default(),
         quotas: Quotas::default(),
         backups: router::BackupViews::default(),
+        searches: dispatcher.searches().clone(),
     })
 }
 

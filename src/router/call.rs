@@ -283,6 +283,10 @@ fn last(refusal: Refusal, is_unknown: bool) -> Failed {
             limit: "store_backlog",
             retry_after_ms: RETRY_AFTER_MS,
         }),
+        Refusal::Searches => Failed::NotDone(NotDone::TooMany {
+            limit: crate::searches::LIMIT,
+            retry_after_ms: RETRY_AFTER_MS,
+        }),
         Refusal::DiskReserve => Failed::NotDone(NotDone::DiskReserve),
         Refusal::Quota(exceeded) => Failed::NotDone(NotDone::Quota(exceeded)),
         Refusal::Failed(why) => unavailable(&why),

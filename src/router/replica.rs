@@ -11,9 +11,10 @@ use bytes::Bytes;
 use crate::clock::Clock;
 use crate::core::apply::View;
 use crate::core::directory::{Directory, Edit};
-use crate::core::intent::{Decision, Moment, Rejection, Request, Undecided, Written, decide, decide_unread};
+use crate::core::intent::{Decision, Moment, Rejection, Request, Undecided, Written, decide_unread};
 use crate::core::op::{self, EncodedOps, Op, Reply};
 use crate::core::release::RELEASE;
+use crate::core::schedule::steps;
 use crate::core::task::{Life, TaskView};
 use crate::id::{GroupId, TaskId};
 use crate::raft::{Group, Groups, ProposeError};
@@ -28,9 +29,11 @@ use crate::router::quotas::Quotas;
 use crate::router::read::{READS_MAX, look_up};
 use crate::router::refusal::Refusal;
 use crate::router::wire::{self, GroupCall, GroupReply};
+use crate::searches::Searches;
 use crate::space::Space;
 
 mod batch;
+mod search;
 
 /// How often a waiting call checks whether this node still has its lease.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -58,6 +61,8 @@ pub struct ReplicaParts {
     /// The quotas of namespaces.
     pub quotas: Quotas,
     pub backups: BackupViews,
+    /// Runs long searches in schedules.
+    pub searches: Searches,
 }
 
 /// The groups of this node, for the calls of clients. The lock lets one edit of the directory be decided at a time.
@@ -199,11 +204,12 @@ impl Replicas {
         let mut is_settled = false;
         // On a full disk, or in a full namespace, nothing new is proposed, but a repeated create is still a success: it is read.
         let takes_more = self.0.space.takes_more() && !self.quotas().has(request.id.namespace());
-        let mut unread = takes_more.then(|| decide_unread(request, self.moment())).flatten();
+        let quick = || steps::quickly(|| decide_unread(request, self.moment()))?;
+        let mut unread = takes_more.then(quick).flatten();
         for _ in 0..READS_MAX {
             let decided = match unread.take() {
                 Some(decision) => Ok(decision),
-                None => decide(request, group.store().as_ref(), self.moment()),
+                None => self.decide(&group, request).await?,
             };
             let refused = match decided {
                 Ok(Decision::Propose(mut op, written)) => {

@@ -71,6 +71,7 @@ fn replicas(groups: &Groups, hints: &Arc<Hints>) -> Replicas {
         flows: FlowLedgers::default(),
         quotas: Quotas::default(),
         backups: BackupViews::default(),
+        searches: crate::searches::Searches::new(groups.blocking().clone()),
         groups: groups.clone(),
         deadline: Duration::from_secs(2),
         hints: Arc::new(hints.clone()),

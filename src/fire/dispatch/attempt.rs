@@ -38,7 +38,7 @@ impl Dispatcher {
             let Some(firing_since_ms) = self.firing_since_ms(fire) else {
                 return Ok(Made::default());
             };
-            let Some((task, due)) = self.read(group, fire, firing_since_ms)? else {
+            let Some((task, due)) = self.read(group, fire, firing_since_ms).await? else {
                 return Ok(Made::default());
             };
             if let Some(claim) = task.state.claimed().filter(|_| !fire.is_result) {
@@ -272,7 +272,12 @@ impl Dispatcher {
     }
 
     /// Reads the task and its due attempts; `None` if the task was deleted.
-    fn read(&self, group: &Group, fire: Queued, firing_since_ms: u64) -> Result<Option<(Fired, DueNow)>, Requeue> {
+    async fn read(
+        &self,
+        group: &Group,
+        fire: Queued,
+        firing_since_ms: u64,
+    ) -> Result<Option<(Fired, DueNow)>, Requeue> {
         let parts = &self.0.parts;
         let now_ms = parts.trusted_clock.wall_ms().ok_or(Requeue)?;
         let fault = |error: crate::store::StoreError| {
@@ -303,7 +308,9 @@ impl Dispatcher {
         let due = if fire.is_result {
             due_results(&state, now_ms)
         } else {
-            due_attempts(&state, &rules, firing_since_ms, now_ms)
+            let due = move |state: &TaskState, rules: &Rules| due_attempts(state, rules, firing_since_ms, now_ms);
+            let namespace = stored.id.namespace();
+            self.searches().patiently(namespace, (&state, &rules), due).await
         };
         let definition = stored.definition;
         let mut headers = definition.callback.headers.clone();

@@ -13,6 +13,7 @@ use crate::core::intent::passed;
 use crate::core::op::{AttemptResult, Claim, FireRef, Op, Reply, Resume, Settle, Stamp};
 use crate::core::reason::Reason;
 use crate::core::retry::Tried;
+use crate::core::schedule::Timetable;
 use crate::core::task::{GONE, LiveFire, Outcome, TaskState, Trigger};
 use crate::events::Event;
 use crate::fire::deliver::{LocalLimit, traceparent};
@@ -226,13 +227,13 @@ impl Dispatcher {
         if until_ms.is_none_or(|until_ms| until_ms > now_ms) {
             return false;
         }
+        let search = move |table: &Option<Timetable>, state: &TaskState| passed(table.as_ref()?, state, now_ms);
+        let input = (&task.timetable, &task.state);
+        let passed = self.searches().patiently(task.id.namespace(), input, search).await;
         let op = Op::Resume(Resume {
             key: fire.key,
             revision: task.state.revision,
-            passed: task
-                .timetable
-                .as_ref()
-                .and_then(|timetable| passed(timetable, &task.state, now_ms)),
+            passed,
             stamp: Stamp {
                 request: 0,
                 at_ms: now_ms,

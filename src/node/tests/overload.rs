@@ -24,6 +24,7 @@ fn api_of(node: &Node) -> api::ApiState {
         audit: api::Audit::default(),
         batches: Arc::default(),
         pace: node.dispatcher.pace().clone(),
+        searches: node.dispatcher.searches().clone(),
         requests_per_second: 0,
         tasks: node.router.clone(),
         directory: node.directory.clone(),
