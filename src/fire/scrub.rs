@@ -122,7 +122,10 @@ impl Scrub {
             let Some(task) = store.task(*key)? else { continue };
             // A schedule that this release cannot read is reported when it is due.
             let correct = move |task: &Task, state: &TaskState| corrected(task, state, now_ms).unwrap_or_default();
-            let due_ms = self.searches.patiently(task.id.namespace(), (&task, state), correct).await;
+            let due_ms = self
+                .searches
+                .patiently(task.id.namespace(), (&task, state), correct)
+                .await;
             // Many short searches add up.
             if task.definition.schedule.is_mixed(&task.definition.bounds) {
                 tokio::task::yield_now().await;

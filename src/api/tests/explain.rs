@@ -108,7 +108,10 @@ async fn a_new_schedule_that_takes_too_many_steps_is_refused_with_the_cause() {
         let request = request(Method::POST, path).body(body.to_string().into());
         let answer = send(&app, request.expect("a request")).await;
         let why = answer.json()["detail"].to_string();
-        assert!(answer.status == 422 && why.contains("within 500000 steps"), "{path}: {why}");
+        assert!(
+            answer.status == 422 && why.contains("within 500000 steps"),
+            "{path}: {why}"
+        );
     }
 }
 

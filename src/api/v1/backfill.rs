@@ -80,7 +80,8 @@ pub(super) async fn backfill(State(api): State<Arc<ApiState>>, id: TaskInPath, r
         }
         let to_ms = to_ms.min(api.clock.wall_ms());
         let (task, mut revision) = (view.task, view.state.revision);
-        let search = move || dues_to_backfill(&task, from_ms, to_ms).map_err(|why| ApiError::new(Kind::BadSchedule, why));
+        let search =
+            move || dues_to_backfill(&task, from_ms, to_ms).map_err(|why| ApiError::new(Kind::BadSchedule, why));
         let dues = searched(&api, id.namespace(), search).await?;
         let next_ms = dues.get(REPLAYS_MAX).copied();
         if !dues.is_empty() {

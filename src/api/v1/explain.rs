@@ -74,7 +74,10 @@ pub(super) static EXPLAIN: Call = Call {
         200,
         "Sentences, and the next due times",
     )],
-    problems: &[READS, &[&codes::TASK_NOT_FOUND, &codes::BAD_SCHEDULE, &codes::TOO_MANY_REQUESTS]],
+    problems: &[
+        READS,
+        &[&codes::TASK_NOT_FOUND, &codes::BAD_SCHEDULE, &codes::TOO_MANY_REQUESTS],
+    ],
     ..Call::get("/v1/tasks/{id}/explain")
 };
 pub(super) static PREVIEW: Call = Call {
@@ -141,7 +144,11 @@ pub(super) async fn task(State(api): Shared, id: TaskInPath, request: Request) -
             let history = history.ok_or_else(|| timed_out(limit, "the history was not read", "try again"))??;
             let outcomes: Vec<Outcome> = history.iter().map(|fire| fire.outcome).collect();
             let asked = view.clone();
-            let search = move || bounded("ask for another instant", || explain_due(&asked, &outcomes, due_ms, language));
+            let search = move || {
+                bounded("ask for another instant", || {
+                    explain_due(&asked, &outcomes, due_ms, language)
+                })
+            };
             first = searched(&api, view.task.id.namespace(), search).await?;
             let fires = history.iter().filter(|fire| fire.outcome.fire.due_ms == due_ms);
             first.extend(

@@ -4,8 +4,8 @@
 //! its cost does not depend on the number of due times.
 
 use crate::core::schedule::times::DAY;
-use crate::core::schedule::{Cron, steps};
 use crate::core::schedule::zone::LAST_SECOND;
+use crate::core::schedule::{Cron, steps};
 
 /// Steps for a period between two clock changes, and for each of its days.
 const STRETCH_STEPS: u64 = 40;

@@ -22,14 +22,20 @@ const ALL: [Bits; LEVELS] = [below(UNITS[0]), below(UNITS[1]), below(UNITS[2]), 
 #[derive(Clone, Copy)]
 enum Shape {
     /// Every combination of some days, hours, minutes and seconds. From the level `whole_from` on, it has its units whole.
-    Fields { bits: [Bits; LEVELS], whole_from: usize },
+    Fields {
+        bits: [Bits; LEVELS],
+        whole_from: usize,
+    },
     /// `phase` and each multiple of `interval` from it. Units that are `periods` apart have the same content.
     Every {
         interval: i64,
         phase: i64,
         periods: [i64; LEVELS],
     },
-    Span { from: i64, end: i64 },
+    Span {
+        from: i64,
+        end: i64,
+    },
 }
 
 impl Shape {
@@ -54,7 +60,10 @@ impl Shape {
             Self::Span { from, end } => {
                 let within = |second: i64| (second - start).clamp(0, length * UNITS[level]);
                 let (from, end) = (within(from), within(end));
-                let (down, up) = (|at: i64| below(at / length), |at: i64| below((at + length - 1) / length));
+                let (down, up) = (
+                    |at: i64| below(at / length),
+                    |at: i64| below((at + length - 1) / length),
+                );
                 (up(end) & !down(from), down(end) & !up(from))
             }
         }
@@ -229,5 +238,9 @@ fn repeated(first: i64, period: i64) -> Bits {
 }
 
 fn common_divisor(one: i64, other: i64) -> i64 {
-    if other == 0 { one } else { common_divisor(other, one % other) }
+    if other == 0 {
+        one
+    } else {
+        common_divisor(other, one % other)
+    }
 }

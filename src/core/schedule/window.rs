@@ -62,7 +62,8 @@ impl Window {
     pub(super) fn find(mut self, wanted: Wanted) -> (Option<Found>, i64) {
         let origin = self.origin;
         self.shapes.add_span(Role::Excluded, 0, self.from - origin);
-        self.shapes.add_span(Role::Excluded, self.end - origin, WINDOW_DAYS * DAY);
+        self.shapes
+            .add_span(Role::Excluded, self.end - origin, WINDOW_DAYS * DAY);
         let found = self.shapes.find(wanted).map(|found| Found {
             first: origin + found.first,
             last: origin + found.last,

@@ -59,7 +59,12 @@ impl Replicas {
         results
     }
 
-    async fn write_group(&self, id: GroupId, requests: Vec<(TaskKey, &Request)>, spent: &Mutex<Spent>) -> Vec<Result<Written, Refusal>> {
+    async fn write_group(
+        &self,
+        id: GroupId,
+        requests: Vec<(TaskKey, &Request)>,
+        spent: &Mutex<Spent>,
+    ) -> Vec<Result<Written, Refusal>> {
         let group = match self.led(id) {
             Ok(group) => group,
             Err(refusal) => return vec![Err(refusal); requests.len()],

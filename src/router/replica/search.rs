@@ -30,7 +30,11 @@ pub(super) struct Spent {
 impl Spent {
     /// The result of `work`, if it is short.
     pub(super) fn quickly<T>(&mut self, work: impl FnOnce() -> T) -> Option<T> {
-        let budget = if self.is_over() { PLAIN_STEPS_MAX } else { QUICK_STEPS_MAX };
+        let budget = if self.is_over() {
+            PLAIN_STEPS_MAX
+        } else {
+            QUICK_STEPS_MAX
+        };
         let (done, taken) = steps::counted(|| steps::within(budget, work));
         self.steps += taken;
         done

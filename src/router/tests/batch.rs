@@ -109,15 +109,22 @@ async fn the_long_searches_of_a_batch_have_one_budget() {
     let mut never = cron("0 9 * * *", "http://y/");
     let (expression, timezone) = ("* 9 * * *".to_owned(), "UTC".to_owned());
     never.bounds.exclude = vec![Exclusion::Cron { expression, timezone }];
-    let mut intents: Vec<_> = (0..1_000).map(|n| (format!("n-{n}"), Intent::Create(never.clone()))).collect();
+    let mut intents: Vec<_> = (0..1_000)
+        .map(|n| (format!("n-{n}"), Intent::Create(never.clone())))
+        .collect();
     intents.push(("plain".to_owned(), Intent::Create(cron("0 9 * * *", "http://y/"))));
     let mut results = write_all(&router, intents).await;
     assert_eq!(results.pop(), Some(NEW));
-    let is_searched = |result: &&CallResult<Written>| matches!(result, Err(Failed::Rejected(Rejection::BadSchedule(_))));
+    let is_searched =
+        |result: &&CallResult<Written>| matches!(result, Err(Failed::Rejected(Rejection::BadSchedule(_))));
     let searched = results.iter().take_while(is_searched).count();
-    assert!((1..=BATCH_STEPS_MAX / SCHEDULE_STEPS_MAX).contains(&(searched as u64)), "{searched}");
+    assert!(
+        (1..=BATCH_STEPS_MAX / SCHEDULE_STEPS_MAX).contains(&(searched as u64)),
+        "{searched}"
+    );
     for result in &results[searched..] {
-        let is_named = matches!(result, Err(Failed::NotDone(NotDone::TooMany { limit, .. })) if *limit == "schedule_searches");
+        let is_named =
+            matches!(result, Err(Failed::NotDone(NotDone::TooMany { limit, .. })) if *limit == "schedule_searches");
         assert!(is_named, "{result:?}");
     }
 }

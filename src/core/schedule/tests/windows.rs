@@ -45,9 +45,11 @@ fn line() -> impl Strategy<Value = String> {
     let date = one_of(&["*", "*", "*", "*", "1", "31", "2-31", "*/2", "L", "L-2", "LW", "15W"]);
     let month = one_of(&["*", "*", "*", "1-11", "3,4,12", "*/2"]);
     let weekday = one_of(&["*", "*", "*", "*", "0", "1-5", "*/2", "5#2", "0L"]);
-    (zone, sixty(), sixty(), hour, date, month, weekday).prop_map(|(zone, second, minute, hour, date, month, weekday)| {
-        format!("TZ={zone} {second} {minute} {hour} {date} {month} {weekday}")
-    })
+    (zone, sixty(), sixty(), hour, date, month, weekday).prop_map(
+        |(zone, second, minute, hour, date, month, weekday)| {
+            format!("TZ={zone} {second} {minute} {hour} {date} {month} {weekday}")
+        },
+    )
 }
 
 fn due(line: &str) -> Series {
@@ -60,7 +62,11 @@ fn excluded(line: &str) -> Excluded {
 
 fn mixed(start_ms: u64) -> impl Strategy<Value = Mixed> {
     let seconds = move |range: Range<u64>| range.prop_map(|seconds| seconds * 1_000);
-    let interval = prop_oneof![seconds(1..130), seconds(1..200_000), seconds(1..50).prop_map(|ms| ms * 1_800)];
+    let interval = prop_oneof![
+        seconds(1..130),
+        seconds(1..200_000),
+        seconds(1..50).prop_map(|ms| ms * 1_800)
+    ];
     let series = prop_oneof![
         5 => line().prop_map(|line| due(&line)),
         2 => (interval, seconds(0..1 << 32)).prop_map(|(interval_ms, anchor_ms)| Series::Every { interval_ms, anchor_ms }),
@@ -73,7 +79,10 @@ fn mixed(start_ms: u64) -> impl Strategy<Value = Mixed> {
             end_ms: start_ms + from + length,
         }),
     ];
-    (prop::collection::vec(series, 1..4), prop::collection::vec(exclusion, 0..6))
+    (
+        prop::collection::vec(series, 1..4),
+        prop::collection::vec(exclusion, 0..6),
+    )
         .prop_map(|(series, excluded)| Mixed { series, excluded })
 }
 

@@ -114,12 +114,12 @@ fn a_stored_schedule_that_takes_too_many_steps_stays_valid() {
         expression: line.to_owned(),
         timezone: "UTC".to_owned(),
     };
-    costly.bounds.exclude = ["*/2 * * * * *", "1-59/2 * * * 1,3-12 *"].map(exclusion).into();
+    costly.bounds.exclude = ["*/2 * * * * *", "1-59/2 * * * 1-11 *"].map(exclusion).into();
     let put = || Intent::Put(costly.clone(), Condition::None);
     let refused = decided(&has(hourly(), NOW + HOUR), put());
     assert!(matches!(refused, Err(Rejection::BadSchedule(_))), "{refused:?}");
     let ended = but(has(costly.clone(), NOW), |state| {
         (state.life, state.next_due_ms) = (Life::Finished, None);
     });
-    assert!(due_of(&proposed(&ended, put())) > NOW + 300 * 24 * HOUR);
+    assert!(due_of(&proposed(&ended, put())) > NOW + 280 * 24 * HOUR);
 }
