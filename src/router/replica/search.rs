@@ -72,10 +72,15 @@ impl Replicas {
     ) -> Result<Decided, Refusal> {
         let now = self.0.clock.monotonic();
         let waited = now.saturating_sub(*spent.waits_since.get_or_insert(now));
-        let wait = WAIT_MAX.checked_sub(waited).filter(|_| !spent.is_over());
-        let wait = wait.ok_or_else(|| self.too_many_searches())?;
-        let turn = self.0.searches.turn_within(request.id.namespace(), wait).await;
-        let turn = turn.ok_or_else(|| self.too_many_searches())?;
+        let turn = match WAIT_MAX.checked_sub(waited).filter(|_| !spent.is_over()) {
+            Some(wait) => self.0.searches.turn_within(request.id.namespace(), wait).await,
+            None => None,
+        };
+        let Some(turn) = turn else {
+            // Its time is over, so the rest of a batch must end soon too.
+            spent.steps = spent.steps.max(BATCH_STEPS_MAX);
+            return Err(self.too_many_searches());
+        };
         let (request, store, moment) = (request.clone(), group.store().clone(), self.moment());
         let search = move || steps::counted(|| decide(&request, store.as_ref(), moment));
         let (decided, taken) = turn.run(search).await;

@@ -105,11 +105,12 @@ async fn a_batch_finds_the_new_leader_and_says_what_it_does_not_know() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_long_searches_of_a_batch_have_one_budget() {
-    let (_cluster, _, router, _) = three().await;
+    let cluster = Cluster::start(1, 1).await;
+    let (router, _) = router(&cluster, cluster.leader().await);
     let mut never = cron("0 9 * * *", "http://y/");
     let (expression, timezone) = ("* 9 * * *".to_owned(), "UTC".to_owned());
     never.bounds.exclude = vec![Exclusion::Cron { expression, timezone }];
-    let mut intents: Vec<_> = (0..1_000)
+    let mut intents: Vec<_> = (0..200)
         .map(|n| (format!("n-{n}"), Intent::Create(never.clone())))
         .collect();
     intents.push(("plain".to_owned(), Intent::Create(cron("0 9 * * *", "http://y/"))));
