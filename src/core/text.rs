@@ -52,8 +52,10 @@ pub fn shell_word(text: &str) -> String {
     let start = text.trim_end_matches('\n');
     let mut word = String::from("\"$(printf %b '");
     for c in start.chars() {
-        // An interactive bash may expand a `!` between double quotes.
-        if is_control(c) || matches!(c, '\\' | '\'' | '!') {
+        if c == '\\' {
+            word.push_str(r"\\");
+        } else if is_control(c) || matches!(c, '\'' | '!') {
+            // An interactive bash may expand a `!` between double quotes.
             for byte in c.encode_utf8(&mut [0; 4]).bytes() {
                 write!(word, "\\0{byte:03o}").expect("a string takes every text");
             }
@@ -86,7 +88,7 @@ mod tests {
         assert_eq!(shell_word("it's"), r"'it'\''s'");
         assert_eq!(
             shell_word("\u{1b}1\u{9b}'\\!\n"),
-            r#""$(printf %b '\00331\0302\0233\0047\0134\0041')"$'\n'"#
+            r#""$(printf %b '\00331\0302\0233\0047\\\0041')"$'\n'"#
         );
     }
 

@@ -41,7 +41,11 @@ async fn definition(client: &mut Client, id: &str) -> String {
 fn run(shell: &str, line: &str) -> Vec<u8> {
     let folder = Path::new(env!("CARGO_BIN_EXE_xcron")).parent().expect("a folder");
     let path = format!("{}:{}", folder.display(), std::env::var("PATH").expect("set"));
-    let output = Command::new(shell).args(["-c", line]).env("PATH", path).output();
+    let output = Command::new(shell)
+        .args(["-c", line])
+        .env_clear()
+        .env("PATH", path)
+        .output();
     let output = output.expect("a shell");
     assert!(output.status.success(), "{line}: {output:?}");
     output.stdout
@@ -121,7 +125,16 @@ async fn the_commands_on_the_page_of_a_task_make_the_same_task() {
             println!("NOT RUN: the command with curl, which is not installed");
             continue;
         }
-        let line = html.replace("original", id);
+        // The page has its address from the header `Host`, in which this client names no port.
+        let own = format!("http://{}", node.address());
+        let line = html
+            .replace("original", id)
+            .replace("PUT http://127.0.0.1/", &format!("PUT {own}/"))
+            .replace("--api=http://127.0.0.1", &format!("--api={own}"));
+        assert!(
+            line.contains(&format!("PUT {own}/")) || line.ends_with(&format!("--api={own}")),
+            "{line}"
+        );
         run(
             "sh",
             &entities.iter().fold(line, |line, (entity, c)| line.replace(entity, c)),
