@@ -60,6 +60,8 @@ settings! {
         require_token: bool = false, "BOOL";
         /// Networks whose clients may use the original API (/xcron/) without a token, in the namespace `default`
         compat_without_token: Networks = Networks::default(), "NET[,NET]";
+        /// Networks of reverse proxies whose X-Forwarded-For and X-Forwarded-Proto are believed
+        trusted_proxies: Networks = Networks::default(), "NET[,NET]";
         /// Directory of everything the node stores; made when missing
         data: PathBuf = PathBuf::from("./xcron-data"), "DIR";
         /// Raft groups of a new cluster, a divisor of 10240, best at most 1024; without effect on data that exists

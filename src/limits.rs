@@ -205,6 +205,23 @@ pub const ACCEPT_BACKLOG: u32 = 4_096;
 /// Maximum number of idle connections that are being closed to make room for new ones. Together they can exceed the
 /// limit of connections by this number.
 pub const CONNECTIONS_LEAVING_MAX: usize = 16;
+/// One in so many connections to the API is kept for health checks and revocations.
+pub const CONNECTIONS_PER_RESERVED: usize = 16;
+/// A token of the whole cluster gets another connection while it holds fewer than so many times the free ones. For a namespace the
+/// factor is 1.
+pub const CLUSTER_SHARE_FACTOR: usize = 7;
+/// Most event streams on a node: of one token, of one namespace, and in all.
+pub const STREAMS_PER_TOKEN_MAX: usize = 128;
+pub const STREAMS_PER_NAMESPACE_MAX: usize = 256;
+pub const STREAMS_MAX: usize = 1_024;
+/// Entries of the audit log that a node keeps in memory, of what was done and of what was refused.
+pub const AUDIT_ENTRIES_KEPT: usize = 1_000;
+/// Size of each file of the audit log, in bytes.
+pub const AUDIT_FILE_BYTES_MAX: u64 = 64 << 20;
+/// Entries that wait for each of these files, in bytes.
+pub const AUDIT_QUEUE_BYTES_MAX: usize = 32 << 20;
+/// Largest batch that an import sends, in bytes: less than the 1 MiB that nginx accepts by default.
+pub const IMPORT_REQUEST_BYTES_MAX: usize = 1_000_000;
 /// Memory for the bodies of all requests together, in bytes. Each body counts from its first byte until the request is
 /// answered.
 pub const REQUEST_BODIES_BYTES_MAX: usize = 64 << 20;

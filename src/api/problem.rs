@@ -40,6 +40,10 @@ pub(super) struct Problem<'a> {
     errors: Option<[FieldError<'a>; 1]>,
 }
 
+/// The code of the problem that an answer reports, for the audit log. It is in the extensions of the answer.
+#[derive(Clone, Debug)]
+pub(super) struct ProblemCode(pub(super) String);
+
 /// What is wrong with a field.
 #[derive(Serialize, JsonSchema)]
 struct FieldError<'a> {
@@ -87,6 +91,7 @@ impl<'a> Problem<'a> {
         let mut response = respond(status, json);
         let media_type = HeaderValue::from_static(PROBLEM_TYPE);
         response.headers_mut().insert(CONTENT_TYPE, media_type);
+        response.extensions_mut().insert(ProblemCode(self.code.to_owned()));
         response
     }
 }

@@ -18,6 +18,7 @@ mod fields;
 mod firing;
 mod first_start;
 mod flows;
+mod front;
 mod fuzz;
 mod harness;
 mod header_keys;

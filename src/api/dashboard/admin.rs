@@ -124,14 +124,22 @@ struct Entry {
     method: String,
     path: String,
     what: Option<String>,
+    namespace: Option<String>,
+    action: String,
+    task: Option<String>,
+    filter: Option<String>,
+    result: String,
     status: u16,
 }
 
 pub(super) async fn audit(v: Arc<Visit>) -> Page {
     let mut entries = v.api.get::<List<Entry>>("/v1/audit").await?.entries;
     entries.retain(|entry| {
-        let texts = [&entry.who, &entry.from, &entry.what].into_iter().flatten();
-        texts
+        let about = [&entry.what, &entry.namespace, &entry.task, &entry.filter];
+        [&entry.who, &entry.from]
+            .into_iter()
+            .chain(about)
+            .flatten()
             .chain([&entry.path])
             .any(|text| text.contains(v.fields.get("search")))
     });
