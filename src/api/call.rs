@@ -10,6 +10,7 @@ use hyper::header::EXPECT;
 use tokio::time::timeout;
 
 use crate::api::ApiState;
+use crate::api::audit::trail::Begun;
 use crate::api::body::{self, BodyError, WholeBody};
 use crate::api::context::Context;
 use crate::api::error::{ApiError, Kind, Words, read_error};
@@ -163,6 +164,7 @@ pub(super) async fn write(
     intent: Intent,
     words: &Words,
 ) -> Result<Written, ApiError> {
+    let begun = Begun::write(&id);
     let request = intent::Request {
         id,
         key: key.unwrap_or_else(|| random_key(api.entropy.as_ref())),
@@ -180,7 +182,7 @@ pub(super) async fn write(
         let what = format!("whether the task was {} is not known", words.done);
         timed_out(limit, &what, &words.if_unknown)
     })?;
-    written.map_err(|failed| words.error(failed))
+    begun.end(written.map_err(|failed| words.error(failed)))
 }
 
 /// Reads a task. `id_field` is the name of the id in the error text.
