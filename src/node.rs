@@ -55,6 +55,7 @@ use crate::readiness::Readiness;
 use crate::router::{DirectoryFollower, Router};
 use crate::trusted_clock::TrustedClock;
 
+pub use audit_file::last_forwarded;
 pub use bootstrap::{Bootstrap, Bootstrapped, PeerAccess, bootstrap};
 pub use error::{BootstrapError, NodeError};
 pub use front::{Listeners, Shown, Waiting, waiting};
