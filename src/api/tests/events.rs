@@ -4,7 +4,7 @@ use super::*;
 use crate::core::reason::Reason;
 use crate::core::task::{FireKey, Outcome, Trigger, Verdict};
 use crate::events::Event;
-use crate::id::GroupId;
+use crate::id::{GroupId, Namespace};
 use crate::limits::EVENTS_KEPT;
 
 fn fire(task: &str, team: &str) -> Event {
@@ -31,10 +31,15 @@ fn fire(task: &str, team: &str) -> Event {
 
 /// Listens with this query, and reads one part of the answer for each text.
 async fn heard<const N: usize>(query: &str, events: impl IntoIterator<Item = Event>) -> [String; N] {
+    heard_by(Caller::anybody(), query, events).await
+}
+
+async fn heard_by<const N: usize>(caller: Caller, query: &str, events: impl IntoIterator<Item = Event>) -> [String; N] {
     let tasks = FakeTasks::default();
     let told = tasks.seen.events.clone();
     let (mut app, _readiness) = app_with(tasks);
-    let request = request(Method::GET, &format!("/v1/events{query}")).body(Body::empty());
+    let request = request(Method::GET, &format!("/v1/events{query}"));
+    let request = request.extension(Identified(Ok(caller))).body(Body::empty());
     let answer = app.call(request.expect("a request")).await.expect("infallible");
     assert_eq!(answer.headers()[CONTENT_TYPE], "text/event-stream");
     events.into_iter().for_each(|event| told.tell(event));
@@ -80,6 +85,37 @@ async fn a_slow_client_is_told_how_many_events_it_has_lost() {
     let [_, lost, next] = heard("", many).await;
     assert_eq!(lost, "event: lost\ndata: {\"count\":5}\n\n");
     assert!(next.starts_with("event: fire"), "{next}");
+}
+
+#[tokio::test]
+async fn a_token_of_a_namespace_gets_no_events_of_the_cluster() {
+    let team = Caller {
+        namespace: Some(Namespace::default()),
+        ..Caller::anybody()
+    };
+    let leader = Event::Leader {
+        group: GroupId(3),
+        generation: None,
+    };
+    let node = Event::Node { node: 7, change: "new" };
+    for query in ["", "?type=leader&type=node&type=fire"] {
+        let [_, first] = heard_by(team.clone(), query, [leader.clone(), node.clone(), fire("a", "x")]).await;
+        assert!(first.starts_with("event: fire"), "{first}");
+    }
+}
+
+#[tokio::test]
+async fn the_fires_of_another_namespace_push_out_no_events() {
+    let mut foreign = fire("b", "x");
+    if let Event::Fire { task, .. } = &mut foreign {
+        *task = task.clone().within(&Namespace::parse("other").expect("a name"));
+    }
+    let flood = std::iter::repeat_n(foreign, 10 * EVENTS_KEPT);
+    let [_, first, second] = heard("", [fire("a", "x")].into_iter().chain(flood).chain([fire("c", "x")])).await;
+    assert!(
+        first.contains(r#""task":"a""#) && second.contains(r#""task":"c""#),
+        "{first} {second}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -48,7 +48,8 @@ pub(super) static EVENTS: Call = Call {
     about: "Server-sent events. `fire`: a fire of a group that this node leads has ended, with the fields of an outcome. `leader`: the node \
             leads a group, or no longer. `node`: another node comes or goes. `lost`: so many events were dropped, because they were read \
             too slowly. To see all fires, ask every node. On request, every second: `tick`, the time of the node, and `activity`, \
-            as `GET /v1/activity` with the latest `seconds` and the newest of `changes`.",
+            as `GET /v1/activity` with the latest `seconds` and the newest of `changes`. A token of one namespace gets neither \
+            `leader` nor `node`.",
     parameters: &[
         NAMESPACE,
         Parameter::query("task", ID, "Only the fires of this task", "clearing"),
@@ -100,7 +101,7 @@ pub(super) async fn events(State(api): Shared, request: Request) -> Response {
             return Err(ApiError::new(Kind::NotAllowed, message));
         }
         // The first comment sends the head of the answer at once.
-        let texts = stream::iter([": listening\n\n".to_owned()]).chain(texts(&api, filter));
+        let texts = stream::iter([": listening\n\n".to_owned()]).chain(texts(&api, filter, !is_confined));
         let texts = texts.take_until(async move { context.stopped().await });
         let mut response = Response::new(Body::from_stream(texts.map(Ok::<_, Infallible>)));
         let headers = response.headers_mut();
@@ -116,7 +117,7 @@ fn types() -> Vec<&'static str> {
 }
 
 /// The wanted events. Each kind has a stream of its own, so that a slow peer delays no tick.
-fn texts(api: &Arc<ApiState>, filter: Filter) -> SelectAll<BoxStream<'static, String>> {
+fn texts(api: &Arc<ApiState>, filter: Filter, sees_cluster: bool) -> SelectAll<BoxStream<'static, String>> {
     let mut all = SelectAll::new();
     if filter.wants("tick") {
         let ticks = stream::unfold((api.clone(), Duration::ZERO), async |(api, pause)| {
@@ -144,7 +145,8 @@ fn texts(api: &Arc<ApiState>, filter: Filter) -> SelectAll<BoxStream<'static, St
     }
     // Every fire wakes every listener, so only those listen who want to.
     if USUAL_TYPES.iter().any(|name| filter.wants(name)) {
-        let events = stream::unfold((api.events.listen(), filter), async |(mut events, filter)| {
+        let events = api.events.listen_to(filter.namespace.clone(), sees_cluster);
+        let events = stream::unfold((events, filter), async |(mut events, filter)| {
             Some((next(&mut events, &filter).await?, (events, filter)))
         });
         all.push(events.boxed());
@@ -232,7 +234,6 @@ impl Filter {
         match event {
             Event::Fire { task, labels, .. } => {
                 self.wants("fire")
-                    && self.namespace.as_str() == task.namespace()
                     && self.task.as_ref().is_none_or(|wanted| wanted == task)
                     && self.labels.iter().all(|wanted| labels.contains(wanted))
             }
