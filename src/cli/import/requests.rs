@@ -16,7 +16,7 @@ use crate::core::form::json::JsonMembers;
 use crate::core::form::merge::merge;
 use crate::core::instant::rfc3339_ms;
 use crate::core::quota::FullQuota;
-use crate::limits::BATCH_ITEM_BYTES_MAX;
+use crate::limits::{BATCH_ITEM_BYTES_MAX, IMPORT_REQUEST_BYTES_MAX};
 
 /// Single tasks of one part that are created at the same time.
 const SINGLE_AT_ONCE: usize = 8;
@@ -116,10 +116,25 @@ fn make_due_now(task: &mut PlannedTask, refused: &Refused) -> bool {
 
 async fn create_all(api: &Api, tasks: &[(String, PlannedTask)]) -> anyhow::Result<Vec<ItemResult>> {
     let mut results = Vec::with_capacity(tasks.len());
-    for alike in tasks.chunk_by(|(_, one), (_, next)| one.namespace == next.namespace) {
-        results.extend(create_batch(api, alike).await?);
+    for mut alike in tasks.chunk_by(|(_, one), (_, next)| one.namespace == next.namespace) {
+        while !alike.is_empty() {
+            let batch;
+            (batch, alike) = alike.split_at(fitting(alike.iter().map(|(_, task)| task.definition.len())));
+            results.extend(create_batch(api, batch).await?);
+        }
     }
     Ok(results)
+}
+
+/// How many items with these lengths the next batch takes: at least one.
+fn fitting(lengths: impl Iterator<Item = usize>) -> usize {
+    // The opening bracket, and behind each item a comma or the closing one.
+    let mut bytes = 1;
+    let fits = |length: &usize| {
+        bytes += length + 1;
+        bytes <= IMPORT_REQUEST_BYTES_MAX
+    };
+    lengths.take_while(fits).count().max(1)
 }
 
 /// Creates tasks of one namespace.
@@ -261,5 +276,18 @@ pub(super) async fn send(api: &Api, method: Method, path: &str, body: &str) -> a
         }
         tries += 1;
         tokio::time::sleep(PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_with_its_brackets_and_commas_is_no_larger_than_the_limit() {
+        let rest = IMPORT_REQUEST_BYTES_MAX - "[1234567,]".len();
+        assert_eq!(fitting([7, rest, 1].into_iter()), 2);
+        assert_eq!(fitting([7, rest + 1, 1].into_iter()), 1);
+        assert_eq!(fitting([10 * IMPORT_REQUEST_BYTES_MAX].into_iter()), 1);
     }
 }
