@@ -1,6 +1,6 @@
 //! A list of IP networks, as settings have it: `10.0.0.0/8,192.168.1.7`.
 //!
-//! Used by the API, for clients without a token, and by callbacks, for targets.
+//! Used by the API, for clients without a token and for proxies, and by callbacks, for targets.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -18,6 +18,10 @@ pub struct Networks(Vec<IpNet>);
 pub struct NotANetwork(String);
 
 impl Networks {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Whether the address is in one of the networks. An IPv4 address that is written as IPv6 counts as IPv4.
     pub fn contains(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();

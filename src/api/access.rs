@@ -28,6 +28,8 @@ use crate::id::Namespace;
 use crate::networks::Networks;
 use crate::router::DirectoryCalls;
 
+pub(super) mod party;
+
 /// The name of a caller without a token.
 pub(super) const ANYBODY: &str = "anybody";
 /// The name of a caller with the token that is derived from the cluster's secret.
@@ -35,6 +37,9 @@ pub(super) const OPERATOR: &str = "operator";
 
 /// The cookie in which a browser keeps its token.
 pub(super) const COOKIE_NAME: &str = "xcron_token";
+
+/// Every callback has this header, in every release. A task can neither set it nor have a proxy remove it (`core/form/headers.rs`).
+const CALLBACK: &str = "xcron-task-id";
 
 /// How often the token of a request is checked again while its answer is made.
 const REVOKED_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,6 +53,8 @@ pub struct AccessRules {
     pub requests_per_second: Option<NonZeroU32>,
     /// From these addresses they may use the original API, in the namespace `default`.
     pub compat_without_token: Networks,
+    /// These addresses may name the client for which they send a request.
+    pub trusted_proxies: Networks,
 }
 
 /// Whether a token is one that only somebody with the cluster's secret can compute.
@@ -72,6 +79,8 @@ struct Inner {
 struct Tokens {
     revision: u64,
     callers: Callers,
+    /// One of them is confined to a namespace.
+    has_teams: bool,
 }
 
 /// The owners of tokens, and when each token expires.
@@ -92,6 +101,10 @@ pub(super) struct Caller {
 pub(super) enum Unidentified {
     #[error("this call needs a token, in the header `Authorization: Bearer TOKEN`; 'xcron token create' makes one")]
     NoToken,
+    #[error(
+        "this request is the callback of a task, and needs a token wherever it comes from: give the task the header `authorization`"
+    )]
+    Callback,
     #[error("no token of this cluster has this text, or it was revoked")]
     Unknown,
     #[error("the token {name:?} has expired at {at}")]
@@ -139,10 +152,20 @@ impl Access {
         let _ = self.0.directory.set(directory);
     }
 
+    pub(super) fn trusted_proxies(&self) -> &Networks {
+        &self.0.rules.trusted_proxies
+    }
+
+    /// Whether requests without a token may do everything.
+    pub(super) fn is_open(&self) -> bool {
+        self.0.rules.is_open
+    }
+
     pub(super) fn identify(&self, headers: &HeaderMap, path: &str, client: IpAddr) -> Identified {
         let token = self.token(headers);
         let caller = match token {
             Some(token) => self.owner(TokenDigest::of(token)),
+            None if headers.contains_key(CALLBACK) => self.callback_without_token(),
             None if bearer(headers).is_some() => self.without_token(path, client).or(Err(Unidentified::Unknown)),
             None => self.without_token(path, client),
         };
@@ -199,6 +222,21 @@ impl Access {
         Err(Unidentified::NoToken)
     }
 
+    /// A callback comes from the address of a node, but with the will of whoever has made its task. So its address gives it no rights.
+    /// An open node lets it in as long as there are no teams that it could cross: tasks may call the API to make further ones.
+    fn callback_without_token(&self) -> Result<Caller, Unidentified> {
+        if !self.0.rules.is_open {
+            return Err(Unidentified::Callback);
+        }
+        let directory = self.0.directory.get();
+        let callers = directory.and_then(|directory| self.callers(directory.as_ref()));
+        match callers.map(|_| self.0.tokens.lock().has_teams) {
+            Some(false) => Ok(Caller::anybody()),
+            Some(true) => Err(Unidentified::Callback),
+            None => Err(Unidentified::Unconfirmed),
+        }
+    }
+
     /// Whose token this is.
     fn owner(&self, digest: TokenDigest) -> Result<Caller, Unidentified> {
         if (self.0.is_operator)(digest) {
@@ -236,6 +274,7 @@ impl Access {
                 Some((token.digest, (caller, token.expire_ms)))
             };
             tokens.callers = Arc::new(known.tokens.iter().filter_map(owner).collect());
+            tokens.has_teams = known.tokens.values().any(|token| token.namespace.is_some());
             tokens.revision = known.revision;
         }
         Some(tokens.callers.clone())
@@ -328,7 +367,9 @@ impl From<Unidentified> for ApiError {
     fn from(why: Unidentified) -> Self {
         let kind = match why {
             Unidentified::Unconfirmed => Kind::Unavailable,
-            Unidentified::NoToken | Unidentified::Unknown | Unidentified::Expired { .. } => Kind::Unauthorised,
+            Unidentified::NoToken | Unidentified::Callback | Unidentified::Unknown | Unidentified::Expired { .. } => {
+                Kind::Unauthorised
+            }
             Unidentified::TooFast { .. } => Kind::TooMany,
         };
         let retry_after_ms = match &why {

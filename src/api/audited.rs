@@ -15,8 +15,8 @@ use crate::core::access::Scope;
 static LIST: Call = Call {
     id: "audit",
     title: "Lists who has changed something through this node, or was refused, the newest first",
-    about: "The last 1,000 that were done, and the last 1,000 that were refused. The files `audit.log` and `refused.log` in the data directory \
-            have more. Writes on tasks are recorded if `audit_writes` is set.",
+    about: "The last 1,000 that were done, and the last 1,000 that were refused; whoever has the most of them loses theirs first. The \
+            files `audit.log` and `refused.log` in the data directory have more. Writes on tasks are recorded if `audit_writes` is set.",
     answers: &[Answer::json::<Listed<'_>>(200, "The entries")],
     needs: Some(Scope::Admin),
     ..Call::get("/v1/audit")
@@ -31,6 +31,8 @@ pub(super) fn routes() -> Routes {
 #[expect(dead_code, reason = "the entries are written one by one")]
 struct Listed<'a> {
     entries: Vec<Entry<'a>>,
+    /// Entries since the start of the node that are not listed any more.
+    omitted: u64,
 }
 
 /// `GET /v1/audit`.

@@ -13,7 +13,7 @@ use crate::api::call::{consistency, namespace, random_id, read, show, write};
 use crate::api::context::Context;
 use crate::api::envelope::{self, Data, Envelope};
 use crate::api::error::{ApiError, Kind, Words};
-use crate::api::problem::codes;
+use crate::api::problem::{ProblemCode, codes};
 use crate::api::reference::{Answer, Body, CONSISTENCY, Call, NAMESPACE, Parameter, ignored};
 use crate::api::request::{forms, options};
 use crate::api::schedule::in_seconds;
@@ -205,7 +205,12 @@ async fn answer(
 ) -> Response {
     let start = api.clock.monotonic();
     let result = work.await;
-    let (code, response) = envelope::answer(&result, context.id);
+    let (code, mut response) = envelope::answer(&result, context.id);
+    if let Err(error) = &result {
+        // The status is 200 all the same.
+        let code = ProblemCode(problem::code(error.kind).name.to_owned());
+        response.extensions_mut().insert(code);
+    }
     api.metrics
         .answered(call.id, code, api.clock.monotonic().saturating_sub(start));
     response

@@ -23,10 +23,12 @@ const REQUEST_ID: HeaderName = HeaderName::from_static("xcron-request-id");
 pub(super) struct Context {
     /// Identifies the request, in its answer and in logs.
     pub(super) id: Uuid,
-    /// The address of the client.
+    /// The address of the client. With port 0 if a trusted proxy has told none.
     pub(super) client: Option<SocketAddr>,
-    /// Whether it came over TLS.
+    /// Whether the client has sent it over TLS.
     pub(super) is_secure: bool,
+    /// It seems to have come through a proxy, trusted or not.
+    pub(super) is_forwarded: bool,
     /// Longest time for each step of the request. `None` without a server, as in tests.
     pub(super) limit: Option<Duration>,
     /// The memory for the bodies of all requests.
@@ -47,6 +49,7 @@ impl Context {
             id: new_id(entropy),
             client: None,
             is_secure: false,
+            is_forwarded: false,
             limit: None,
             bodies: Bodies::new(Arc::new(SystemClock::default())),
             stopping: None,

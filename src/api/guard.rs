@@ -46,9 +46,9 @@ enum Refused {
 }
 
 impl Guard {
-    /// The answer to a request that is refused. `None` if the request may pass.
-    pub(super) fn refuse<B>(&self, request: &Request<B>, id: Uuid) -> Option<Response> {
-        let refused = self.check(request).err()?;
+    /// The answer to a request that is refused. `None` if the request may pass. `is_proxied`: a trusted proxy has forwarded it.
+    pub(super) fn refuse<B>(&self, request: &Request<B>, is_proxied: bool, id: Uuid) -> Option<Response> {
+        let refused = self.check(request, is_proxied).err()?;
         let (code, envelope_code) = match &refused {
             Refused::Host => (&codes::BAD_HOST, 400),
             Refused::Coding => (&codes::NOT_IMPLEMENTED, 501),
@@ -73,7 +73,7 @@ impl Guard {
         })
     }
 
-    fn check<B>(&self, request: &Request<B>) -> Result<(), Refused> {
+    fn check<B>(&self, request: &Request<B>, is_proxied: bool) -> Result<(), Refused> {
         let headers = request.headers();
         if !knows_codings(headers) {
             return Err(Refused::Coding);
@@ -81,7 +81,7 @@ impl Guard {
         let host = host(headers, request.version())?;
         let host = request.uri().authority().map(ToString::to_string).or(host);
         let host = host.map(|host| host.to_ascii_lowercase());
-        if is_foreign_page(headers, host.as_deref()) && !is_visit(request) {
+        if is_foreign_page(headers, host.as_deref(), is_proxied) && !is_visit(request) {
             return Err(Refused::Origin);
         }
         // Balancers send these with the name of the service, and the answers tell nothing of tasks.
@@ -151,17 +151,26 @@ fn is_visit<B>(request: &Request<B>) -> bool {
 }
 
 /// Whether the browser reports that the request comes from a page of another origin than `host`.
-fn is_foreign_page(headers: &HeaderMap, host: Option<&str>) -> bool {
-    if headers
-        .get(SEC_FETCH_SITE)
-        .is_some_and(|site| site.as_bytes().eq_ignore_ascii_case(b"cross-site"))
-    {
+fn is_foreign_page(headers: &HeaderMap, host: Option<&str>, is_proxied: bool) -> bool {
+    let site = headers.get(SEC_FETCH_SITE);
+    let is_site = |wanted: &[u8]| site.is_some_and(|site| site.as_bytes().eq_ignore_ascii_case(wanted));
+    if is_site(b"cross-site") {
         return true;
     }
+    // No page can set this header, and the browser knows the address that it has called. A proxy may have changed `Host`.
+    if is_site(b"same-origin") {
+        return false;
+    }
+    // Over plain HTTP browsers do not send it, and nginx's `Host $host` has no port.
+    let may_lack_port = is_proxied && site.is_none();
+    let is_own = |authority: &str, host: &str| {
+        let has_name = |authority: Authority| authority.host().eq_ignore_ascii_case(host);
+        authority.eq_ignore_ascii_case(host) || (may_lack_port && authority.parse().is_ok_and(has_name))
+    };
     let is_foreign = |origin: &HeaderValue| {
         let authority = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
         // Pages without an origin, such as sandboxed ones, send `null`.
-        authority.is_none_or(|(_, authority)| host.is_none_or(|host| !authority.eq_ignore_ascii_case(host)))
+        authority.is_none_or(|(_, authority)| host.is_none_or(|host| !is_own(authority, host)))
     };
     headers.get_all(ORIGIN).iter().any(is_foreign)
 }
@@ -184,7 +193,7 @@ mod tests {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        guard(is_loopback).check(&request.body(Body::empty()).expect("a request"))
+        guard(is_loopback).check(&request.body(Body::empty()).expect("a request"), false)
     }
 
     #[test]
@@ -202,7 +211,7 @@ mod tests {
             .version(Version::HTTP_10)
             .body(())
             .expect("a request");
-        assert_eq!(guard(true).check(&old), Ok(()));
+        assert_eq!(guard(true).check(&old, false), Ok(()));
     }
 
     #[test]
@@ -236,6 +245,34 @@ mod tests {
         for (site, own) in [("cross-site", false), ("same-origin", true), ("none", true)] {
             let got = check(false, &[("host", "a"), ("sec-fetch-site", site)]);
             assert_eq!(got.is_ok(), own, "{site}");
+        }
+    }
+
+    #[test]
+    fn a_page_is_its_own_although_a_proxy_has_changed_host() {
+        let page = "http://timer.example:8080";
+        for (host, origin, site, is_proxied, own) in [
+            ("timer.example", page, Some("same-origin"), false, true),
+            ("127.0.0.1:8000", page, Some("same-origin"), false, true),
+            ("timer.example", page, Some("same-site"), true, false),
+            ("timer.example", page, None, true, true),
+            ("timer.example", page, None, false, false),
+            ("timer.example:81", page, None, true, false),
+            (
+                "timer.example",
+                "http://timer.example.evil.example:8080",
+                None,
+                true,
+                false,
+            ),
+            ("[::1]", "http://[::1]:8080", None, true, true),
+        ] {
+            let mut request = Request::builder().header(HOST, host).header(ORIGIN, origin);
+            if let Some(site) = site {
+                request = request.header(SEC_FETCH_SITE, site);
+            }
+            let got = guard(true).check(&request.body(()).expect("a request"), is_proxied);
+            assert_eq!(got.is_ok(), own, "{host} {origin} {site:?} {is_proxied}");
         }
     }
 
@@ -286,7 +323,7 @@ mod tests {
         for path in ["/healthz", "/readyz"] {
             let request = Request::builder().uri(path).header("host", "service.example");
             assert_eq!(
-                guard(true).check(&request.body(()).expect("a request")),
+                guard(true).check(&request.body(()).expect("a request"), false),
                 Ok(()),
                 "{path}"
             );
@@ -300,7 +337,7 @@ mod tests {
             .header("host", "localhost");
         let request = request.body(()).expect("a request");
         assert_eq!(
-            guard(true).check(&request),
+            guard(true).check(&request, false),
             Err(Refused::Name("evil.example".to_owned()))
         );
     }

@@ -2,7 +2,6 @@
 //!
 //! The routes are given to it. Connections come from a [`Listen`], so that a simulation can provide them.
 
-use std::convert::Infallible;
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::io;
@@ -12,11 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Body;
-use axum::response::Response;
-use futures_util::future::BoxFuture;
-use hyper::Request;
-use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -26,17 +20,18 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
-use tower_service::Service as _;
 use tracing::{debug, warn};
 
-use crate::api::context::{Context, new_id};
 use crate::api::{Access, Audit, Bodies, Certificate, Guard, Metrics, tls};
 use crate::clock::Clock;
 use crate::entropy::Entropy;
+use door::Door;
 use slots::{Slot, Slots};
 use stall::{Limits, Stalling};
-use streamed::until_end;
 
+mod door;
+mod forwarded;
+mod shares;
 mod slots;
 mod stall;
 mod streamed;
@@ -45,7 +40,7 @@ mod streamed;
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Pause after an accept that failed for lack of a resource, usually file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Time for an idle connection to close after it was asked to.
+/// Time for an idle connection to close when the server stops.
 const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
 /// After its last answer, a connection is read for this long, and up to this many bytes, while its client still sends. If it
 /// were closed immediately, it would be reset, and the client could lose the answer.
@@ -119,7 +114,10 @@ impl fmt::Debug for ServerParts {
 pub async fn serve<L: Listen>(mut listener: L, parts: ServerParts, shutdown: impl Future<Output = ()> + Send) {
     let limits = parts.limits;
     parts.metrics.show_refusals();
-    let slots = Slots::new(usize::try_from(limits.connections_max).unwrap_or(usize::MAX));
+    let connections_max = usize::try_from(limits.connections_max).unwrap_or(usize::MAX);
+    let slots = Slots::new(connections_max);
+    let door = Arc::new(Door::new(parts, connections_max));
+    let parts = &door.parts;
     let tls = parts.certificate.clone().map(tls::acceptor);
     let (stop, stopping) = watch::channel(());
     let (mut connections, mut held) = (JoinSet::new(), None);
@@ -136,12 +134,12 @@ pub async fn serve<L: Listen>(mut listener: L, parts: ServerParts, shutdown: imp
         };
         let open = parts.metrics.connections.hold();
         let (io, client) = io;
-        let (parts, slot, stopping) = (parts.clone(), Arc::new(slots.enter()), stopping.clone());
+        let (door, slot, stopping) = (door.clone(), Arc::new(slots.enter()), stopping.clone());
         let tls = tls.clone();
         connections.spawn(async move {
             match tls {
-                None => connection(io, client, parts, slot, stopping).await,
-                Some(tls) => secured(&tls, io, client, parts, slot, stopping).await,
+                None => connection(io, client, door, slot, stopping).await,
+                Some(tls) => secured(&tls, io, client, door, slot, stopping).await,
             }
             drop(open);
         });
@@ -197,7 +195,7 @@ async fn secured<Io>(
     tls: &TlsAcceptor,
     io: Io,
     client: SocketAddr,
-    parts: ServerParts,
+    door: Arc<Door>,
     slot: Arc<Slot>,
     mut stopping: watch::Receiver<()>,
 ) where
@@ -205,14 +203,14 @@ async fn secured<Io>(
 {
     let accepted = tokio::select! {
         biased;
-        accepted = timeout(parts.limits.header_timeout, tls::accept(tls, io)) => accepted,
+        accepted = timeout(door.parts.limits.header_timeout, tls::accept(tls, io)) => accepted,
         () = slot.asked_to_close() => return,
         _ = stopping.changed() => return,
     };
     match accepted {
-        Ok(Ok(io)) => Box::pin(connection(io, client, parts, slot, stopping)).await,
+        Ok(Ok(io)) => Box::pin(connection(io, client, door, slot, stopping)).await,
         Ok(Err(error)) => {
-            parts.metrics.tls_failures.inc();
+            door.parts.metrics.tls_failures.inc();
             debug!(%error, %client, "a TLS handshake has failed");
         }
         Err(_) => debug!(%client, "a TLS handshake took too long"),
@@ -220,16 +218,13 @@ async fn secured<Io>(
 }
 
 /// Speaks HTTP on one connection until one side closes it. The sender of `stopping` is dropped when the server stops.
-async fn connection<Io>(
-    io: Io,
-    client: SocketAddr,
-    parts: ServerParts,
-    slot: Arc<Slot>,
-    mut stopping: watch::Receiver<()>,
-) where
+async fn connection<Io>(io: Io, client: SocketAddr, door: Arc<Door>, slot: Arc<Slot>, mut stopping: watch::Receiver<()>)
+where
     Io: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let limits = parts.limits;
+    let limits = door.parts.limits;
+    let (own_slot, own_stopping) = (slot.clone(), stopping.clone());
+    let service = service_fn(move |request| door.answer(request, client, &own_slot, &own_stopping));
     let io = Stalling::new(
         io,
         slot.clone(),
@@ -245,10 +240,7 @@ async fn connection<Io>(
         .header_read_timeout(None)
         .half_close(true)
         .max_buf_size(BUFFER_BYTES_MAX)
-        .serve_connection(
-            TokioIo::new(io),
-            service_fn(service(parts, client, slot.clone(), stopping.clone())),
-        );
+        .serve_connection(TokioIo::new(io), service);
     let ended = tokio::select! {
         biased;
         result = poll_fn(|context| http.poll_without_shutdown(context)) => Some(result),
@@ -260,8 +252,9 @@ async fn connection<Io>(
         result
     } else {
         Pin::new(&mut http).graceful_shutdown();
-        // Without a whole request there is no answer to wait for. Its client may never send the rest.
-        let leave = if slot.requests() == 0 {
+        // Without a whole request there is no answer to wait for. Its client may never send the rest. And new connections must not
+        // wait for clients that do not read their answers.
+        let mut leave = if slot.requests() == 0 || slot.is_closing() {
             Duration::ZERO
         } else {
             LEAVE_TIMEOUT
@@ -271,7 +264,7 @@ async fn connection<Io>(
             match timeout(leave, answered).await {
                 Ok(result) => break result,
                 // The client still waits for an answer on this connection.
-                Err(_) if slot.is_busy() && !slot.is_stalled() => {}
+                Err(_) if slot.is_busy() && !slot.is_stalled() => leave = LEAVE_TIMEOUT,
                 Err(_) => return,
             }
         }
@@ -290,75 +283,6 @@ async fn connection<Io>(
             () = slot.asked_to_close() => {}
             _ = stopping.changed() => {}
         }
-    }
-}
-
-/// Handles each request of a connection.
-fn service(
-    parts: ServerParts,
-    client: SocketAddr,
-    slot: Arc<Slot>,
-    stopping: watch::Receiver<()>,
-) -> impl Fn(Request<Incoming>) -> BoxFuture<'static, Result<Response, Infallible>> {
-    let ServerParts {
-        app,
-        guard,
-        access,
-        certificate,
-        bodies,
-        limits,
-        audit,
-        clock,
-        entropy,
-        metrics,
-    } = parts;
-    move |mut request| {
-        slot.set_busy();
-        let context = Context {
-            id: new_id(entropy.as_ref()),
-            client: Some(client),
-            is_secure: certificate.is_some(),
-            // Each handler applies the limit itself, because the meaning of a timeout depends on the call.
-            limit: Some(limits.request_timeout),
-            bodies: bodies.clone(),
-            stopping: Some(stopping.clone()),
-            audit: audit.clone(),
-            clock: clock.clone(),
-        };
-        let (slot, refused) = (slot.clone(), guard.refuse(&request, context.id));
-        let caller = access.identify(request.headers(), request.uri().path(), client.ip());
-        let revoked = caller.0.is_ok().then(|| access.revoked(request.headers()));
-        let revoked = async move {
-            match revoked {
-                Some(revoked) => revoked.await,
-                None => std::future::pending().await,
-            }
-        };
-        request.extensions_mut().insert(caller);
-        request.extensions_mut().insert(context.clone());
-        let (mut app, metrics) = (app.clone(), metrics.clone());
-        Box::pin(async move {
-            let _counted = metrics.in_flight.hold();
-            let mut answer = match refused {
-                Some(refused) => refused,
-                None => match app.call(request.map(Body::new)).await {
-                    Ok(answer) => answer,
-                    Err(never) => match never {},
-                },
-            };
-            context.finish(&mut answer);
-            metrics.note_status(answer.status());
-            Ok(until_end(answer, Busy(slot), revoked))
-        })
-    }
-}
-
-/// A connection with a request. Dropping it makes the connection idle.
-struct Busy(Arc<Slot>);
-
-impl Drop for Busy {
-    fn drop(&mut self) {
-        self.0.set_idle();
     }
 }
 

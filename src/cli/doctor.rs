@@ -74,6 +74,7 @@ pub(super) fn run(flags: Flags) -> anyhow::Result<ExitCode> {
             .0
             .map(|address| ("metrics_listen", port(address, false))),
     );
+    found.extend(proxy(&config).map(|finding| ("proxy", finding)));
     found.extend(config.peer_listen.0.map(|address| ("peer_listen", port(address, true))));
     found.extend(config.join.0.iter().map(|peer| ("join", resolved(peer))));
     for (what, finding) in &found {
@@ -150,6 +151,22 @@ fn open_files(config: &Config) -> Finding {
             "{limit}, enough for {connections} connections and {callbacks} callbacks: raise LimitNOFILE or ulimit -Hn"
         )),
     }
+}
+
+/// A node on loopback needs no token because only this machine reaches it. A proxy ends that.
+fn proxy(config: &Config) -> Option<Finding> {
+    if config.needs_token() || !config.listen.ip().to_canonical().is_loopback() {
+        return None;
+    }
+    let sign = match node::last_forwarded(&config.data) {
+        Some(at) => format!("a proxy has forwarded a request at {at}"),
+        None if !config.trusted_proxies.is_empty() => "trusted_proxies is set".to_owned(),
+        None if !config.allowed_hosts.0.is_empty() => "allowed_hosts is set".to_owned(),
+        None => return None,
+    };
+    Some(Warning(format!(
+        "{sign}, and the node needs no token: whoever reaches the proxy may do everything; set require_token"
+    )))
 }
 
 fn port(address: SocketAddr, needs_udp: bool, bound: &mut Vec<TcpListener>) -> Finding {

@@ -81,6 +81,7 @@ impl Front {
             is_open: !config.needs_token(),
             requests_per_second: NonZeroU32::new(config.requests_per_second),
             compat_without_token: config.compat_without_token.clone(),
+            trusted_proxies: config.trusted_proxies.clone(),
         };
         let secret = basics.secret.clone();
         let is_operator = move |token| secret.get().is_some_and(|secret| secret.is_operator(token));

@@ -63,6 +63,7 @@ fn access(is_open: bool, is_confirmed: bool) -> Access {
         is_open,
         requests_per_second: None,
         compat_without_token: "10.0.0.0/24".parse().expect("a network"),
+        trusted_proxies: Networks::default(),
     };
     let is_operator = |digest| digest == TokenDigest::of("xcron_op");
     let access = Access::new(rules, Arc::new(is_operator), Arc::new(FixedClock));
@@ -163,6 +164,41 @@ fn clients_of_the_original_api_need_no_token_from_known_networks() {
     assert_eq!(compat, Ok(("anybody".to_owned(), Scope::Write)));
     let Identified(foreign) = access.identify(&HeaderMap::new(), "/xcron/createTask", [10, 0, 1, 7].into());
     assert_eq!(foreign, Err(Unidentified::NoToken));
+}
+
+fn as_callback(access: &Access, authorization: Option<&'static str>) -> Result<Arc<str>, Unidentified> {
+    let mut headers = HeaderMap::new();
+    headers.insert("xcron-task-id", HeaderValue::from_static("t"));
+    headers.extend(authorization.map(|text| (AUTHORIZATION, HeaderValue::from_static(text))));
+    let Identified(caller) = access.identify(&headers, "/xcron/createTask", CLIENT);
+    caller.map(|caller| caller.name)
+}
+
+#[test]
+fn a_callback_needs_a_token_from_any_address() {
+    for is_open in [false, true] {
+        let access = access(is_open, true);
+        assert_eq!(as_callback(&access, None), Err(Unidentified::Callback));
+        assert_eq!(as_callback(&access, Some("Bearer abc")), Err(Unidentified::Callback));
+        assert_eq!(as_callback(&access, Some("Bearer xcron_b")), Ok("biller".into()));
+    }
+}
+
+#[test]
+fn an_open_node_takes_callbacks_while_no_token_is_for_a_namespace() {
+    let rules = access(true, true).0.rules.clone();
+    let access = Access::new(rules, Arc::new(|_| false), Arc::new(FixedClock));
+    assert_eq!(as_callback(&access, None), Err(Unidentified::Unconfirmed));
+    let directory = Directory {
+        revision: 1,
+        tokens: [("reader".to_owned(), token("xcron_r", Scope::Read, None, None))].into(),
+        ..Directory::default()
+    };
+    access.follow(Arc::new(FakeDirectory {
+        directory,
+        is_confirmed: true,
+    }));
+    assert_eq!(as_callback(&access, None), Ok(ANYBODY.into()));
 }
 
 /// The URI that the handler sees, or the kind of the error.

@@ -2,23 +2,26 @@
 
 use std::sync::Arc;
 
-use axum::Router;
-use axum::extract::Request;
+use axum::extract::{Path, Request};
 use axum::handler::Handler;
 use axum::middleware::{Next, from_fn};
 use axum::response::Response;
 use axum::routing::{MethodFilter, MethodRouter, on};
+use axum::{RequestExt, Router};
 use hyper::header::{HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Method, StatusCode};
 use uuid::Uuid;
 
-use crate::api::access::{Identified, admit};
+use crate::api::access::party::Party;
+use crate::api::access::{Identified, Unidentified, admit};
 use crate::api::audit::Note;
+use crate::api::audit::trail::{self, Trail};
 use crate::api::context::Context;
 use crate::api::error::{ApiError, Kind};
 use crate::api::reference::{Call, ignored};
 use crate::api::{ApiState, envelope, problem};
 use crate::core::access::Scope;
+use crate::id::{Namespace, TaskId};
 
 /// Routes and their descriptions. A route cannot be added without one.
 #[derive(Default)]
@@ -96,31 +99,60 @@ async fn admitted(call: &'static Call, mut request: Request, next: Next) -> Resp
     };
     if let Err(error) = admit(call, &mut request) {
         let response = refused(call, &error, id);
-        audit.record_refused(&note(call, &request), response.status(), clock.wall_ms());
+        let (note, code) = (note(call, &mut request).await, problem::code(error.kind).name);
+        audit.record_refused(&note, response.status().as_u16(), code, clock.wall_ms());
         return response;
     }
     // Who may read everything is told as well: an export has the headers of callbacks.
-    let is_telling = call.method != "GET" || call.needs == Some(Scope::Admin);
-    let is_recorded = is_telling && audit.has_writes(call.needs);
-    let note = is_recorded.then(|| note(call, &request));
-    let response = known_parameters(call, request, next).await;
-    if let Some(note) = note {
-        audit.record_done(&note, &response, clock.wall_ms());
+    let is_telling = (call.method != "GET" && call.needs > Some(Scope::Read)) || call.needs == Some(Scope::Admin);
+    if !(is_telling && audit.has_writes(call.needs)) {
+        return known_parameters(call, request, next).await;
     }
-    response
+    let success = if parameter(&request, "dry_run").is_some_and(|is| is == "true") {
+        trail::DRY_RUN
+    } else if call.path.starts_with("/v1/tasks") || call.path.starts_with("/v1/fires") {
+        // Each write of these has an entry of its own.
+        trail::NOTHING_DONE
+    } else {
+        trail::DONE
+    };
+    let trail = Trail::new(audit, clock, note(call, &mut request).await);
+    trail.follow(success, known_parameters(call, request, next)).await
+}
+
+/// The decoded value of a parameter in the query string.
+fn parameter(request: &Request, wanted: &str) -> Option<String> {
+    let mut pairs = ::url::form_urlencoded::parse(request.uri().query()?.as_bytes());
+    pairs.find(|(name, _)| name == wanted).map(|(_, value)| value.into())
 }
 
 /// What the audit log says of a request.
-fn note(call: &Call, request: &Request) -> Note {
+async fn note(call: &'static Call, request: &mut Request) -> Note {
+    let in_path = request.extract_parts::<Path<String>>().await.ok();
+    let in_path = |start: &str| Some(in_path.as_ref().filter(|_| call.path.starts_with(start))?.0.clone());
     let context = request.extensions().get::<Context>();
-    let caller = request.extensions().get::<Identified>();
+    let unknown = Identified(Err(Unidentified::NoToken));
+    let identified = request.extensions().get().unwrap_or(&unknown);
+    let caller = identified.0.as_ref().ok();
+    let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
+    let party = Party::of(identified, query);
     // An unknown parameter may be a secret that was sent by mistake.
-    let query = request.uri().query().unwrap_or_default().split('&');
-    let is_known = |pair: &&str| call.query().any(|field| pair.split('=').next() == Some(field.name));
-    let query: Vec<&str> = query.filter(is_known).collect();
-    let path = request.uri().path();
+    let is_known = |pair: &&str| {
+        let mut decoded = ::url::form_urlencoded::parse(pair.as_bytes());
+        decoded.any(|(name, _)| call.query().any(|field| field.name == name))
+    };
+    let query: Vec<&str> = query.split('&').filter(is_known).collect();
+    let named = in_path("/v1/namespaces/{");
+    let named = named.or_else(|| parameter(request, "namespace").filter(|_| call.has_namespace()));
+    let is_on_tasks = call.has_namespace() && call.needs <= Some(Scope::Write);
+    let namespace = match named {
+        Some(name) => Namespace::parse(&name).ok(),
+        None => (caller.and_then(|caller| caller.namespace.clone())).or_else(|| is_on_tasks.then(Namespace::default)),
+    };
     Note {
-        who: caller.and_then(|Identified(caller)| Some(caller.as_ref().ok()?.name.clone())),
+        who: caller.map(|caller| caller.name.clone()),
+        // Nobody can cover up the making of a token with writes on tasks.
+        share: format!("{party}{}", if is_on_tasks { ", tasks" } else { "" }).into(),
         from: context.and_then(|context| context.client),
         method: call.method,
         path: if query.is_empty() {
@@ -129,6 +161,18 @@ fn note(call: &Call, request: &Request) -> Note {
             format!("{path}?{}", query.join("&"))
         },
         request: context.map_or(Uuid::nil(), |context| context.id),
+        namespace,
+        action: action(call),
+        task: in_path("/v1/tasks/{").filter(|id| TaskId::parse(id).is_ok()),
+    }
+}
+
+/// One name for what several routes do.
+fn action(call: &Call) -> &'static str {
+    match call.id {
+        "postTask" => "create",
+        "dropTask" => "delete",
+        id => id.strip_suffix("Task").unwrap_or(id),
     }
 }
 

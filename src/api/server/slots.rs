@@ -2,8 +2,9 @@
 //!
 //! At the limit an idle connection is closed for each new one: first the oldest connection without any request, then the
 //! longest idle one, then the one whose client has stopped in the middle of a body first. So clients that open many
-//! connections and send nothing, or half a request, cannot lock others out. While every connection has a request that is being
-//! done, new ones wait until they are accepted.
+//! connections and send nothing, or half a request, cannot lock others out. While few connections are without a request, the
+//! longest idle one goes before them: otherwise each new connection would close the one before it, which has had no time for its
+//! request. `shares.rs` sees to it that not every connection has a request; if all have one, new ones wait to be accepted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +20,9 @@ const HAD_REQUEST: u64 = 1 << 63;
 /// Added to the key of a connection that waits for the rest of a body, so that it sorts last.
 const HAS_HALF_BODY: u64 = HAD_REQUEST | 1 << 62;
 
+/// One in so many connections may be new without being the first to be closed.
+const CONNECTIONS_PER_FRESH: usize = 4;
+
 /// The connections of one server.
 #[derive(Debug)]
 pub(super) struct Slots {
@@ -33,8 +37,26 @@ struct Inner {
     open: usize,
     /// Connections that may be closed for new ones, in this order: see [`HAD_REQUEST`] and [`HAS_HALF_BODY`].
     idle: BTreeMap<u64, Arc<CloseSignal>>,
+    /// How many of these have had no request.
+    fresh: usize,
     /// Connections that were asked to close, and are still open.
     closing: usize,
+}
+
+impl Inner {
+    fn remove(&mut self, number: u64) -> Option<Arc<CloseSignal>> {
+        let removed = self.idle.remove(&number)?;
+        self.fresh -= usize::from(number < HAD_REQUEST);
+        Some(removed)
+    }
+
+    /// Takes the connection that is closed next.
+    fn remove_next(&mut self, fresh_spared: usize) -> Option<Arc<CloseSignal>> {
+        let kept_alive = self.idle.range(HAD_REQUEST..).next();
+        let kept_alive = kept_alive.filter(|_| self.fresh <= fresh_spared);
+        let (&number, _) = kept_alive.or_else(|| self.idle.first_key_value())?;
+        self.remove(number)
+    }
 }
 
 /// The signal for a connection to close.
@@ -69,7 +91,7 @@ impl Slots {
     pub(super) fn enter(&self) -> Slot {
         let mut inner = self.inner.lock();
         if inner.open >= self.limit
-            && let Some((_, oldest)) = inner.idle.pop_first()
+            && let Some(oldest) = inner.remove_next(self.limit / CONNECTIONS_PER_FRESH)
         {
             inner.closing += 1;
             oldest.is_closing.store(true, Ordering::SeqCst);
@@ -118,8 +140,7 @@ impl Slot {
     /// More of a body has come.
     pub(super) fn go_on(&self) {
         self.is_stalled.store(false, Ordering::SeqCst);
-        let mut inner = self.inner.lock();
-        inner.idle.remove(&self.number.swap(0, Ordering::SeqCst));
+        self.inner.lock().remove(self.number.swap(0, Ordering::SeqCst));
     }
 
     /// The rest of a body does not come.
@@ -142,14 +163,15 @@ impl Slot {
 
     fn may_leave(&self, class: u64) {
         let mut inner = self.inner.lock();
-        inner.idle.remove(&self.number.swap(0, Ordering::SeqCst));
-        if self.close.is_closing.load(Ordering::SeqCst) {
+        inner.remove(self.number.swap(0, Ordering::SeqCst));
+        if self.is_closing() {
             return;
         }
         inner.last += 1;
         let number = inner.last | class;
         self.number.store(number, Ordering::SeqCst);
         inner.idle.insert(number, self.close.clone());
+        inner.fresh += usize::from(number < HAD_REQUEST);
         drop(inner);
         self.freed.notify_one();
     }
@@ -163,6 +185,11 @@ impl Slot {
         self.is_stalled.load(Ordering::SeqCst)
     }
 
+    /// Whether it was asked to close for a new one.
+    pub(super) fn is_closing(&self) -> bool {
+        self.close.is_closing.load(Ordering::SeqCst)
+    }
+
     /// Completes when the connection is asked to close.
     pub(super) async fn asked_to_close(&self) {
         self.close.leave.notified().await;
@@ -173,7 +200,7 @@ impl Drop for Slot {
     fn drop(&mut self) {
         let mut inner = self.inner.lock();
         inner.open -= 1;
-        inner.idle.remove(&self.number.load(Ordering::SeqCst));
+        inner.remove(self.number.load(Ordering::SeqCst));
         if self.close.is_closing.load(Ordering::SeqCst) {
             inner.closing -= 1;
         }
@@ -232,6 +259,20 @@ mod tests {
             is_told(&client) && !is_told(&third),
             "then the longest idle one is closed"
         );
+    }
+
+    #[test]
+    fn a_new_connection_has_time_for_its_request_while_others_come() {
+        let slots = Slots::new(8);
+        let kept_alive = [(); 8].map(|()| slots.enter());
+        for slot in &kept_alive {
+            slot.set_busy();
+            slot.set_idle();
+        }
+        let fresh = [(); 3].map(|()| slots.enter());
+        assert!(!fresh.iter().any(Slot::is_closing) && kept_alive[2].is_closing());
+        let _fourth = slots.enter();
+        assert!(fresh[0].is_closing() && !kept_alive[3].is_closing());
     }
 
     #[test]

@@ -2,14 +2,32 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use axum::body::{Body, Bytes};
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 use hyper::body::{Body as _, Frame, SizeHint};
+use hyper::header::{HeaderName, HeaderValue};
 
-use crate::api::server::Busy;
+use crate::api::server::shares::Places;
+use crate::api::server::slots::Slot;
+
+/// With `no`, nginx passes each part of an answer on at once. Otherwise it waits until its buffer is full.
+const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
+
+/// A connection with a request. Dropping it makes the connection idle.
+pub(super) struct Busy {
+    pub(super) slot: Arc<Slot>,
+    pub(super) _places: Places,
+}
+
+impl Drop for Busy {
+    fn drop(&mut self) {
+        self.slot.set_idle();
+    }
+}
 
 struct Streamed {
     body: Body,
@@ -19,10 +37,15 @@ struct Streamed {
 
 /// The answer, with its connection busy until its end. If the token is revoked before, the connection breaks: the end of an answer would
 /// claim that it is whole.
-pub(super) fn until_end(answer: Response, busy: Busy, revoked: impl Future<Output = ()> + Send + 'static) -> Response {
+pub(super) fn until_end(
+    mut answer: Response,
+    busy: Busy,
+    revoked: impl Future<Output = ()> + Send + 'static,
+) -> Response {
     if answer.body().size_hint().exact().is_some() {
         return answer;
     }
+    answer.headers_mut().insert(BUFFERING, HeaderValue::from_static("no"));
     answer.map(|body| {
         Body::new(Streamed {
             body,

@@ -8,13 +8,20 @@ use tokio::task::JoinHandle;
 
 use super::super::tests::{FakeTasks, Seen, app_with, good};
 use super::*;
-use crate::api::AccessRules;
+use crate::api::{AccessRules, AuditSink, AuditSinks};
 use crate::clock::SystemClock;
+use crate::core::access::{Scope, Token, TokenDigest};
+use crate::core::directory::{Directory, Edit};
 use crate::entropy::SystemEntropy;
 use crate::limits::REQUEST_BYTES_MAX;
 use crate::networks::Networks;
+use crate::peer::BoxFuture;
+use crate::router::{CallResult, DirectoryCalls};
 
+mod audit;
 mod hostile;
+mod proxied;
+mod shares;
 
 const LIMITS: ServeLimits = ServeLimits {
     connections_max: 4,
@@ -48,6 +55,96 @@ async fn start(limits: ServeLimits, tasks: FakeTasks) -> Server {
     }
 }
 
+/// Tokens of the scope `admin`: `xcron_a` and `xcron_b` for the namespaces `a` and `b`.
+struct Teams(Arc<Directory>);
+
+impl DirectoryCalls for Teams {
+    fn edit(&self, _: Edit) -> BoxFuture<'_, CallResult<()>> {
+        unreachable!("the server only reads")
+    }
+
+    fn known(&self) -> Option<Arc<Directory>> {
+        Some(self.0.clone())
+    }
+
+    fn is_confirmed(&self) -> bool {
+        true
+    }
+}
+
+/// A server that needs tokens: those of [`Teams`], and `xcron_op` of the operator. It takes 127.0.0.1 for a proxy, and records writes.
+async fn start_for_teams(limits: ServeLimits, tasks: FakeTasks, per_second: u32) -> (Server, Audit) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let (address, seen) = (listener.local_addr().expect("an address"), tasks.seen.clone());
+    let rules = AccessRules {
+        is_open: false,
+        requests_per_second: per_second.try_into().ok(),
+        compat_without_token: "127.0.0.1,192.0.2.0/24".parse().expect("networks"),
+        trusted_proxies: "127.0.0.1".parse().expect("an address"),
+    };
+    let is_operator = |digest| digest == TokenDigest::of("xcron_op");
+    let access = Access::new(rules, Arc::new(is_operator), Arc::new(StoppedClock));
+    let token = |name: &str| Token {
+        digest: TokenDigest::of(&format!("xcron_{name}")),
+        scope: Scope::Admin,
+        namespace: Some(name.to_owned()),
+        created_ms: 1,
+        expire_ms: None,
+    };
+    access.follow(Arc::new(Teams(Arc::new(Directory {
+        revision: 1,
+        tokens: ["a", "b"].map(|name| (name.to_owned(), token(name))).into(),
+        ..Directory::default()
+    }))));
+    let parts = ServerParts {
+        access,
+        ..parts(app_with(tasks).0, limits, &seen)
+    };
+    let nowhere = || -> AuditSink { Box::new(|_| ()) };
+    let sinks = AuditSinks {
+        done: nowhere(),
+        refused: nowhere(),
+        forwarded: nowhere(),
+    };
+    let (audit, (stop, stopped)) = (parts.audit.clone(), oneshot::channel::<()>());
+    audit.write_to(sinks, true);
+    let task = tokio::spawn(serve(listener, parts, async move { drop(stopped.await) }));
+    let server = Server {
+        address,
+        seen,
+        stop,
+        task,
+    };
+    (server, audit)
+}
+
+#[derive(Debug)]
+struct StoppedClock;
+
+impl Clock for StoppedClock {
+    fn wall_ms(&self) -> u64 {
+        0
+    }
+
+    fn monotonic(&self) -> Duration {
+        Duration::ZERO
+    }
+}
+
+/// The last request of a connection. `line` is a method and a path, and each of `headers` ends with a line break.
+fn last(line: &str, headers: &str, body: &str) -> String {
+    let length = body.len();
+    format!("{line} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{headers}content-length: {length}\r\n\r\n{body}")
+}
+
+fn bearer(name: &str) -> String {
+    format!("authorization: Bearer xcron_{name}\r\n")
+}
+
+fn status(answer: &str) -> &str {
+    answer.split(' ').nth(1).unwrap_or("no answer")
+}
+
 /// A server that takes any name.
 fn parts(app: Router, limits: ServeLimits, seen: &Seen) -> ServerParts {
     ServerParts {
@@ -61,6 +158,7 @@ fn parts(app: Router, limits: ServeLimits, seen: &Seen) -> ServerParts {
                 is_open: true,
                 requests_per_second: None,
                 compat_without_token: Networks::default(),
+                trusted_proxies: Networks::default(),
             },
             Arc::new(|_| false),
             Arc::new(SystemClock::default()),

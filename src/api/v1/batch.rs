@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody as _};
 use axum::extract::{Request, State};
 use axum::response::Response;
 use bytes::Bytes;
@@ -15,6 +15,8 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use crate::api::audit::Deed;
+use crate::api::audit::trail::{self, Trail};
 use crate::api::call::{give_way, namespace, random_id, read_up_to, slowed_down, within};
 use crate::api::context::Context;
 use crate::api::error::{ApiError, Words};
@@ -130,6 +132,8 @@ struct Work {
     form: Form,
     /// Number of the next item.
     index: u64,
+    /// Set if the items are recorded in the audit log.
+    trail: Option<Trail>,
     _count: Count,
 }
 
@@ -166,6 +170,7 @@ pub(super) async fn tasks(State(api): State<Arc<ApiState>>, request: Request) ->
             input,
             form: if are_lines { LINES } else { ARRAY },
             index: 0,
+            trail: Trail::current(),
             _count: count,
         }),
         Err(error) => {
@@ -192,11 +197,27 @@ async fn open(
     headers::refuse_conditions(request.headers())?;
     let key = headers::idempotency_key(request.headers())?;
     if are_lines {
-        let lines = Lines::new(request.into_body(), context);
+        let body = if is_sent_before_answer(&request, &context) {
+            read_up_to(request, BATCH_REQUEST_BYTES_MAX, &context)
+                .await?
+                .bytes
+                .into()
+        } else {
+            request.into_body()
+        };
+        let lines = Lines::new(body, context);
         return Ok((namespace, key, Input::Lines(Box::new(lines))));
     }
     let whole = read_up_to(request, BATCH_REQUEST_BYTES_MAX, &context).await?;
     Ok((namespace, key, Input::Array(Array::new(whole)?)))
+}
+
+/// Whether lines are read whole before the answer begins: nginx sends no more of a request when it has the head of the answer. It speaks
+/// HTTP/1.0 unless it is told otherwise.
+fn is_sent_before_answer(request: &Request, context: &Context) -> bool {
+    let length = request.body().size_hint().exact();
+    (context.is_forwarded || request.version() == hyper::Version::HTTP_10)
+        && length.is_some_and(|length| length <= BATCH_REQUEST_BYTES_MAX as u64)
 }
 
 fn respond(work: Work) -> Response {
@@ -221,8 +242,9 @@ impl Work {
             let (ready, began) = (self.input.ready(), api.clock.monotonic());
             if ready > 0 {
                 let place = self.place(&api, ready).await;
-                let read = || self.input.take(&self.namespace, api.clock.wall_ms());
-                if let Some(items) = api.batches.read(read).await {
+                let (input, namespace) = (&mut self.input, &self.namespace);
+                let read = || input.take(namespace, api.clock.wall_ms());
+                if let Some(items) = api.batches.read(namespace, read).await {
                     break (items, place, began);
                 }
             }
@@ -235,6 +257,11 @@ impl Work {
             reservation: _reservation,
         } = items;
         let (requests, refused) = self.requests(items);
+        if let Some(trail) = &self.trail {
+            for request in &requests {
+                trail.note(deed(request));
+            }
+        }
         let waited = api.clock.monotonic().saturating_sub(began);
         let left = self.context.limit.map(|limit| limit.saturating_sub(waited));
         let written = match place {
@@ -255,10 +282,10 @@ impl Work {
         if matches!(self.input, Input::Array(_)) && self.context.stopped().now_or_never().is_some() {
             return unavailable("the node is stopping");
         }
-        let limit = self.context.limit;
+        let (limit, namespace) = (self.context.limit, &self.namespace);
         let turn = async {
-            slowed_down(limit, pause(api, items)).await;
-            api.batches.to_write(api.tasks.is_firing()).await
+            slowed_down(limit, pause(api, namespace, items)).await;
+            api.batches.to_write(namespace, api.tasks.is_firing()).await
         };
         within(limit.map(|limit| limit / 4 * 3), turn).await.ok_or(NO_PLACE)
     }
@@ -326,6 +353,8 @@ impl Work {
     ) -> Vec<u8> {
         let mut json = Vec::with_capacity(refused.len() * 96);
         let mut done = requests.iter().zip(written);
+        // They are no longer unknown.
+        drop(self.trail.as_ref().map(Trail::take));
         for refused in refused {
             if self.index > 0 {
                 json.extend(self.form.separator.as_bytes());
@@ -336,7 +365,15 @@ impl Work {
                 let (request, written) = done.next().expect("each item is refused or has a write");
                 (Some(request), written.map_err(|failed| error(request, failed)))
             };
+            let told = trail::result(&result);
             let result = ItemResult::new(self.index, id, &result);
+            if let Some(trail) = &self.trail {
+                let deed = Deed {
+                    result: told.to_owned(),
+                    ..id.map(deed).unwrap_or_default()
+                };
+                trail.record(result.status, &deed);
+            }
             if result.problem.is_some() {
                 self.api.metrics.batch_failures.inc();
             }
@@ -372,11 +409,20 @@ impl<'a> ItemResult<'a> {
     }
 }
 
+/// What the audit log says of an item until its result is known.
+fn deed(request: &intent::Request) -> Deed {
+    let is_delete = matches!(request.intent, Intent::Delete(_));
+    Deed {
+        action: Some(if is_delete { "delete" } else { "create" }),
+        ..Deed::unknown(Some(&request.id))
+    }
+}
+
 /// Waits before so many items are written, if the store is behind or fires need the processors.
-async fn pause(api: &ApiState, items: usize) {
+async fn pause(api: &ApiState, namespace: &Namespace, items: usize) {
     let own = api.tasks.pause_per_write() * u32::try_from(items).unwrap_or(u32::MAX);
     if !own.is_zero() {
-        let (pause, _pausing) = api.batches.pause(own);
+        let (pause, _pausing) = api.batches.pause(namespace, own);
         api.metrics
             .batch_pause_ms
             .add(pause.as_millis().try_into().unwrap_or(0));

@@ -15,6 +15,8 @@ use serde::Serialize;
 use sha2::{Digest, Sha256};
 
 use crate::api::ApiState;
+use crate::api::audit::Deed;
+use crate::api::audit::trail::{self, Trail};
 use crate::api::body::WholeBody;
 use crate::api::call::{namespace, read};
 use crate::api::context::{Context, new_id};
@@ -162,10 +164,27 @@ pub(super) async fn bulk(State(api): State<Arc<ApiState>>, request: Request) -> 
         let (order, confirm) = order(&bytes, &namespace)?;
         drop(bytes);
         let matching = Matching::new(&order.query)?;
-        match confirm {
-            None => preview(&api, &order, matching).await,
-            Some(token) => start(&api, context, order, matching, &token),
+        let mut deed = Deed {
+            action: Some(order.action.name()),
+            filter: Some(order.query.clone()),
+            ..Deed::default()
+        };
+        let (answer, success) = match confirm {
+            None => (preview(&api, &order, matching).await, trail::DRY_RUN),
+            Some(token) => (start(&api, context, order, matching, &token, &mut deed), trail::BEGUN),
+        };
+        if let Some(trail) = Trail::current() {
+            let result = if answer.is_ok() {
+                success
+            } else {
+                trail::result(&answer)
+            };
+            trail.note(Deed {
+                result: result.to_owned(),
+                ..deed
+            });
         }
+        answer
     })
     .await
 }
@@ -288,13 +307,14 @@ impl Order {
     }
 }
 
-/// Starts the operation.
+/// Starts the operation, and names it in `deed`.
 fn start(
     api: &Arc<ApiState>,
     context: Context,
     order: Order,
     matching: Matching,
     token: &str,
+    deed: &mut Deed,
 ) -> Result<Response, ApiError> {
     let now_ms = api.clock.wall_ms();
     let counted_ms = order.check(token, api.cluster.id(), now_ms)?;
@@ -318,6 +338,8 @@ fn start(
         token: token.to_owned(),
         counted_ms,
     };
+    deed.operation = Some(id);
+    let recorded = Trail::current().map(|trail| (trail, deed.clone()));
     tokio::spawn(async move {
         let end = tokio::select! {
             end = work.run(matching) => end,
@@ -325,6 +347,9 @@ fn start(
             () = context.stopped() => (Status::Failed, Some("the node is stopping".to_owned())),
         };
         work.operation.end(end.0, end.1, work.api.clock.wall_ms());
+        if let Some((trail, deed)) = recorded {
+            trail.record(StatusCode::ACCEPTED.as_u16(), &ended(deed, &work.operation));
+        }
     });
     let mut response = respond(StatusCode::ACCEPTED, operations::json(&operation));
     let path = if namespace.is_default() {
@@ -335,6 +360,21 @@ fn start(
     let path = HeaderValue::try_from(path).expect("plain characters");
     response.headers_mut().insert(LOCATION, path);
     Ok(response)
+}
+
+/// What the audit log says at the end of an operation.
+fn ended(begun: Deed, operation: &Operation) -> Deed {
+    let progress = operation.progress();
+    let result = match progress.status {
+        Status::Done => trail::DONE,
+        Status::Cancelled => "cancelled",
+        Status::Running | Status::Failed => "failed",
+    };
+    Deed {
+        result: result.to_owned(),
+        tasks: Some((progress.done, progress.refused)),
+        ..begun
+    }
 }
 
 /// An operation on the way.

@@ -1,0 +1,110 @@
+//! Joins a full file of the audit log with the one before it. What does not fit is dropped from the largest shares, the oldest first.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, BufWriter, Write};
+use std::path::Path;
+
+use super::share_of;
+
+/// Afterwards there is no file at `path`, and the one with `.1` has its entries.
+pub(super) fn retire(path: &Path, bytes_max: u64) -> io::Result<()> {
+    let (older, joined) = (path.with_extension("log.1"), path.with_extension("log.tmp"));
+    if !older.exists() {
+        return fs::rename(path, older);
+    }
+    if let Err(error) = join([&older, path], &joined, bytes_max) {
+        // A full disk must not stop the log.
+        drop(fs::remove_file(&joined));
+        tracing::warn!(%error, path = %older.display(), "this file of the audit log cannot be trimmed, and is dropped whole");
+        return fs::rename(path, older);
+    }
+    fs::rename(joined, older)?;
+    fs::remove_file(path)
+}
+
+fn join(files: [&Path; 2], joined: &Path, bytes_max: u64) -> io::Result<()> {
+    // The bytes of each share that are yet to be read.
+    let mut left = BTreeMap::<String, u64>::new();
+    for_each_line(files, |line| {
+        *left.entry(share_of(line).into_owned()).or_default() += line.len() as u64 + 1;
+        Ok(())
+    })?;
+    let kept_max = level(left.values().copied().collect(), bytes_max);
+    let largest = left.iter().max_by_key(|(_, bytes)| **bytes);
+    let largest = largest.map(|(share, _)| share.clone());
+    let (mut file, mut dropped) = (BufWriter::new(File::create(joined)?), 0_u64);
+    for_each_line(files, |line| {
+        let Some(left) = left.get_mut(&*share_of(line)) else {
+            return Ok(());
+        };
+        if *left <= kept_max {
+            file.write_all(line)?;
+            file.write_all(b"\n")?;
+        } else {
+            dropped += 1;
+        }
+        *left = left.saturating_sub(line.len() as u64 + 1);
+        Ok(())
+    })?;
+    file.into_inner()?.sync_all()?;
+    tracing::info!(
+        path = %files[0].display(),
+        dropped,
+        largest,
+        "the audit log is full: the largest shares have lost their oldest entries"
+    );
+    Ok(())
+}
+
+fn for_each_line(files: [&Path; 2], mut visit: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+    for path in files {
+        for line in BufReader::new(File::open(path)?).split(b'\n') {
+            visit(&line?)?;
+        }
+    }
+    Ok(())
+}
+
+/// The most that any share may keep, so that all fit into `room`.
+fn level(mut sizes: Vec<u64>, mut room: u64) -> u64 {
+    sizes.sort_unstable();
+    for (size, sharing) in sizes.iter().zip((1..=sizes.len() as u64).rev()) {
+        if *size > room / sharing {
+            return room / sharing;
+        }
+        room -= size;
+    }
+    u64::MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_pushes_out_only_its_own_entries() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let path = directory.path().join("audit.log");
+        let line = |share: &str, number: u32| format!("{{\"share\":\"{share}\",\"n\":{number}}}\n");
+        let quiet = format!("{{\"who\":\"of the first release\"}}\n{}", line("b", 1_000));
+        let bytes_max = (quiet.len() + 10 * line("a", 1_000).len()) as u64;
+        fs::write(&path, &quiet).expect("writable");
+        retire(&path, bytes_max).expect("renamed");
+        for round in 10..20 {
+            let flood: String = (0..12).map(|n| line("a", round * 100 + n)).collect();
+            fs::write(&path, flood).expect("writable");
+            retire(&path, bytes_max).expect("joined");
+        }
+        let newest: String = (1_902..1_912).map(|n| line("a", n)).collect();
+        let kept = fs::read_to_string(path.with_extension("log.1")).expect("it is there");
+        assert_eq!(kept, quiet + &newest);
+        assert_eq!(fs::read_dir(directory.path()).expect("readable").count(), 1);
+    }
+
+    #[test]
+    fn small_shares_stay_whole_and_large_ones_divide_the_rest() {
+        assert_eq!(level(vec![500, 10, 80, 20], 130), 50);
+        assert_eq!(level(vec![100, 30], 130), u64::MAX);
+    }
+}
