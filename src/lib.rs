@@ -41,6 +41,7 @@ pub mod signature;
 pub mod space;
 pub mod store;
 pub mod target_rules;
+pub mod trust;
 pub mod trusted_clock;
 pub mod version;
 pub mod wal;

@@ -155,6 +155,18 @@ pub const ANSWER_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of headers in a target's answer. An answer with more headers, or with a head above the buffer of the
 /// HTTP client (about 400 KiB), counts as no answer, whatever its status is.
 pub const ANSWER_HEADERS_MAX: usize = 512;
+/// How long an address may be silent before the next one of its name is tried too, in milliseconds (RFC 8305).
+pub const NEXT_ADDRESS_MS: u64 = 250;
+/// Maximum number of addresses that one attempt connects to at the same time. `open_files.rs` counts on it.
+pub const ADDRESSES_AT_ONCE_MAX: usize = 2;
+/// How long the list of this machine's addresses is used before it is read again, in milliseconds.
+pub const OWN_ADDRESSES_MS: u64 = 1_000;
+/// Maximum size of the head of a proxy's answer to CONNECT, in bytes.
+pub const PROXY_ANSWER_BYTES_MAX: usize = 16 << 10;
+/// Maximum size of the answer of an OAuth token endpoint, in bytes.
+pub const OAUTH_ANSWER_BYTES_MAX: usize = 64 << 10;
+/// Minimum time between two requests for an OAuth token of one entry of the credentials, in milliseconds.
+pub const OAUTH_PAUSE_MS: u64 = 1_000;
 /// How long an unused connection to a target is kept, in milliseconds. Most servers close theirs after 2 s or later. A
 /// request that is sent while the server closes the connection is lost.
 pub const KEPT_CONNECTION_IDLE_MS: u64 = 1_000;

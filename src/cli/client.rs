@@ -17,13 +17,11 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore, crypto};
-use rustls_platform_verifier::Verifier;
 
 use crate::cli::exit::{Complaint, Exit, usage};
 use crate::core::text::escaped;
+use crate::trust::{Trust, certificates_in};
 
 /// Longest time for an answer. `/v1/cluster` waits up to a second for each node that does not answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -167,13 +165,11 @@ fn trusted(ca_file: Option<&Path>) -> anyhow::Result<ClientConfig> {
         None => Vec::new(),
         Some(path) => {
             let pem = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-            let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
-            let found = found.ok().filter(|found| !found.is_empty());
-            found.ok_or_else(|| usage(format!("{} holds no certificate in PEM", path.display())))?
+            certificates_in(&pem).ok_or_else(|| usage(format!("{} holds no certificate in PEM", path.display())))?
         }
     };
     let provider = Arc::new(crypto::ring::default_provider());
-    let verifier = Verifier::new_with_extra_roots(extra, provider.clone())
+    let verifier = Trust::new(extra, provider.clone())
         .context("this machine has no trusted certificates: install ca-certificates, or name some with --ca-file")?;
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));

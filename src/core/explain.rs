@@ -238,7 +238,7 @@ fn live(live: &LiveFire, is_held: bool, language: Language) -> String {
             };
             let told = language.t("{} had {}, the last one ended with {}. {}").with(fire);
             told.with(attempts(live.attempts, language))
-                .with(reason.name())
+                .with(reason.with_cause())
                 .with(next)
         }
     }
@@ -267,7 +267,11 @@ fn outcome(outcome: &Outcome, language: Language) -> String {
         Verdict::Skipped | Verdict::Cancelled => return why(outcome.reason, language).with(fire).into(),
     };
     let (at, tries) = (rfc3339_ms(outcome.at_ms), attempts(outcome.attempts, language));
-    told.with(fire).with(at).with(tries).with(outcome.reason.name()).into()
+    told.with(fire)
+        .with(at)
+        .with(tries)
+        .with(outcome.reason.with_cause())
+        .into()
 }
 
 /// Why a fire had no result.

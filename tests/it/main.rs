@@ -26,6 +26,7 @@ mod kill;
 mod linear;
 mod lists;
 mod memory;
+mod outbound;
 mod pages;
 mod power;
 mod process;

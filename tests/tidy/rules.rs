@@ -50,6 +50,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("wal", &[]),
     ("signature", &[]),
     ("networks", &[]),
+    ("trust", &[]),
     ("target_rules", &["core"]),
     ("secret", &["core", "signature"]),
     ("net", &["secret"]),
@@ -80,6 +81,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "searches",
             "secret",
             "target_rules",
+            "trust",
             "trusted_clock",
             "store",
         ],
@@ -160,6 +162,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "signature",
             "space",
             "store",
+            "trust",
         ],
     ),
 ];
@@ -221,6 +224,7 @@ pub const ONLY: &[Only] = &[
             "src/cli/client",
             "src/fire/deliver",
             "src/node/certificate",
+            "src/trust",
         ],
     },
     Only {

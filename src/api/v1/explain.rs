@@ -168,7 +168,7 @@ fn who_made(attempt: &AttemptRecord, language: Language) -> String {
         .with(NodeHex(attempt.node))
         .with(attempt.number)
         .with(attempt.generation);
-    told.with(attempt.reason.name()).with(attempt.log_index).into()
+    told.with(attempt.reason.with_cause()).with(attempt.log_index).into()
 }
 
 /// All fires that the task keeps, the newest first.

@@ -57,6 +57,9 @@ struct AttemptFields {
     started_at: String,
     took_ms: u64,
     reason: String,
+    /// What was wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cause: Option<&'static str>,
     /// Whether a byte of it may have left the node.
     #[serde(rename = "sent")]
     is_sent: bool,
@@ -127,6 +130,7 @@ fn attempt(attempt: &AttemptRecord) -> AttemptFields {
         started_at: rfc3339_ms(attempt.at_ms.saturating_sub(attempt.took_ms)),
         took_ms: attempt.took_ms,
         reason: attempt.reason.name().into_owned(),
+        cause: attempt.reason.cause(),
         is_sent: attempt.is_sent,
         node: NodeHex(attempt.node).to_string(),
         generation: attempt.generation,

@@ -68,6 +68,8 @@ struct Retrying {
     attempts: u16,
     retry_at: String,
     reason: Cow<'static, str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cause: Option<&'static str>,
     #[serde(rename = "sent")]
     is_sent: bool,
 }
@@ -157,6 +159,7 @@ fn retrying(live: &LiveFire) -> Option<Retrying> {
         attempts: live.attempts,
         retry_at: rfc3339_ms(at_ms),
         reason: reason.name(),
+        cause: reason.cause(),
         is_sent,
     })
 }

@@ -24,6 +24,9 @@ pub struct OutcomeForm {
     verdict: &'static str,
     /// Why, such as `http_200`, `timeout` or `misfire`.
     reason: Cow<'static, str>,
+    /// What was wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cause: Option<&'static str>,
     attempts: u16,
     /// The status of the last answer.
     http_status: Option<u16>,
@@ -47,6 +50,7 @@ impl OutcomeForm {
             dues: outcome.count,
             verdict: outcome.verdict.name(),
             reason: outcome.reason.name(),
+            cause: outcome.reason.cause(),
             attempts: outcome.attempts,
             http_status: outcome.http_status(),
             is_sent: outcome.is_sent,

@@ -48,7 +48,7 @@ fn reaction(answer: &TargetAnswer, attempt: u16) -> Option<Reaction> {
         TargetAnswer::Status { .. } => Some(Reaction::Answer),
         TargetAnswer::None { kind: Timeout } if attempt > 1 => Some(Reaction::RetryTimeout),
         TargetAnswer::None {
-            kind: Dns | Refused | Unreachable | Tls | ConnectTimeout | Connect | Timeout,
+            kind: Dns | Refused | Unreachable | Tls | ConnectTimeout | Connect | Timeout | NoAnswer::Caused(_),
         } => Some(Reaction::Silence),
         TargetAnswer::None {
             kind: Reset | BadAnswer | BadUrl | Other | NotAllowed,
@@ -64,6 +64,7 @@ fn class(answer: &TargetAnswer) -> AnswerClass {
             | NoAnswer::Refused
             | NoAnswer::Unreachable
             | NoAnswer::Tls
+            | NoAnswer::Caused(_)
             | NoAnswer::ConnectTimeout
             | NoAnswer::Connect => AnswerClass::Connect,
             NoAnswer::Timeout => AnswerClass::Timeout,

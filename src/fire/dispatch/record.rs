@@ -149,6 +149,7 @@ impl Dispatcher {
             due = rfc3339_ms(settle.of.fire.due_ms),
             target = target.as_deref().unwrap_or_default(),
             reason = %settle.reason.name(),
+            cause = settle.reason.cause(),
             attempts = settle.attempt,
             left_out,
             "a fire has failed; left_out is the number of omitted lines for this target"
