@@ -1,5 +1,7 @@
 //! Reads and writes instants and durations of the API: RFC 3339, the HTTP date of `Retry-After`, and durations such as `90s`.
 
+use std::time::UNIX_EPOCH;
+
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
 use jiff::fmt::rfc2822;
@@ -100,8 +102,13 @@ pub fn duration(ms: u64) -> String {
     if text.is_empty() { "0s".to_owned() } else { text }
 }
 
-/// Reads an HTTP date such as `Sun, 06 Nov 1994 08:49:37 GMT`, in milliseconds. `None` for any other text.
+/// Reads an HTTP date in any of its three forms (RFC 9110, 5.6.7), such as `Sun, 06 Nov 1994 08:49:37 GMT`, in milliseconds. `None` for
+/// any other text.
 pub fn http_date_ms(text: &str) -> Option<u64> {
+    if let Ok(instant) = httpdate::parse_http_date(text) {
+        return u64::try_from(instant.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok();
+    }
+    // The RFC encourages recipients to take the looser dates of mail too. Java writes the day with one digit.
     let instant =
         rfc2822::DateTimeParser::new().parse_timestamp(text.strip_suffix("GMT").map(|t| format!("{t}+0000"))?);
     u64::try_from(instant.ok()?.as_millisecond()).ok()
@@ -154,7 +161,15 @@ mod tests {
 
     #[test]
     fn http_dates_are_read_and_others_refused() {
-        assert_eq!(http_date_ms("Sun, 06 Nov 1994 08:49:37 GMT"), Some(784_111_777_000));
+        for text in [
+            "Sun, 06 Nov 1994 08:49:37 GMT",
+            "Sunday, 06-Nov-94 08:49:37 GMT",
+            "Sun Nov  6 08:49:37 1994",
+            "Sun, 6 Nov 1994 08:49:37 GMT",
+        ] {
+            assert_eq!(http_date_ms(text), Some(784_111_777_000), "{text}");
+        }
+        assert_eq!(http_date_ms("Sunday, 01-Mar-26 00:00:00 GMT"), Some(1_772_323_200_000));
         assert_eq!(http_date_ms("Thu, 01 Jan 1970 00:00:00 GMT"), Some(0));
         for text in [
             "",

@@ -18,9 +18,6 @@ pub const DELAY_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1_000;
 /// Longest time that a fire can be retried, in milliseconds: 30 days.
 pub const AGE_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;
 
-const TOO_MANY_REQUESTS: u16 = 429;
-const SERVICE_UNAVAILABLE: u16 = 503;
-
 /// The result of one attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetAnswer {
@@ -151,12 +148,8 @@ impl RetryPolicy {
             TargetAnswer::Status {
                 wish: Wish::EndFire, ..
             } => return AttemptResult::Failed,
-            TargetAnswer::Status {
-                code: TOO_MANY_REQUESTS | SERVICE_UNAVAILABLE,
-                retry_after_ms,
-                ..
-            } => retry_after_ms.unwrap_or(0).min(RETRY_AFTER_MS_MAX),
-            TargetAnswer::Status { .. } | TargetAnswer::None { .. } => 0,
+            TargetAnswer::Status { retry_after_ms, .. } => retry_after_ms.unwrap_or(0).min(RETRY_AFTER_MS_MAX),
+            TargetAnswer::None { .. } => 0,
         };
         let delay_ms = self.delay_ms(tried.attempt, random).max(asked_ms);
         let at_ms = now_ms.saturating_add(delay_ms);
@@ -277,11 +270,11 @@ mod tests {
             AttemptResult::Retry { at_ms: NOW + 4_000 },
             "never sooner than the policy"
         );
-        assert_eq!(
-            decide(busy(500, 60_000)),
-            AttemptResult::Retry { at_ms: NOW + 4_000 },
-            "only where it has a meaning"
-        );
+        for code in [301, 401, 413, 500, 502] {
+            let at_ms = NOW + 60_000;
+            assert_eq!(decide(busy(code, 60_000)), AttemptResult::Retry { at_ms }, "{code}");
+        }
+        assert_eq!(decide(busy(202, 60_000)), AttemptResult::Delivered);
         assert_eq!(
             policy.decide(tried(6), &busy(429, 1), NOW, 0),
             AttemptResult::Failed,
