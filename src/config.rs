@@ -23,7 +23,7 @@ use crate::id::GroupCount;
 use crate::limits::{CLOCK_HOLD_SECS_DEFAULT, FAILED_MS_MAX, GROUPS_DEFAULT, REPLICAS_DEFAULT};
 use crate::networks::Networks;
 use crate::open_files::Shares;
-use crate::target_rules::Targets;
+use crate::target_rules::{ProxyUrl, Targets};
 use check::Number;
 use macros::settings;
 
@@ -146,6 +146,13 @@ settings! {
         deny_targets: Targets = Targets::default(), "TARGET[,TARGET]";
         /// File with headers and client certificates for certain targets, in TOML; it is read again when it changes
         credentials_file: PathBuf = PathBuf::new(), "FILE";
+        /// Certificates in PEM that callbacks trust besides those of this machine, such as a company's CA
+        ca_file: PathBuf = PathBuf::new(), "FILE";
+        /// HTTP proxy through which callbacks go, by CONNECT: `http://host:port`, with `user:password@` before the host if it needs them
+        #[arg(hide_env_values = true)]
+        proxy: ProxyUrl = ProxyUrl::default(), "URL";
+        /// Targets that are called without `fire.proxy`: networks, host names and ports
+        proxy_exceptions: Targets = Targets::default(), "TARGET[,TARGET]";
         /// How far ahead of now dues are held in memory
         window_ms: u64 = 60_000, "MS", in 1_000..=DAY_MS;
         /// How many dues are held in memory at most, whatever `fire.window_ms` says

@@ -4,13 +4,18 @@
 //! the connection.
 
 use std::fmt;
-use std::io::ErrorKind;
-use std::net::{IpAddr, UdpSocket};
+use std::net::IpAddr;
 use std::str::FromStr;
 
 use ipnet::IpNet;
 
+use self::own::is_own;
 use crate::core::address::{AddressKind, carried_in};
+
+mod own;
+mod proxy;
+
+pub use self::proxy::{NotAProxy, ProxyServer, ProxyUrl, basic, without_passwords};
 
 /// The rules of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,14 +66,12 @@ impl TargetRules {
     }
 }
 
-/// Whether this machine has the address: only then can a socket be bound to it. If that cannot be found out, for lack of open files for
-/// example, the address counts as its own.
-fn is_own(address: IpAddr) -> bool {
-    let bound = UdpSocket::bind((address, 0));
-    !bound.is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
-}
-
 impl Targets {
+    /// Whether the list has the name, the address or the port of a target.
+    pub fn includes(&self, host: &str, address: IpAddr, port: u16) -> bool {
+        self.contains(host, address) || self.0.contains(&Pattern::Port(port))
+    }
+
     fn contains(&self, host: &str, address: IpAddr) -> bool {
         let address = address.to_canonical();
         let host = host.strip_suffix('.').unwrap_or(host);

@@ -11,6 +11,7 @@ use tracing_subscriber::filter::LevelFilter;
 
 use crate::config::Config;
 use crate::limits::{REPLICAS_MAX, ZONE_BYTES_MAX};
+use crate::target_rules::NotAProxy;
 
 /// Why a value is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -51,6 +52,8 @@ pub enum InvalidSetting {
     /// The zone is too long, or has characters that a table cannot show.
     #[error("zone = {zone:?}: must have at most {ZONE_BYTES_MAX} letters, digits, and . _ -")]
     Zone { zone: String },
+    #[error("fire.proxy: {0}")]
+    Proxy(NotAProxy),
     /// The filter is invalid.
     #[error("log.filter = {filter:?}: {why}")]
     Filter { filter: String, why: String },
@@ -87,6 +90,7 @@ impl InvalidSetting {
             Self::PeerAdvertise { .. } => "peer_advertise",
             Self::Join => "join",
             Self::Zone { .. } => "zone",
+            Self::Proxy(_) => "fire.proxy",
             Self::Filter { .. } => "log.filter",
         }
     }
@@ -110,6 +114,7 @@ impl Config {
             return Err(InvalidSetting::Data);
         }
         self.validate_cluster()?;
+        self.fire.proxy.server().map_err(InvalidSetting::Proxy)?;
         let mut numbers = self.numbers();
         // A setting that is the bound of another one is checked first.
         numbers.sort_by_key(|number| number.bounded_by.is_some());

@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer};
 
 use crate::config::macros::as_text;
 use crate::networks::Networks;
-use crate::target_rules::Targets;
+use crate::target_rules::{ProxyUrl, Targets};
 
 /// Why a text is not an address to listen on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -78,6 +78,7 @@ impl fmt::Display for HostNames {
 
 as_text!(HostNames);
 as_text!(Networks);
+as_text!(ProxyUrl);
 as_text!(Targets);
 
 #[cfg(test)]

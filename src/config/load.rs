@@ -15,6 +15,7 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use crate::config::values::values;
 use crate::config::{Config, InvalidSetting};
 use crate::limits::CONFIG_BYTES_MAX;
+use crate::target_rules::without_passwords;
 
 const FILE_ID: &str = "config";
 const FILE_ENV: &str = "XCRON_CONFIG";
@@ -55,7 +56,7 @@ pub enum LoadError {
     #[error("{} is larger than {CONFIG_BYTES_MAX} bytes: not a configuration", path.display())]
     TooLarge { path: PathBuf },
     /// The file is not valid TOML, or it has an unknown key or a value of the wrong type.
-    #[error("{}: {error}", path.display())]
+    #[error("{}: {}", path.display(), without_passwords(&error.to_string()))]
     Parse {
         path: PathBuf,
         /// Its text shows the line with a caret.

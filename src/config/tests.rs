@@ -265,6 +265,27 @@ fn what_show_prints_can_be_read_back() {
 }
 
 #[test]
+fn the_credentials_of_a_proxy_are_never_shown() {
+    let loaded = load_file("", &["--fire-proxy", "http://ann:s3cret@proxy:3128"]).expect("a proxy");
+    let shown = show(&loaded);
+    assert!(shown.contains("proxy = \"http://***@proxy:3128\""), "{shown}");
+    let wrong_flag = load_file("", &["--fire-proxy", "socks5://ann:s3cret@proxy"]);
+    for text in [
+        format!("{loaded:?}"),
+        wrong_flag.expect_err("no HTTP proxy").to_string(),
+        refusal("[fire]\nproxy = 'ann:s3cret@proxy:3128'"),
+        refusal("[fire]\nproxy = http://ann:s3cret@proxy:3128"),
+        refusal("[fire]\nproxi = 'http://ann:s3cret@proxy:3128'"),
+    ] {
+        assert!(text.contains("prox") && !text.contains("s3cret"), "{text}");
+    }
+    assert!(
+        refusal(&shown).contains("*** stands for"),
+        "it must not be taken for a user"
+    );
+}
+
+#[test]
 fn a_file_that_cannot_be_used_is_named() {
     let error = flags(&["--config", "/nonexistent/xcron.toml"])
         .load()

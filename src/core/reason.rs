@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Why there was no HTTP response. All variants before [`NoAnswer::Timeout`], and [`NoAnswer::NotAllowed`], happen before the first byte
 /// of the request is sent. Stored: append-only.
@@ -34,6 +34,78 @@ pub enum NoAnswer {
     Other,
     /// The settings of the node do not allow callbacks to this address.
     NotAllowed,
+    /// [`NoAnswer::Tls`] or [`NoAnswer::Connect`], with what was wrong. [`Reason`] says how it is stored.
+    #[serde(skip)]
+    Caused(Cause),
+}
+
+/// What was wrong with TLS, the proxy or the OAuth token. The numbers are stored: append-only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// No trusted authority has signed the target's certificate.
+    CertificateUntrusted = 1_000,
+    CertificateExpired = 1_001,
+    CertificateNotYetValid = 1_002,
+    /// The certificate is for other names.
+    CertificateName = 1_003,
+    /// Any other fault of the certificate.
+    CertificateInvalid = 1_004,
+    /// The target demands a client certificate, or refuses the one that it got.
+    ClientCertificate = 1_005,
+    /// The target speaks something else, such as plain HTTP.
+    NotTls = 1_006,
+    /// The target has ended the handshake, or has no version or cipher in common with this node.
+    Handshake = 1_007,
+    ProxyUnreachable = 1_008,
+    /// The proxy demands credentials, or refuses those that it got.
+    ProxyCredentials = 1_009,
+    /// The proxy does not allow the target.
+    ProxyDenied = 1_010,
+    /// The proxy has made no tunnel: mostly it cannot reach the target.
+    ProxyFailed = 1_011,
+    /// The token endpoint has refused the client or its request.
+    TokenRefused = 1_012,
+    /// The token endpoint was not reached, or its answer has no token that can be used.
+    TokenFailed = 1_013,
+}
+
+impl Cause {
+    /// Each cause with its name in the API and the log, and the failure that it explains. In the order of their numbers.
+    const ALL: [(Self, &'static str, NoAnswer); 14] = [
+        (Self::CertificateUntrusted, "certificate_untrusted", NoAnswer::Tls),
+        (Self::CertificateExpired, "certificate_expired", NoAnswer::Tls),
+        (Self::CertificateNotYetValid, "certificate_not_yet_valid", NoAnswer::Tls),
+        (Self::CertificateName, "certificate_name", NoAnswer::Tls),
+        (Self::CertificateInvalid, "certificate_invalid", NoAnswer::Tls),
+        (Self::ClientCertificate, "client_certificate", NoAnswer::Tls),
+        (Self::NotTls, "not_tls", NoAnswer::Tls),
+        (Self::Handshake, "handshake", NoAnswer::Tls),
+        (Self::ProxyUnreachable, "proxy_unreachable", NoAnswer::Connect),
+        (Self::ProxyCredentials, "proxy_credentials", NoAnswer::Connect),
+        (Self::ProxyDenied, "proxy_denied", NoAnswer::Connect),
+        (Self::ProxyFailed, "proxy_failed", NoAnswer::Connect),
+        (Self::TokenRefused, "token_refused", NoAnswer::Connect),
+        (Self::TokenFailed, "token_failed", NoAnswer::Connect),
+    ];
+
+    /// The name in the API and the log.
+    pub fn name(self) -> &'static str {
+        self.row().1
+    }
+
+    /// The failure that this cause explains.
+    pub fn of(self) -> NoAnswer {
+        self.row().2
+    }
+
+    fn row(self) -> (Self, &'static str, NoAnswer) {
+        Self::ALL[self as usize - Self::CertificateUntrusted as usize]
+    }
+
+    fn with_number(number: u16) -> Option<Self> {
+        let index = number.checked_sub(Self::CertificateUntrusted as u16)?;
+        Some(Self::ALL.get(usize::from(index))?.0)
+    }
 }
 
 impl NoAnswer {
@@ -51,12 +123,18 @@ impl NoAnswer {
             Self::BadAnswer => "bad_answer",
             Self::Other => "other",
             Self::NotAllowed => "not_allowed",
+            Self::Caused(cause) => cause.of().name(),
         }
     }
 }
 
 /// Why a fire got its outcome or a retry. Stored: append-only.
+///
+/// A [`Cause`] is stored as a status above 999, which HTTP does not have. Release 0.1.0 cannot read a new variant, and one expired
+/// certificate must not close the way back to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+// The derived code becomes functions of the type, which the traits below call.
+#[serde(remote = "Self")]
 pub enum Reason {
     /// The target answered with this status.
     Http(u16),
@@ -83,7 +161,41 @@ pub enum Reason {
     Asked,
 }
 
+impl Serialize for Reason {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let stored = match *self {
+            Self::None(NoAnswer::Caused(cause)) => Self::Http(cause as u16),
+            other => other,
+        };
+        Self::serialize(&stored, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Reason {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let stored = Self::deserialize(deserializer)?;
+        let Self::Http(number) = stored else { return Ok(stored) };
+        Ok(Cause::with_number(number).map_or(stored, |cause| Self::None(NoAnswer::Caused(cause))))
+    }
+}
+
 impl Reason {
+    /// The name of its [`Cause`], if it has one.
+    pub fn cause(self) -> Option<&'static str> {
+        match self {
+            Self::None(NoAnswer::Caused(cause)) => Some(cause.name()),
+            _ => None,
+        }
+    }
+
+    /// The name for people, such as `tls (certificate_expired)`.
+    pub fn with_cause(self) -> Cow<'static, str> {
+        match self.cause() {
+            Some(cause) => format!("{} ({cause})", self.name()).into(),
+            None => self.name(),
+        }
+    }
+
     /// The name in the API and the log.
     pub fn name(self) -> Cow<'static, str> {
         match self {
@@ -144,5 +256,29 @@ mod tests {
         assert_eq!(Reason::None(NoAnswer::ConnectTimeout).name(), "connect_timeout");
         let labels: BTreeSet<_> = (0..=u16::MAX).map(|status| Reason::Http(status).label()).collect();
         assert_eq!(labels.len(), 14);
+    }
+
+    #[test]
+    fn a_cause_does_not_change_the_name_of_its_reason() {
+        let expired = Reason::None(NoAnswer::Caused(Cause::CertificateExpired));
+        assert_eq!((&*expired.name(), expired.label()), ("tls", "tls"));
+        assert_eq!(expired.with_cause(), "tls (certificate_expired)");
+        assert_eq!(Reason::Http(500).with_cause(), "http_500");
+    }
+
+    #[test]
+    fn causes_are_stored_in_bytes_that_the_first_release_reads() {
+        for (low, (cause, name, _)) in (0xe8..).zip(Cause::ALL) {
+            let reason = Reason::None(NoAnswer::Caused(cause));
+            let bytes = postcard::to_stdvec(&reason).expect("it encodes");
+            // The variant `Http`, and a number from 1,000.
+            assert_eq!(bytes, [0, low, 7], "{name}");
+            assert_eq!(postcard::from_bytes(&bytes), Ok(reason));
+            assert_eq!(cause.name(), name);
+        }
+        for status in [200, 999, 2_000] {
+            let bytes = postcard::to_stdvec(&Reason::Http(status)).expect("it encodes");
+            assert_eq!(postcard::from_bytes(&bytes), Ok(Reason::Http(status)));
+        }
     }
 }

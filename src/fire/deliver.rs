@@ -7,23 +7,27 @@
 use std::fmt::Debug;
 use std::future::Future;
 use std::path::PathBuf;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use reqwest::header::{CONNECTION, HeaderValue};
-use reqwest::{Body, Method, Request};
+use reqwest::header::AUTHORIZATION;
+use reqwest::{Body, Method, Request, StatusCode};
 use serde::{Deserialize, Serialize};
+use tokio::time::{Sleep, sleep};
 
-use self::answer::{failure, is_address_in_doubt, read_and_drop, summary};
+use self::answer::{read_and_drop, summary};
 use self::clients::Clients;
 use self::credentials::Credentials;
+use self::failure::Failure;
 use self::headers::callback_headers;
 use self::last_look::{CheckedBody, LastCheck};
+use self::names::{Lookup, SystemLookup};
+use self::report::Reports;
 use crate::clock::Clock;
 use crate::core::origin::url_of;
-use crate::core::reason::NoAnswer;
+use crate::core::reason::{Cause, NoAnswer};
 use crate::core::retry::TargetAnswer;
 use crate::core::target::is_callable;
 use crate::core::task::{self, Trigger};
@@ -31,15 +35,21 @@ use crate::entropy::Entropy;
 use crate::id::{FireId, TaskId};
 use crate::limits::{ATTEMPT_TIMEOUT_MS_MAX, IDLE_PER_TARGET_MAX};
 use crate::secret::ClusterSecret;
-use crate::target_rules::TargetRules;
+use crate::target_rules::{NotAProxy, ProxyServer, TargetRules, Targets};
 
 mod answer;
 mod clients;
+mod connector;
 mod credentials;
+mod failure;
 mod headers;
 mod kept;
 mod last_look;
 mod names;
+mod race;
+mod report;
+mod tls;
+mod tunnel;
 
 pub use self::credentials::BadCredentials;
 pub use self::names::PeerNames;
@@ -166,6 +176,12 @@ pub struct DeliverOptions {
     /// Headers and client certificates for certain targets: `credentials.rs` has its form.
     #[serde(skip)]
     pub credentials_file: Option<PathBuf>,
+    /// The proxy through which requests go.
+    #[serde(skip)]
+    pub proxy: Option<ProxyServer>,
+    /// Targets that are called without it.
+    #[serde(skip)]
+    pub proxy_exceptions: Targets,
 }
 
 impl Default for DeliverOptions {
@@ -182,6 +198,8 @@ impl Default for DeliverOptions {
             },
             extra_roots_pem: None,
             credentials_file: None,
+            proxy: None,
+            proxy_exceptions: Targets::default(),
         }
     }
 }
@@ -195,8 +213,12 @@ pub enum DeliverBuildError {
     #[error("idle_per_target is {0}: set 0 to {IDLE_PER_TARGET_MAX}")]
     Idle(usize),
     /// `extra_roots_pem` contains no certificate, or one that cannot be read.
-    #[error("the extra root certificates cannot be used: give certificates in PEM")]
+    #[error("the extra root certificates cannot be used: give certificates in PEM as `ca_file`")]
     ExtraRoots(#[source] Option<Box<dyn std::error::Error + Send + Sync>>),
+    #[error("fire.ca_file: {} cannot be read: {error}", path.display())]
+    CaFile { path: PathBuf, error: std::io::Error },
+    #[error("fire.proxy: {0}")]
+    Proxy(#[from] NotAProxy),
     #[error(transparent)]
     Credentials(#[from] BadCredentials),
     /// The TLS library refused its own defaults, or a client certificate.
@@ -224,11 +246,15 @@ impl DeliverOptions {
 
 /// Sends attempts over HTTP/1.1, with TLS for https URLs. A node has one; it holds all idle connections.
 #[derive(Clone, Debug)]
-pub struct HttpDeliver {
-    clients: Arc<Clients>,
-    credentials: Arc<Credentials>,
+pub struct HttpDeliver(Arc<Sender>);
+
+#[derive(Debug)]
+struct Sender {
+    clients: Clients,
+    credentials: Credentials,
     /// Signs the requests.
-    secret: Arc<ClusterSecret>,
+    secret: ClusterSecret,
+    reports: Reports,
 }
 
 impl HttpDeliver {
@@ -242,133 +268,150 @@ impl HttpDeliver {
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
     ) -> Result<Self, DeliverBuildError> {
+        let lookup = Arc::new(SystemLookup::new(clock.clone()));
+        Self::with_lookup(options, lookup, secret, clock, entropy)
+    }
+
+    fn with_lookup(
+        options: &DeliverOptions,
+        lookup: Arc<dyn Lookup>,
+        secret: ClusterSecret,
+        clock: Arc<dyn Clock>,
+        entropy: Arc<dyn Entropy>,
+    ) -> Result<Self, DeliverBuildError> {
         options.validate()?;
-        let clients = Arc::new(Clients::new(options, clock, entropy)?);
-        let deliver = Self {
-            clients,
-            credentials: Arc::new(Credentials::new(options.credentials_file.clone())),
-            secret: Arc::new(secret),
-        };
+        let deliver = Self(Arc::new(Sender {
+            clients: Clients::new(options, lookup, clock.clone(), entropy)?,
+            credentials: Credentials::new(options.credentials_file.clone()),
+            secret,
+            reports: Reports::new(clock),
+        }));
         deliver.renew_credentials()?;
         Ok(deliver)
     }
 
+    /// Sets, once, who knows the oldest release in the cluster. Results have a [`Cause`] only while all nodes know causes.
+    pub fn ask_release(&self, release: impl Fn() -> u16 + Send + Sync + 'static) {
+        self.0.reports.release.get_or_init(|| Box::new(release));
+    }
+
     /// Reads the file of credentials again, if there is one. This blocks.
     pub fn renew_credentials(&self) -> Result<(), BadCredentials> {
-        self.credentials.renew(&self.clients)
+        self.0.credentials.renew(&self.0.clients)
     }
 
     /// Resolves the host names of other nodes.
     pub fn peer_names(&self) -> PeerNames {
-        self.clients.peer_names()
+        self.0.clients.peer_names()
     }
 }
 
 impl Deliver for HttpDeliver {
     fn is_ready(&self, url: &Arc<str>) -> Ready {
-        let (clients, url) = (Arc::clone(&self.clients), Arc::clone(url));
-        Box::pin(async move { clients.is_ready(&url).await })
+        let (sender, url) = (Arc::clone(&self.0), Arc::clone(url));
+        Box::pin(async move { sender.clients.is_ready(&url).await })
     }
 
     fn deliver(&self, attempt: Attempt, may_send: MaySend) -> Delivering {
-        Box::pin(send(self.clone(), attempt, may_send))
+        Box::pin(Arc::clone(&self.0).attempt(attempt, may_send))
     }
 }
 
-async fn send(deliver: HttpDeliver, attempt: Attempt, may_send: MaySend) -> Delivered {
-    let HttpDeliver {
-        clients,
-        credentials,
-        secret,
-    } = deliver;
-    let now_ms = attempt.now_ms;
-    let fire_id = attempt.fire_id;
-    let url = Arc::clone(&attempt.url);
-    let look = LastCheck::new(may_send);
-    // The HTTP client never asks an empty body for data, so the last check happens here.
-    if attempt.body.is_empty() && !look.ask() {
-        return Delivered::Withdrawn;
-    }
-    let needs_own_connection = attempt.needs_own_connection;
-    let task_id = attempt.task_id.clone();
-    let Some(mut request) = request(attempt, &secret, look.clone()) else {
-        return Delivered::Ended {
-            answer: TargetAnswer::None { kind: NoAnswer::BadUrl },
-            is_sent: false,
-        };
-    };
-    if !clients.permits(request.url()) {
-        return Delivered::Ended {
-            answer: TargetAnswer::None {
-                kind: NoAnswer::NotAllowed,
-            },
-            is_sent: false,
-        };
-    }
-    let credential = credentials.find(request.url(), task_id.namespace());
-    let clients = credential.map_or(clients.clone(), |found| found.apply(request.headers_mut(), &clients));
-    // Held until the connection is idle again.
-    let slot = (!needs_own_connection).then(|| clients.slot(request.url())).flatten();
-    let client = if slot.is_some() {
-        clients.kept()
-    } else {
-        let close = HeaderValue::from_static("close");
-        request.headers_mut().insert(CONNECTION, close);
-        clients.fresh()
-    };
-    match client.execute(request).await {
-        Ok(response) => {
-            let answer = summary(&response, now_ms);
-            // The status decides, whatever happens to the body.
-            read_and_drop(response).await;
-            Delivered::Ended { answer, is_sent: true }
-        }
-        Err(_) if look.is_refused() => Delivered::Withdrawn,
-        Err(error) => {
-            let failed = failure(&error, look.is_sent());
-            if is_address_in_doubt(&failed) {
-                clients.look_up_again_soon(&url);
+impl Sender {
+    async fn attempt(self: Arc<Self>, attempt: Attempt, may_send: MaySend) -> Delivered {
+        let time = pin!(sleep(match attempt.timeout_ms {
+            0 => self.clients.attempt_time(),
+            own => Duration::from_millis(own),
+        }));
+        let look = LastCheck::new(may_send);
+        match self.send(&attempt, &look, time).await {
+            Ok(answer) => Delivered::Ended { answer, is_sent: true },
+            Err(_) if look.is_refused() => Delivered::Withdrawn,
+            Err(failure) => {
+                let is_sent = look.close();
+                if !is_sent && failure.doubts_the_address() {
+                    self.clients.look_up_again_soon(&attempt.url);
+                }
+                let (fire_id, failed, error) = (attempt.fire_id, failure.fault, failure.text.as_str());
+                tracing::debug!(%fire_id, ?failed, error, "an attempt got no response");
+                self.reports.failed(&attempt.url, &failure, is_sent)
             }
-            tracing::debug!(%fire_id, ?failed, error = %chain(&error.without_url()), "an attempt got no response");
-            failed
         }
+    }
+
+    /// Sends the request with the credentials of its target. Everything ends with `time`.
+    async fn send(
+        &self,
+        attempt: &Attempt,
+        look: &LastCheck,
+        mut time: Pin<&mut Sleep>,
+    ) -> Result<TargetAnswer, Failure> {
+        let request = request(attempt, &self.secret, look.clone());
+        let mut request = request.ok_or_else(|| Failure::new(NoAnswer::BadUrl, "the URL cannot be called"))?;
+        if !self.clients.permits(request.url()) {
+            return Err(Failure::new(NoAnswer::NotAllowed, "its address or port is not allowed"));
+        }
+        let credential = self.credentials.find(request.url(), attempt.task_id.namespace());
+        let (mut clients, mut bearer) = (&self.clients, None);
+        if let Some(credential) = &credential {
+            credential.apply(request.headers_mut());
+            clients = credential.clients.as_ref().unwrap_or(clients);
+            if let Some(tokens) = &credential.tokens
+                && !request.headers().contains_key(AUTHORIZATION)
+            {
+                let late = || Failure::caused(Cause::TokenFailed, "no token within the time of the attempt");
+                let token = within(time.as_mut(), tokens.token()).await.ok_or_else(late)??;
+                request.headers_mut().insert(AUTHORIZATION, token.header.clone());
+                bearer = Some((tokens, token));
+            }
+        }
+        // The slot is held until the connection is idle again.
+        let (response, _slot) =
+            match within(time.as_mut(), clients.execute(request, !attempt.needs_own_connection)).await {
+                Some(sent) => sent.map_err(|error| Failure::of(&*error, look.close()))?,
+                None if look.close() => return Err(Failure::new(NoAnswer::Timeout, "no response in time")),
+                None => return Err(Failure::new(NoAnswer::ConnectTimeout, "no connection in time")),
+            };
+        // The request is not sent again here: the target may have acted on it. The next attempt has a new token.
+        if let Some((tokens, token)) = bearer.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
+            tokens.forget(&token);
+        }
+        let answer = summary(&response, attempt.now_ms);
+        // The status decides, whatever happens to the body.
+        within(time, read_and_drop(response)).await;
+        Ok(answer)
+    }
+}
+
+/// The result of `work`, unless `time` is over first.
+async fn within<T>(time: Pin<&mut Sleep>, work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        done = work => Some(done),
+        () = time => None,
     }
 }
 
 /// `None` if the URL cannot be called.
-fn request(attempt: Attempt, secret: &ClusterSecret, look: LastCheck) -> Option<Request> {
+fn request(attempt: &Attempt, secret: &ClusterSecret, look: LastCheck) -> Option<Request> {
     let url = url_of(&attempt.url).ok()?;
     if !is_callable(&url) {
         return None;
     }
     let method = Method::from_bytes(attempt.method.name().as_bytes()).ok()?;
     let mut request = Request::new(method, url);
-    let own_timeout = (attempt.timeout_ms != 0).then(|| Duration::from_millis(attempt.timeout_ms));
-    *request.timeout_mut() = own_timeout;
-    *request.headers_mut() = callback_headers(&attempt, secret);
-    // Without a body, the request has no `content-length` either.
-    if attempt.method.has_body() || !attempt.body.is_empty() {
-        *request.body_mut() = Some(Body::wrap(CheckedBody::new(attempt.body, look)));
-    }
+    *request.headers_mut() = callback_headers(attempt, secret);
+    let bytes = (attempt.method.has_body() || !attempt.body.is_empty()).then(|| attempt.body.clone());
+    *request.body_mut() = Some(Body::wrap(CheckedBody::new(bytes, look)));
     Some(request)
-}
-
-/// An error with all its causes. The outermost error is only "error sending request".
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text.push_str(": ");
-        text.push_str(&error.to_string());
-        cause = error.source();
-    }
-    text
 }
 
 #[cfg(test)]
 mod connection_tests;
 #[cfg(test)]
 mod hostile_target;
+#[cfg(test)]
+mod proxy_tests;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

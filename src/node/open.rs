@@ -13,8 +13,9 @@ use tokio::task::JoinSet;
 
 use crate::blocking::Threads;
 use crate::clock::Clock;
+use crate::cluster::Nodes;
 use crate::config::Config;
-use crate::fire::deliver::{DeliverOptions, HttpDeliver, PeerNames};
+use crate::fire::deliver::{DeliverBuildError, DeliverOptions, HttpDeliver, PeerNames};
 use crate::format1;
 use crate::identity::{DataDirectory, IdentityError};
 use crate::limits::{ACCEPT_BACKLOG, IDLE_PER_TARGET_MAX};
@@ -30,6 +31,7 @@ use crate::node::secret;
 use crate::node::trusted_time::{TRUSTED_TIME_FILE, TrustedTimeFile};
 use crate::node::world::{Basics, LogWorld, World};
 use crate::raft;
+use crate::router::LeaderHints;
 use crate::secret::ClusterSecret;
 use crate::space::{DISK_BYTES_MIN, Disk, DiskOf};
 use crate::store::fjall_kv::FjallKv;
@@ -76,7 +78,7 @@ impl World<TcpListener> {
         let known_secret = secret.clone();
         let sinks = audit_files(&config.data).map_err(NodeError::Audit)?;
         audit.write_to(sinks, config.audit_writes);
-        let options = deliver_options(config);
+        let options = deliver_options(config)?;
         let deliver = HttpDeliver::new(&options, secret.clone(), clock.clone(), entropy.clone())?;
         let peer_access = listener.map(|listener| PeerAccess {
             listener,
@@ -95,6 +97,8 @@ impl World<TcpListener> {
             metrics: metrics.membership.clone(),
         })
         .await?;
+        let nodes = Nodes(view.clone());
+        deliver.ask_release(move || nodes.release());
         let gossip = peers.as_ref().map(|peers| peers.membership.clone());
         let failures = &metrics.node.reload_failures;
         let loops = read_again((secret_path, known_secret), gossip, deliver.clone(), failures);
@@ -182,8 +186,10 @@ impl membership::Names for PeerNames {
     }
 }
 
-fn deliver_options(config: &Config) -> DeliverOptions {
-    DeliverOptions {
+fn deliver_options(config: &Config) -> Result<DeliverOptions, DeliverBuildError> {
+    let named = |file: &PathBuf| Some(file.clone()).filter(|file| file != Path::new(""));
+    let read = |path: PathBuf| std::fs::read(&path).map_err(|error| DeliverBuildError::CaFile { path, error });
+    Ok(DeliverOptions {
         timeout_ms: config.fire.timeout_ms,
         connect_timeout_ms: config.fire.connect_timeout_ms,
         idle_per_target: (config.fire.in_flight_per_target_max as usize).min(IDLE_PER_TARGET_MAX),
@@ -194,11 +200,11 @@ fn deliver_options(config: &Config) -> DeliverOptions {
             allow: config.fire.allow_targets.clone(),
             deny: config.fire.deny_targets.clone(),
         },
-        extra_roots_pem: None,
-        credentials_file: Some(&config.fire.credentials_file)
-            .filter(|file| **file != Path::new(""))
-            .cloned(),
-    }
+        extra_roots_pem: named(&config.fire.ca_file).map(read).transpose()?,
+        credentials_file: named(&config.fire.credentials_file),
+        proxy: config.fire.proxy.server()?,
+        proxy_exceptions: config.fire.proxy_exceptions.clone(),
+    })
 }
 
 /// Notes a fault in the data directory if its text recommends `--rejoin`. From then on `--rejoin` is accepted. Also logs how to save

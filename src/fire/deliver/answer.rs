@@ -1,18 +1,10 @@
-//! Translates the client's result for `core::retry`: the status and the headers by which a target controls its task, or the reason
-//! why there is no status. Also recognizes attempts that this node could not make.
-
-use std::error::Error;
-use std::io;
+//! Translates a response for `core::retry`: the status, and the headers by which a target controls its task.
 
 use reqwest::Response;
 use reqwest::header::{HeaderMap, RETRY_AFTER};
-use rustix::io::Errno;
 
 use crate::core::instant::http_date_ms;
-use crate::core::reason::NoAnswer;
 use crate::core::retry::{TargetAnswer, Wish};
-use crate::fire::deliver::names::{LookupError, NotAllowed};
-use crate::fire::deliver::{Delivered, LocalLimit};
 use crate::limits::ANSWER_BYTES_MAX;
 
 /// The parts of a response that matter for the decision.
@@ -62,120 +54,6 @@ pub(super) async fn read_and_drop(mut response: Response) {
     }
 }
 
-/// The result of an attempt without a status. `is_sent`: a byte of the request may have been sent.
-pub(super) fn failure(error: &reqwest::Error, is_sent: bool) -> Delivered {
-    if !is_sent && let Some(limit) = local_limit(error) {
-        return Delivered::NotTried(limit);
-    }
-    let kind = if is_sent {
-        after_sending(error)
-    } else {
-        before_sending(error)
-    };
-    let answer = TargetAnswer::None { kind };
-    Delivered::Ended { answer, is_sent }
-}
-
-/// Whether the target may have moved: nothing accepted the request at the known address.
-pub(super) fn is_address_in_doubt(delivered: &Delivered) -> bool {
-    match delivered {
-        Delivered::Ended {
-            answer: TargetAnswer::None { kind },
-            is_sent: false,
-        } => !matches!(kind, NoAnswer::Dns | NoAnswer::BadUrl | NoAnswer::NotAllowed),
-        Delivered::NotTried(limit) => *limit == LocalLimit::Route,
-        _ => false,
-    }
-}
-
-/// The resource that this node lacked, if that was the cause.
-fn local_limit(error: &reqwest::Error) -> Option<LocalLimit> {
-    let lookup = causes(error).find_map(|error| error.downcast_ref::<LookupError>());
-    let code = match lookup {
-        Some(LookupError::Local(code)) => *code,
-        _ => io_errors(error).find_map(io::Error::raw_os_error)?,
-    };
-    Some(match Errno::from_raw_os_error(code) {
-        Errno::MFILE | Errno::NFILE => LocalLimit::Files,
-        Errno::NOBUFS | Errno::NOMEM => LocalLimit::Memory,
-        Errno::ADDRNOTAVAIL => LocalLimit::Ports,
-        Errno::NETUNREACH | Errno::NETDOWN => LocalLimit::Route,
-        _ => return None,
-    })
-}
-
-fn before_sending(error: &reqwest::Error) -> NoAnswer {
-    use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, HostUnreachable, UnexpectedEof};
-    if error.is_builder() {
-        // For example a host that is valid in a URL and not in a request.
-        return NoAnswer::BadUrl;
-    }
-    if causes(error).any(<dyn Error + 'static>::is::<NotAllowed>) {
-        return NoAnswer::NotAllowed;
-    }
-    if error.is_dns() {
-        return NoAnswer::Dns;
-    }
-    if error.is_timeout() {
-        return NoAnswer::ConnectTimeout;
-    }
-    if causes(error).any(<dyn Error + 'static>::is::<rustls::Error>) {
-        return NoAnswer::Tls;
-    }
-    match io_errors(error).last().map(io::Error::kind) {
-        Some(ConnectionRefused) => NoAnswer::Refused,
-        Some(HostUnreachable) => NoAnswer::Unreachable,
-        Some(ConnectionReset | ConnectionAborted) => NoAnswer::Reset,
-        // TCP alone never fails like this: the target has closed the connection during the handshake.
-        Some(UnexpectedEof) => NoAnswer::Tls,
-        _ => NoAnswer::Connect,
-    }
-}
-
-fn after_sending(error: &reqwest::Error) -> NoAnswer {
-    if error.is_timeout() {
-        NoAnswer::Timeout
-    } else if is_closed(error) {
-        NoAnswer::Reset
-    } else if hyper_errors(error).any(hyper::Error::is_parse) {
-        NoAnswer::BadAnswer
-    } else {
-        NoAnswer::Other
-    }
-}
-
-/// Whether the target closed the connection, regularly or not.
-fn is_closed(error: &reqwest::Error) -> bool {
-    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
-    let is_over = |error: &hyper::Error| error.is_incomplete_message() || error.is_canceled() || error.is_closed();
-    let is_cut = |error: &io::Error| {
-        matches!(
-            error.kind(),
-            BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
-        )
-    };
-    hyper_errors(error).any(is_over) || io_errors(error).any(is_cut)
-}
-
-/// Every cause of this error. `source` leaves out the error inside an I/O error; this includes it.
-fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
-    std::iter::successors(error.source(), |error: &&(dyn Error + 'static)| {
-        let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-        match inner {
-            Some(inner) => Some(inner as &(dyn Error + 'static)),
-            None => (*error).source(),
-        }
-    })
-}
-
-fn hyper_errors(error: &reqwest::Error) -> impl Iterator<Item = &hyper::Error> {
-    causes(error).filter_map(|error| error.downcast_ref())
-}
-
-fn io_errors(error: &reqwest::Error) -> impl Iterator<Item = &io::Error> {
-    causes(error).filter_map(|error| error.downcast_ref())
-}
-
 #[cfg(test)]
 mod tests {
     use reqwest::header::HeaderValue;
@@ -204,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn retry_after_is_read_in_both_forms() {
+    fn retry_after_is_read_in_all_forms() {
         assert_eq!(retry_after_ms(&HeaderMap::new(), 0), None);
         assert_eq!(asked("0", 9), Some(0));
         assert_eq!(asked("120", 9), Some(120_000));
@@ -213,6 +91,8 @@ mod tests {
         assert_eq!(asked("99999999999999999999999999", 9), Some(u64::MAX));
         assert_eq!(asked("Sun, 06 Nov 1994 08:49:37 GMT", 784_111_770_000), Some(7_000));
         assert_eq!(asked("Sun, 06 Nov 1994 08:49:37 GMT", 784_111_778_000), Some(0));
+        assert_eq!(asked("Sunday, 06-Nov-94 08:49:37 GMT", 784_111_770_000), Some(7_000));
+        assert_eq!(asked("Sun Nov  6 08:49:37 1994", 784_111_770_000), Some(7_000));
         for text in ["", "-1", "+1", "1.5", "soon", "1 s", "Sun, 06 Nov 1994"] {
             assert_eq!(asked(text, 9), None, "{text}");
         }

@@ -1,55 +1,70 @@
-//! The HTTP clients for all attempts: one keeps connections, the other makes a new one for each attempt.
+//! The HTTP clients for all attempts, and the choice among them.
 //!
-//! Owns the settings of the client (timeouts, redirects, proxies, limits of its parser), TLS, and the highest age of a
-//! connection. Used only by `deliver.rs`.
+//! reqwest calls a host that has one address. It cannot race addresses or open a tunnel to one, so several addresses and the proxy are
+//! left to the client of hyper on which reqwest is built, with `connector.rs`. Of each there is one that keeps connections, and one that
+//! makes a new connection for each request (doc/decisions/049-connections.md).
+//!
+//! Owns the settings of the clients (redirects, limits of the parser), and the highest age of a connection.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use hyper_util::client::legacy;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
-use reqwest::{Client, ClientBuilder, redirect, retry};
-use rustls::crypto::{self, CryptoProvider};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
-use rustls_platform_verifier::Verifier;
+use reqwest::header::{ACCEPT, CONNECTION, HeaderValue, USER_AGENT};
+use reqwest::{Body, Client, Request, Response, redirect, retry};
+use rustls::ClientConfig;
 use url::{Host, Position, Url};
 
 use crate::clock::Clock;
 use crate::core::origin::origin_of;
 use crate::entropy::Entropy;
+use crate::fire::deliver::connector::Connector;
+use crate::fire::deliver::failure::{BoxError, chain};
+use crate::fire::deliver::headers::AGENT;
 use crate::fire::deliver::kept::{Slot, Slots};
-use crate::fire::deliver::names::{Names, PeerNames, SystemLookup, TargetNames};
-use crate::fire::deliver::{DeliverBuildError, DeliverOptions, chain};
+use crate::fire::deliver::names::{Lookup, Names, PeerNames, TargetNames};
+use crate::fire::deliver::tls::{Identity, tls};
+use crate::fire::deliver::tunnel::Proxy;
+use crate::fire::deliver::{DeliverBuildError, DeliverOptions};
 use crate::limits::{ANSWER_HEADERS_MAX, KEPT_CONNECTION_IDLE_MS, KEPT_CONNECTION_MS_MAX, KEPT_CONNECTION_MS_MIN};
+use crate::target_rules::TargetRules;
 
-const USER_AGENT: &str = concat!("xcron/", env!("CARGO_PKG_VERSION"));
-
-/// A client certificate with its chain, and its key.
-pub(super) type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
-
-/// Both clients. They have the same settings and share TLS sessions.
+/// Clients with the same settings. They share TLS sessions.
 #[derive(Debug)]
 pub(super) struct Clients {
     /// Tells its connections from those of others to the same target.
     name: String,
+    parts: Parts,
+    /// They never use a connection twice.
+    fresh: Arc<Pair>,
+    kept: Mutex<Kept>,
+}
+
+/// What clients are made of.
+#[derive(Clone, Debug)]
+struct Parts {
     options: DeliverOptions,
-    tls: ClientConfig,
-    names: TargetNames,
+    connector: Connector,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
-    /// It never uses a connection twice.
-    fresh: Client,
-    kept: Mutex<Kept>,
     slots: Arc<Slots>,
 }
 
-/// The client that keeps connections. It is replaced as a whole after a while, and its connections close: idle ones immediately,
+#[derive(Debug)]
+struct Pair {
+    plain: Client,
+    racing: legacy::Client<Connector, Body>,
+}
+
+/// The clients that keep connections. They are replaced as a whole after a while, and their connections close: idle ones immediately,
 /// the others after their attempt.
 #[derive(Debug)]
 struct Kept {
-    client: Client,
+    pair: Arc<Pair>,
     until: Duration,
 }
 
@@ -57,73 +72,127 @@ impl Clients {
     /// Reads the machine's root certificates, which takes some milliseconds.
     pub(super) fn new(
         options: &DeliverOptions,
+        lookup: Arc<dyn Lookup>,
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
     ) -> Result<Self, DeliverBuildError> {
-        let lookup = Arc::new(SystemLookup::new(clock.clone()));
-        let connect_time = Duration::from_millis(options.connect_timeout_ms);
-        let names = TargetNames {
-            names: Names::new(lookup, clock.clone(), options.lookups_max, connect_time),
-            rules: Arc::new(options.targets.clone()),
+        let time = Duration::from_millis(options.connect_timeout_ms);
+        let proxy = options.proxy.clone().map(|server| Proxy {
+            server,
+            exceptions: options.proxy_exceptions.clone(),
+        });
+        let connector = Connector {
+            names: TargetNames {
+                names: Names::new(lookup, clock.clone(), options.lookups_max, time),
+                rules: Arc::new(options.targets.clone()),
+            },
+            proxy: proxy.map(Arc::new),
+            tls: tls([options.extra_roots_pem.as_deref(), None], None)?,
+            time,
         };
-        let slots = Slots::new(clock.clone(), options.idle_total);
-        let name = String::new();
-        Self::build(name, options.clone(), None, names, clock, entropy, slots)
+        let parts = Parts {
+            options: options.clone(),
+            connector,
+            slots: Slots::new(clock.clone(), options.idle_total),
+            clock,
+            entropy,
+        };
+        Self::build(String::new(), parts)
     }
 
     /// Clients for a target that wants a certificate, or has one of its own authority. The rest is shared with these.
     pub(super) fn beside(
         &self,
         name: String,
-        roots_pem: Option<Vec<u8>>,
+        roots_pem: Option<&[u8]>,
         identity: Option<Identity>,
     ) -> Result<Self, DeliverBuildError> {
-        let mut options = self.options.clone();
-        options.extra_roots_pem = roots_pem.or(options.extra_roots_pem);
-        let (names, clock, entropy) = (self.names.clone(), self.clock.clone(), self.entropy.clone());
-        Self::build(name, options, identity, names, clock, entropy, self.slots.clone())
+        let mut parts = self.parts.clone();
+        parts.connector.tls = tls([parts.options.extra_roots_pem.as_deref(), roots_pem], identity)?;
+        Self::build(name, parts)
     }
 
-    fn build(
-        name: String,
-        options: DeliverOptions,
-        identity: Option<Identity>,
-        names: TargetNames,
-        clock: Arc<dyn Clock>,
-        entropy: Arc<dyn Entropy>,
-        slots: Arc<Slots>,
-    ) -> Result<Self, DeliverBuildError> {
-        let tls = tls(options.extra_roots_pem.as_deref(), identity)?;
-        let build = |idle_per_target| builder(&options, &tls, &names, idle_per_target).build();
-        let fresh = build(0).map_err(DeliverBuildError::Client)?;
-        let client = build(options.idle_per_target).map_err(DeliverBuildError::Client)?;
-        let until = end_of_life(clock.as_ref(), entropy.as_ref());
+    /// The same clients for a URL that the operator has chosen, and no task: it may have any address but a forbidden one.
+    pub(super) fn for_the_operator(&self) -> Result<Self, DeliverBuildError> {
+        let mut parts = self.parts.clone();
+        parts.connector.names.rules = Arc::new(TargetRules {
+            allows_private: true,
+            ..TargetRules::default()
+        });
+        Self::build(self.name.clone(), parts)
+    }
+
+    fn build(name: String, parts: Parts) -> Result<Self, DeliverBuildError> {
         Ok(Self {
             name,
-            options,
-            tls,
-            names,
-            clock,
-            entropy,
-            fresh,
-            kept: Mutex::new(Kept { client, until }),
-            slots,
+            fresh: pair(&parts.connector, 0).map_err(DeliverBuildError::Client)?,
+            kept: Mutex::new(Kept::new(&parts).map_err(DeliverBuildError::Client)?),
+            parts,
         })
     }
 
+    /// The monotonic time.
+    pub(super) fn now(&self) -> Duration {
+        self.parts.clock.monotonic()
+    }
+
+    /// The time of an attempt whose task has none of its own.
+    pub(super) fn attempt_time(&self) -> Duration {
+        Duration::from_millis(self.parts.options.timeout_ms)
+    }
+
+    fn names(&self) -> &Names {
+        &self.parts.connector.names.names
+    }
+
+    /// Sends the request. Only connecting has a timeout. `may_keep`: it may use a kept connection, whose slot must be held until the
+    /// response is read.
+    pub(super) async fn execute(
+        &self,
+        mut request: Request,
+        may_keep: bool,
+    ) -> Result<(Response, Option<Slot>), BoxError> {
+        let is_plain = self.is_plain(request.url());
+        let slot = may_keep.then(|| self.slot(request.url(), is_plain)).flatten();
+        let pair = if slot.is_some() {
+            self.kept()
+        } else {
+            let close = HeaderValue::from_static("close");
+            request.headers_mut().insert(CONNECTION, close);
+            self.fresh.clone()
+        };
+        if is_plain {
+            let response = pair.plain.execute(request);
+            return Ok((response.await.map_err(reqwest::Error::without_url)?, slot));
+        }
+        for (name, value) in [(ACCEPT, "*/*"), (USER_AGENT, AGENT)] {
+            let entry = request.headers_mut().entry(name);
+            entry.or_insert(HeaderValue::from_static(value));
+        }
+        let response = pair.racing.request(request.try_into()?);
+        Ok((response.await?.map(Body::wrap).into(), slot))
+    }
+
+    /// Whether there is no proxy, and the host is known to have one address.
+    fn is_plain(&self, url: &Url) -> bool {
+        let has_one = |name| matches!(self.names().addresses(name).now_or_never(), Some(Ok(all)) if all.len() == 1);
+        self.parts.connector.proxy.is_none() && url.domain().is_none_or(has_one)
+    }
+
     /// A slot for a kept connection to this target, unless all slots are taken.
-    pub(super) fn slot(&self, url: &Url) -> Option<Slot> {
-        self.slots.take([&self.name, &url[..Position::BeforePath]].concat())
+    fn slot(&self, url: &Url, is_plain: bool) -> Option<Slot> {
+        let client = if is_plain { "" } else { "racing " };
+        (self.parts.slots).take([client, &self.name, &url[..Position::BeforePath]].concat())
     }
 
     pub(super) fn peer_names(&self) -> PeerNames {
-        PeerNames::beside(&self.names.names)
+        PeerNames::beside(self.names())
     }
 
     /// Whether the host of this URL has an address, or is known to have none.
     pub(super) async fn is_ready(&self, url: &str) -> bool {
         match name_in(url) {
-            Some(name) => self.names.names.is_settled(&name).await,
+            Some(name) => self.names().is_settled(&name).await,
             None => true,
         }
     }
@@ -131,14 +200,14 @@ impl Clients {
     /// No server was reachable at the known address of this host: look it up again soon.
     pub(super) fn look_up_again_soon(&self, url: &str) {
         if let Some(name) = name_in(url) {
-            self.names.names.look_up_again_soon(&name);
+            self.names().look_up_again_soon(&name);
         }
     }
 
     /// Whether callbacks may go to the port of this URL, and to its address if it has one. The addresses of a name are checked when it is
     /// resolved.
     pub(super) fn permits(&self, url: &Url) -> bool {
-        let rules = &self.names.rules;
+        let rules = &self.parts.connector.names.rules;
         let address = match url.host() {
             Some(Host::Ipv4(address)) => Some(address.into()),
             Some(Host::Ipv6(address)) => Some(address.into()),
@@ -149,27 +218,28 @@ impl Clients {
         is_port_allowed && address.is_none_or(|address: IpAddr| rules.permits(host, address))
     }
 
-    /// The client that makes a new connection for each request.
-    pub(super) fn fresh(&self) -> Client {
-        self.fresh.clone()
-    }
-
-    /// The client that keeps connections. None of them is older than [`KEPT_CONNECTION_MS_MAX`].
-    pub(super) fn kept(&self) -> Client {
+    /// The clients that keep connections. No connection is older than [`KEPT_CONNECTION_MS_MAX`].
+    fn kept(&self) -> Arc<Pair> {
         let mut kept = self.kept.lock();
-        if self.clock.monotonic() >= kept.until {
-            match builder(&self.options, &self.tls, &self.names, self.options.idle_per_target).build() {
-                Ok(client) => {
-                    let until = end_of_life(self.clock.as_ref(), self.entropy.as_ref());
-                    *kept = Kept { client, until };
-                }
+        if self.now() >= kept.until {
+            match Kept::new(&self.parts) {
+                Ok(new) => *kept = new,
                 Err(error) => {
                     tracing::warn!(error = %chain(&error), "cannot build an HTTP client that keeps connections: each attempt makes a new one");
-                    return self.fresh();
+                    return self.fresh.clone();
                 }
             }
         }
-        kept.client.clone()
+        kept.pair.clone()
+    }
+}
+
+impl Kept {
+    fn new(parts: &Parts) -> reqwest::Result<Self> {
+        Ok(Self {
+            pair: pair(&parts.connector, parts.options.idle_per_target)?,
+            until: end_of_life(parts.clock.as_ref(), parts.entropy.as_ref()),
+        })
     }
 }
 
@@ -189,13 +259,13 @@ fn end_of_life(clock: &dyn Clock, entropy: &dyn Entropy) -> Duration {
     clock.monotonic() + Duration::from_millis(life_ms)
 }
 
-/// Builds a client. It replaces all defaults that are wrong for callbacks.
-fn builder(options: &DeliverOptions, tls: &ClientConfig, names: &TargetNames, idle_per_target: usize) -> ClientBuilder {
-    Client::builder()
-        .user_agent(USER_AGENT)
-        .connect_timeout(Duration::from_millis(options.connect_timeout_ms))
-        .timeout(Duration::from_millis(options.timeout_ms))
-        .pool_idle_timeout(Duration::from_millis(KEPT_CONNECTION_IDLE_MS))
+/// Builds both clients with the same settings. It replaces all defaults that are wrong for callbacks.
+fn pair(connector: &Connector, idle_per_target: usize) -> reqwest::Result<Arc<Pair>> {
+    let idle_time = Duration::from_millis(KEPT_CONNECTION_IDLE_MS);
+    let plain = Client::builder()
+        .user_agent(AGENT)
+        .connect_timeout(connector.time)
+        .pool_idle_timeout(idle_time)
         .pool_max_idle_per_host(idle_per_target)
         // A redirect would turn the POST into a GET without a body, and its 200 would mean nothing.
         .redirect(redirect::Policy::none())
@@ -204,49 +274,23 @@ fn builder(options: &DeliverOptions, tls: &ClientConfig, names: &TargetNames, id
         // Otherwise HTTP_PROXY in the node's environment would receive every callback, even those to loopback.
         .no_proxy()
         // The machine's resolver blocks a thread for each name without an answer, and other work needs those threads.
-        .dns_resolver(Arc::new(names.clone()))
+        .dns_resolver(Arc::new(connector.names.clone()))
         .http1_only()
         // The status line decides. Faulty headers must not hide it.
         .http1_max_headers(ANSWER_HEADERS_MAX)
         .http1_allow_obsolete_multiline_headers_in_responses(true)
         .http1_allow_spaces_after_header_name_in_responses(true)
         .http1_ignore_invalid_headers_in_responses(true)
-        .tls_backend_preconfigured(tls.clone())
-}
-
-/// The trusted root certificates: those of the machine, and the extra ones.
-///
-/// Without root certificates there is a warning and no error: http targets work, and https targets fail.
-fn tls(extra_roots_pem: Option<&[u8]>, identity: Option<Identity>) -> Result<ClientConfig, DeliverBuildError> {
-    let extra_roots = extra_roots(extra_roots_pem)?;
-    let shipped = || Arc::new(crypto::ring::default_provider());
-    let provider = CryptoProvider::get_default().map_or_else(shipped, Arc::clone);
-    let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
-        .with_safe_default_protocol_versions()
-        .map_err(DeliverBuildError::Tls)?;
-    let config = match Verifier::new_with_extra_roots(extra_roots, provider) {
-        Ok(verifier) => config.dangerous().with_custom_certificate_verifier(Arc::new(verifier)),
-        Err(error) if extra_roots_pem.is_some() => return Err(DeliverBuildError::ExtraRoots(Some(Box::new(error)))),
-        Err(error) => {
-            tracing::warn!(
-                error = %chain(&error),
-                "no root certificates on this machine: callbacks to https fail; install ca-certificates or set SSL_CERT_FILE"
-            );
-            config.with_root_certificates(RootCertStore::empty())
-        }
-    };
-    match identity {
-        None => Ok(config.with_no_client_auth()),
-        Some((chain, key)) => config.with_client_auth_cert(chain, key).map_err(DeliverBuildError::Tls),
-    }
-}
-
-fn extra_roots(pem: Option<&[u8]>) -> Result<Vec<CertificateDer<'static>>, DeliverBuildError> {
-    let Some(pem) = pem else { return Ok(Vec::new()) };
-    let roots: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let roots = roots.map_err(|error| DeliverBuildError::ExtraRoots(Some(Box::new(error))))?;
-    if roots.is_empty() {
-        return Err(DeliverBuildError::ExtraRoots(None));
-    }
-    Ok(roots)
+        .tls_backend_preconfigured(ClientConfig::clone(&connector.tls))
+        .build()?;
+    let racing = legacy::Client::builder(TokioExecutor::new())
+        .pool_timer(TokioTimer::new())
+        .pool_idle_timeout(idle_time)
+        .pool_max_idle_per_host(idle_per_target)
+        .http1_max_headers(ANSWER_HEADERS_MAX)
+        .http1_allow_obsolete_multiline_headers_in_responses(true)
+        .http1_allow_spaces_after_header_name_in_responses(true)
+        .http1_ignore_invalid_headers_in_responses(true)
+        .build(connector.clone());
+    Ok(Arc::new(Pair { plain, racing }))
 }

@@ -4,8 +4,10 @@ use std::fs::File;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use tokio::net::TcpSocket;
+
 use super::hostile_target::HostileTarget;
-use super::tests::{attempt, deliver, delivered, made, patient, run_in_shell, secret, sent, status};
+use super::tests::{attempt, deliver, delivered, made, patient, resolving, run_in_shell, secret, sent, status, unsent};
 use super::*;
 use crate::clock::SystemClock;
 use crate::entropy::SystemEntropy;
@@ -90,6 +92,95 @@ async fn an_attempt_that_never_connects_has_no_last_check_and_sent_nothing() {
     assert_eq!(asked.count.load(Ordering::SeqCst), 0);
 }
 
+/// Holds the address, and refuses connections to it.
+fn refusing(ip: [u8; 4], port: u16) -> TcpSocket {
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.bind((ip, port).into()).expect("a free port");
+    socket
+}
+
+fn without_body(method: task::Method, url: Arc<str>) -> Attempt {
+    Attempt {
+        method,
+        body: Bytes::new(),
+        ..attempt(url)
+    }
+}
+
+#[tokio::test]
+async fn a_request_without_a_body_is_checked_and_counted_like_any_other() {
+    let (target, deaf) = (HostileTarget::start().await, refusing([127, 0, 0, 1], 0));
+    let nobody: Arc<str> = format!("http://{}/", deaf.local_addr().expect("bound")).into();
+    let deliver = patient();
+    for (method, length) in [(task::Method::Get, None), (task::Method::Post, Some("0"))] {
+        let asked = Arc::new(Asked::default());
+        let to = |url| deliver.deliver(without_body(method, url), asked.may_send());
+        assert_eq!(to(nobody.clone()).await, unsent(NoAnswer::Refused));
+        assert_eq!(asked.count.load(Ordering::SeqCst), 0);
+        asked.is_over.store(true, Ordering::SeqCst);
+        assert_eq!(to(target.url("/status/500")).await, Delivered::Withdrawn);
+        asked.is_over.store(false, Ordering::SeqCst);
+        to(target.url("/status/200")).await;
+        assert_eq!(target.seen().last().expect("called").header("content-length"), length);
+        assert_eq!(asked.count.load(Ordering::SeqCst), 2);
+    }
+    assert_eq!(target.seen().len(), 2);
+}
+
+#[tokio::test]
+async fn an_attempt_that_has_ended_as_unsent_sends_nothing_later() {
+    let look = LastCheck::new(Box::new(|| true));
+    let mut body = CheckedBody::new(Some("{}".into()), look.clone());
+    assert!(!look.close());
+    let frame = http_body_util::BodyExt::frame(&mut body).await;
+    assert!(matches!(frame, Some(Err(_))) && !look.close());
+}
+
+#[tokio::test]
+async fn a_host_with_several_addresses_is_treated_like_one_with_one() {
+    let target = HostileTarget::start().await;
+    let port = target.address().port();
+    let _first = refusing([127, 0, 0, 2], port);
+    let options = DeliverOptions::default();
+    let (one, two) = (
+        resolving(&options, "127.0.0.1"),
+        resolving(&options, "127.0.0.2 127.0.0.1"),
+    );
+    let to = |path: &str| attempt(format!("http://a.example:{port}{path}?x=ä#y").into());
+    // Only a name that is known goes to reqwest.
+    assert_eq!(sent(&one, to("/204")).await, status(204));
+    let paths = "/204 /429 /continue /redirect /folded /bad-headers /200-headers /headers /not-http /half-head /half-body /huge /reset";
+    for path in paths.split(' ') {
+        assert_eq!(
+            delivered(&two, to(path)).await,
+            delivered(&one, to(path)).await,
+            "{path}"
+        );
+        let mut seen = target.seen().into_iter().rev().map(|mut seen| {
+            seen.headers.sort();
+            (seen.request_line, seen.headers, seen.body)
+        });
+        assert_eq!(seen.next(), seen.next(), "{path}");
+    }
+    let before = target.connections();
+    for _ in 0..3 {
+        assert_eq!(sent(&two, to("/204")).await, status(204));
+    }
+    assert!(target.connections() < before + 3, "connections are kept");
+}
+
+#[tokio::test]
+async fn of_several_addresses_only_the_allowed_ones_are_called() {
+    let target = HostileTarget::start().await;
+    let port = target.address().port();
+    let _second = refusing([127, 0, 0, 2], port);
+    let mut options = DeliverOptions::default();
+    options.targets.deny = "127.0.0.1".parse().expect("an address");
+    let deliver = resolving(&options, "127.0.0.1 127.0.0.2");
+    let ended = delivered(&deliver, attempt(format!("http://a.example:{port}/204").into())).await;
+    assert_eq!((ended, target.connections()), (unsent(NoAnswer::Refused), 0));
+}
+
 #[tokio::test]
 async fn an_attempt_can_ask_for_a_new_connection() {
     let target = HostileTarget::start().await;
@@ -116,7 +207,7 @@ async fn a_connection_is_not_used_again_after_a_pause() {
 
 /// A clock that the test sets.
 #[derive(Debug, Default)]
-struct MovedClock(AtomicU64);
+pub(super) struct MovedClock(pub(super) AtomicU64);
 
 impl Clock for MovedClock {
     fn wall_ms(&self) -> u64 {

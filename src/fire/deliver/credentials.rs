@@ -1,4 +1,4 @@
-//! What certain targets want to see from this cluster: headers such as an API key, or a client certificate.
+//! What certain targets want to see from this cluster: headers such as an API key, an OAuth token, or a client certificate.
 //!
 //! A file on each node has them, so they are in no task, answer or export. They belong to a target (scheme, host and port) and not to the
 //! name of a flow: whoever may create tasks could use that name, and have the API key sent anywhere.
@@ -11,17 +11,22 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
+use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde::Deserialize;
 use url::Url;
 
+use self::oauth::{Grant, Tokens};
 use crate::core::form::headers::header_fault;
 use crate::core::target::bare_target;
-use crate::fire::deliver::chain;
-use crate::fire::deliver::clients::{Clients, Identity};
+use crate::fire::deliver::clients::Clients;
+use crate::fire::deliver::failure::chain;
+use crate::fire::deliver::tls::Identity;
 use crate::id::Namespace;
+use crate::trust::certificates_in;
+
+mod oauth;
 
 /// The file of credentials cannot be used. Never contains a credential.
 #[derive(Debug, thiserror::Error)]
@@ -58,6 +63,7 @@ struct Entry {
     key_file: Option<PathBuf>,
     /// Root certificates for this target, in addition to those that the machine trusts.
     ca_file: Option<PathBuf>,
+    oauth2: Option<Grant>,
 }
 
 /// The credentials of a node.
@@ -82,7 +88,8 @@ pub(super) struct Credential {
     namespaces: Vec<Namespace>,
     headers: HeaderMap,
     /// `None`: it needs no TLS of its own.
-    clients: Option<Arc<Clients>>,
+    pub(super) clients: Option<Clients>,
+    pub(super) tokens: Option<Arc<Tokens>>,
 }
 
 impl Credentials {
@@ -135,12 +142,11 @@ impl Credentials {
 }
 
 impl Credential {
-    /// Adds the headers that the task does not have itself. Returns the clients for this target: `usual`, or those with its own TLS.
-    pub(super) fn apply(&self, headers: &mut HeaderMap, usual: &Arc<Clients>) -> Arc<Clients> {
+    /// Adds the headers that the task does not have itself.
+    pub(super) fn apply(&self, headers: &mut HeaderMap) {
         for (name, value) in &self.headers {
             headers.entry(name).or_insert_with(|| value.clone());
         }
-        self.clients.as_ref().unwrap_or(usual).clone()
     }
 }
 
@@ -179,7 +185,7 @@ impl Files<'_> {
                 .span()
                 .map_or(1, |span| text[..span.start].matches('\n').count() + 1),
             // Its full text shows the line, which may have a credential.
-            what: error.message().to_owned(),
+            what: without_value(error.message()),
         })?;
         Ok(listed.target)
     }
@@ -210,6 +216,7 @@ impl ReadEntry {
             url,
             namespaces,
             headers,
+            oauth2,
             ..
         } = self.entry;
         let target = bare_target(&url).ok_or("give scheme, host and port alone, such as https://api.example:8443")?;
@@ -218,21 +225,37 @@ impl ReadEntry {
         let namespaces = namespaces.map_err(|error| format!("the name of a namespace {error}"))?;
         let identity = identity(self.cert.as_deref(), self.key.as_deref())?;
         let needs_tls = identity.is_some() || self.roots.is_some();
-        if needs_tls && !target.starts_with("https:") {
+        if needs_tls && !target.starts_with("https:") && oauth2.is_none() {
             return Err("certificates need https".to_owned());
         }
         let own = needs_tls.then(|| {
             let name = format!("{target} of {namespaces:?} ");
-            clients
-                .beside(name, self.roots, identity)
-                .map_err(|error| chain(&error))
+            clients.beside(name, self.roots.as_deref(), identity)
+        });
+        let own = own.transpose().map_err(|error| chain(&error))?;
+        let headers = header_map(&headers)?;
+        if oauth2.is_some() && headers.contains_key(AUTHORIZATION) {
+            return Err("give either `oauth2` or the header `authorization`".to_owned());
+        }
+        let tokens = oauth2.map(|grant| {
+            let clients = own.as_ref().unwrap_or(clients).for_the_operator();
+            Tokens::new(&grant, clients.map_err(|error| chain(&error))?)
         });
         Ok(Arc::new(Credential {
-            clients: own.transpose()?.map(Arc::new),
-            headers: header_map(&headers)?,
+            tokens: tokens.transpose()?,
+            clients: own,
+            headers,
             target,
             namespaces,
         }))
+    }
+}
+
+/// The message of the parser, without a value that it repeats.
+fn without_value(message: &str) -> String {
+    match message.rsplit_once(", expected ") {
+        Some((_, expected)) if !message.starts_with("unknown field") => format!("wrong value, expected {expected}"),
+        _ => message.to_owned(),
     }
 }
 
@@ -242,9 +265,7 @@ fn identity(cert: Option<&[u8]>, key: Option<&[u8]>) -> Result<Option<Identity>,
         (Some(cert), Some(key)) => (cert, key),
         _ => return Err("a client certificate needs both `cert_file` and `key_file`".to_owned()),
     };
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(cert).collect();
-    let chain = chain.ok().filter(|chain| !chain.is_empty());
-    let chain = chain.ok_or("`cert_file` holds no certificate in PEM")?;
+    let chain = certificates_in(cert).ok_or("`cert_file` holds no certificate in PEM")?;
     let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| "`key_file` holds no private key in PEM")?;
     Ok(Some((chain, key)))
 }

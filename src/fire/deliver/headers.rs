@@ -9,6 +9,9 @@ use crate::core::instant::rfc3339_ms;
 use crate::fire::deliver::Attempt;
 use crate::secret::ClusterSecret;
 
+/// The value of `User-Agent`.
+pub(super) const AGENT: &str = concat!("xcron/", env!("CARGO_PKG_VERSION"));
+
 const WEBHOOK_ID: HeaderName = HeaderName::from_static("webhook-id");
 const WEBHOOK_TIMESTAMP: HeaderName = HeaderName::from_static("webhook-timestamp");
 const WEBHOOK_SIGNATURE: HeaderName = HeaderName::from_static("webhook-signature");

@@ -5,6 +5,9 @@
 //! writes to the socket, all in one poll of the connection. This is so for new and for kept connections. So the check is in the
 //! request's body: it runs once, directly before the write. If the answer is no, the body fails, and hyper closes the connection
 //! without sending the head.
+//!
+//! hyper never asks an empty body for data, but in the same step it asks whether the body has ended. An empty body runs the check
+//! then. If the answer is no, it claims to have one byte, and fails when hyper asks for that.
 //! Used only by `deliver.rs`; the dispatcher decides the answer.
 
 use std::pin::Pin;
@@ -23,6 +26,8 @@ const NOT_ASKED: u8 = 0;
 const ALLOWED: u8 = 1;
 /// No byte is sent.
 const REFUSED: u8 = 2;
+/// The attempt has ended before the check. No byte is sent.
+const CLOSED: u8 = 3;
 
 /// The check of one attempt and its result. The connection that makes the attempt has the same handle.
 #[derive(Clone)]
@@ -41,21 +46,34 @@ impl LastCheck {
         }))
     }
 
-    /// Runs the check and stores the answer.
-    pub(super) fn ask(&self) -> bool {
-        let is_allowed = (self.0.may_send)();
-        let seen = if is_allowed { ALLOWED } else { REFUSED };
-        self.0.seen.store(seen, Ordering::SeqCst);
-        is_allowed
+    /// Whether the request may be sent. The first answer stays.
+    fn ask(&self) -> bool {
+        let seen = match self.0.seen.load(Ordering::SeqCst) {
+            NOT_ASKED => self.settle(if (self.0.may_send)() { ALLOWED } else { REFUSED }),
+            seen => seen,
+        };
+        seen == ALLOWED
     }
 
-    pub(super) fn is_sent(&self) -> bool {
-        self.0.seen.load(Ordering::SeqCst) == ALLOWED
+    /// Ends the attempt, and tells whether a byte may have been sent. If not, none will be: the connection runs in a task of its own,
+    /// which may come to the request after its time is over.
+    pub(super) fn close(&self) -> bool {
+        self.settle(CLOSED) == ALLOWED
     }
 
     /// Whether the check has refused the attempt.
     pub(super) fn is_refused(&self) -> bool {
         self.0.seen.load(Ordering::SeqCst) == REFUSED
+    }
+
+    fn forbids(&self) -> bool {
+        matches!(self.0.seen.load(Ordering::SeqCst), REFUSED | CLOSED)
+    }
+
+    /// Stores `seen` unless there is a result already. Returns the one that holds.
+    fn settle(&self, seen: u8) -> u8 {
+        let earlier = (self.0.seen).compare_exchange(NOT_ASKED, seen, Ordering::SeqCst, Ordering::SeqCst);
+        earlier.err().unwrap_or(seen)
     }
 }
 
@@ -71,12 +89,13 @@ pub(super) struct CheckedBody {
 pub(super) struct Withdrawn;
 
 impl CheckedBody {
-    /// `bytes` must not be empty: hyper never asks an empty body for data.
-    pub(super) fn new(bytes: Bytes, look: LastCheck) -> Self {
-        Self {
-            bytes: Some(bytes),
-            look,
-        }
+    /// `None`: the request has no body, and no `content-length` either.
+    pub(super) fn new(bytes: Option<Bytes>, look: LastCheck) -> Self {
+        Self { bytes, look }
+    }
+
+    fn len(&self) -> usize {
+        self.bytes.as_ref().map_or(0, Bytes::len)
     }
 }
 
@@ -88,23 +107,17 @@ impl Body for CheckedBody {
         mut self: Pin<&mut Self>,
         _context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Withdrawn>>> {
-        let Some(bytes) = self.bytes.take() else {
-            return Poll::Ready(None);
-        };
-        let frame = if self.look.ask() {
-            Ok(Frame::data(bytes))
-        } else {
-            Err(Withdrawn)
-        };
-        Poll::Ready(Some(frame))
+        if !self.look.ask() {
+            return Poll::Ready(Some(Err(Withdrawn)));
+        }
+        Poll::Ready(self.bytes.take().map(|bytes| Ok(Frame::data(bytes))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.bytes.is_none()
+        self.len() == 0 && self.look.ask() && self.bytes.is_none()
     }
 
     fn size_hint(&self) -> SizeHint {
-        let left = self.bytes.as_ref().map_or(0, Bytes::len);
-        SizeHint::with_exact(left as u64)
+        SizeHint::with_exact(self.len().max(self.look.forbids().into()) as u64)
     }
 }

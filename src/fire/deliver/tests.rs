@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::hostile_target::HostileTarget;
+use super::names::{Asked, Found};
 use super::*;
 use crate::clock::SystemClock;
 use crate::core::retry::Wish;
@@ -40,6 +41,34 @@ pub(super) fn secret() -> ClusterSecret {
 pub(super) fn made(options: &DeliverOptions) -> Result<HttpDeliver, DeliverBuildError> {
     let (clock, entropy) = (SystemClock::default(), SystemEntropy::default());
     HttpDeliver::new(options, secret(), Arc::new(clock), Arc::new(entropy))
+}
+
+/// Every name has these addresses.
+#[derive(Debug)]
+struct Fixed(Found);
+
+impl Lookup for Fixed {
+    fn lookup(&self, _name: &str) -> Asked {
+        Box::pin(std::future::ready(Ok(self.0.clone())))
+    }
+}
+
+/// A client for which every name has these addresses, which are separated by spaces.
+pub(super) fn resolving(options: &DeliverOptions, addresses: &str) -> HttpDeliver {
+    let lookup = Arc::new(Fixed(Found {
+        addresses: addresses.split(' ').map(|one| one.parse().expect(one)).collect(),
+        ttl: Duration::from_hours(1),
+    }));
+    let (clock, entropy) = (Arc::new(SystemClock::default()), Arc::new(SystemEntropy::default()));
+    HttpDeliver::with_lookup(options, lookup, secret(), clock, entropy).expect("a client")
+}
+
+/// An attempt that has failed before its first byte.
+pub(super) fn unsent(kind: NoAnswer) -> Delivered {
+    Delivered::Ended {
+        answer: none(kind),
+        is_sent: false,
+    }
 }
 
 pub(super) fn deliver(connect_timeout_ms: u64, timeout_ms: u64) -> HttpDeliver {

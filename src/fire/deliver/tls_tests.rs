@@ -1,7 +1,7 @@
 //! https to a real TLS target: the provider is installed, and only trusted certificates are accepted.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::thread::JoinHandle;
 
 use rustls::crypto::ring;
@@ -11,8 +11,10 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 
-use super::tests::{delivered, made};
+use super::proxy_tests::{ESTABLISHED, TestProxy};
+use super::tests::{delivered, made, resolving, sent, status, unsent};
 use super::*;
+use crate::core::release::FIRST;
 use crate::core::retry::Wish;
 
 /// Signed the target's certificate.
@@ -26,10 +28,14 @@ const TARGET_KEY_PEM: &str = include_str!("../../../tests/certificates/node.key"
 const CLIENT_PEM: &str = include_str!("../../../tests/certificates/client.pem");
 const CERTIFICATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/certificates");
 
-const REFUSED_CERTIFICATE: Delivered = Delivered::Ended {
-    answer: TargetAnswer::None { kind: NoAnswer::Tls },
-    is_sent: false,
-};
+/// They have signed themselves, and are marked as authorities.
+const SELF_PEM: &str = include_str!("../../../tests/certificates/self.pem");
+const SELF_EXPIRED_PEM: &str = include_str!("../../../tests/certificates/self-expired.pem");
+const SELF_FUTURE_PEM: &str = include_str!("../../../tests/certificates/self-future.pem");
+
+fn failed(cause: Cause) -> Delivered {
+    unsent(NoAnswer::Caused(cause))
+}
 
 /// Accepts one connection, answers one request with 200, and returns the request; `None` if TLS failed.
 fn target(certificate: &str) -> (SocketAddr, JoinHandle<Option<String>>) {
@@ -55,7 +61,12 @@ fn target_for(certificate: &str, clients: Arc<dyn ClientCertVerifier>) -> (Socke
         let mut request = Vec::new();
         while !request.ends_with(b"{}") {
             let mut chunk = [0; 4_096];
-            let read = tls.read(&mut chunk).ok().filter(|read| *read > 0)?;
+            let Ok(read @ 1..) = tls.read(&mut chunk) else {
+                // Closing with unread bytes would reset the connection, and the client might miss the alert.
+                tls.sock.shutdown(Shutdown::Write).ok()?;
+                drop(tls.sock.read_to_end(&mut request));
+                return None;
+            };
             request.extend_from_slice(&chunk[..read]);
         }
         tls.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").ok()?;
@@ -63,6 +74,12 @@ fn target_for(certificate: &str, clients: Arc<dyn ClientCertVerifier>) -> (Socke
         String::from_utf8(request).ok()
     };
     (address, std::thread::spawn(serve))
+}
+
+/// The request that [`target`] has got. The client's connection needs the runtime to end.
+async fn received(serving: JoinHandle<Option<String>>) -> Option<String> {
+    let joined = tokio::task::spawn_blocking(|| serving.join()).await;
+    joined.expect("it was joined").expect("no panic")
 }
 
 fn attempt(url: String) -> Attempt {
@@ -109,7 +126,7 @@ async fn https_works_to_a_target_whose_certificate_is_trusted() {
             is_sent: true,
         };
         assert_eq!(answer, expected, "{host}");
-        let request = serving.join().expect("no panic").expect("a request");
+        let request = received(serving).await.expect("a request");
         assert!(request.starts_with("POST /x HTTP/1.1\r\n"), "{request}");
     }
 }
@@ -119,8 +136,8 @@ async fn an_untrusted_certificate_is_refused() {
     let (address, serving) = target(TARGET_PEM);
     let url = format!("https://localhost:{}/x", address.port());
     let answer = delivered(&trusting(None), attempt(url)).await;
-    assert_eq!(answer, REFUSED_CERTIFICATE);
-    assert_eq!(serving.join().expect("no panic"), None, "nothing was sent");
+    assert_eq!(answer, failed(Cause::CertificateUntrusted));
+    assert_eq!(received(serving).await, None, "nothing was sent");
 }
 
 #[tokio::test]
@@ -129,8 +146,8 @@ async fn a_certificate_for_another_name_is_refused() {
     // A loopback address that is not in the certificate; the kernel still accepts connections to it.
     let url = format!("https://[::ffff:127.0.0.1]:{}/x", address.port());
     let answer = delivered(&trusting(Some(ROOT_PEM)), attempt(url)).await;
-    assert_eq!(answer, REFUSED_CERTIFICATE);
-    assert_eq!(serving.join().expect("no panic"), None, "nothing was sent");
+    assert_eq!(answer, failed(Cause::CertificateName));
+    assert_eq!(received(serving).await, None, "nothing was sent");
 }
 
 #[tokio::test]
@@ -138,8 +155,105 @@ async fn an_expired_certificate_is_refused() {
     let (address, serving) = target(EXPIRED_PEM);
     let url = format!("https://localhost:{}/x", address.port());
     let answer = delivered(&trusting(Some(ROOT_PEM)), attempt(url)).await;
-    assert_eq!(answer, REFUSED_CERTIFICATE);
-    assert_eq!(serving.join().expect("no panic"), None, "nothing was sent");
+    assert_eq!(answer, failed(Cause::CertificateExpired));
+    assert_eq!(received(serving).await, None, "nothing was sent");
+}
+
+#[tokio::test]
+async fn a_self_signed_certificate_is_trusted_if_it_is_given_and_name_and_dates_are_right() {
+    let from_windows = format!("\u{feff}{SELF_PEM}{ROOT_PEM}").replace('\n', "\r\n");
+    for (shown, given, host, cause) in [
+        (SELF_PEM, SELF_PEM, "localhost", None),
+        (SELF_PEM, &from_windows, "localhost", None),
+        (SELF_PEM, ROOT_PEM, "localhost", Some(Cause::CertificateUntrusted)),
+        (
+            SELF_PEM,
+            SELF_FUTURE_PEM,
+            "localhost",
+            Some(Cause::CertificateUntrusted),
+        ),
+        (SELF_PEM, SELF_PEM, "127.0.0.1", Some(Cause::CertificateName)),
+        (
+            SELF_EXPIRED_PEM,
+            SELF_EXPIRED_PEM,
+            "localhost",
+            Some(Cause::CertificateExpired),
+        ),
+        (
+            SELF_FUTURE_PEM,
+            SELF_FUTURE_PEM,
+            "localhost",
+            Some(Cause::CertificateNotYetValid),
+        ),
+    ] {
+        let (address, serving) = target(shown);
+        let url = format!("https://{host}:{}/x", address.port());
+        let done = Delivered::Ended {
+            answer: status(200),
+            is_sent: true,
+        };
+        assert_eq!(
+            delivered(&trusting(Some(given)), attempt(url)).await,
+            cause.map_or(done, failed)
+        );
+        assert_eq!(received(serving).await.is_some(), cause.is_none());
+    }
+}
+
+#[tokio::test]
+async fn in_a_tunnel_the_certificate_must_have_the_name_and_not_the_address() {
+    let proxy = TestProxy::start(ESTABLISHED).await;
+    let options = DeliverOptions {
+        extra_roots_pem: Some(ROOT_PEM.into()),
+        ..proxy.options()
+    };
+    let deliver = resolving(&options, "127.0.0.1");
+    let to = |host| attempt(format!("https://{host}:{}/x", target(TARGET_PEM).0.port()));
+    assert_eq!(sent(&deliver, to("localhost")).await, status(200));
+    assert_eq!(
+        delivered(&deliver, to("a.example")).await,
+        failed(Cause::CertificateName)
+    );
+    assert_eq!(proxy.heads().len(), 2);
+}
+
+#[tokio::test]
+async fn a_target_without_tls_is_named_as_such() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let url = format!("https://{}/", listener.local_addr().expect("bound"));
+    std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept()?;
+        stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")?;
+        stream.read_to_end(&mut Vec::new())
+    });
+    assert_eq!(delivered(&trusting(None), attempt(url)).await, failed(Cause::NotTls));
+}
+
+#[tokio::test]
+async fn a_cluster_with_a_node_of_the_first_release_is_told_no_cause() {
+    let deliver = trusting(None);
+    deliver.ask_release(|| FIRST);
+    let url = format!("https://{}/x", target(TARGET_PEM).0);
+    assert_eq!(delivered(&deliver, attempt(url)).await, unsent(NoAnswer::Tls));
+}
+
+#[tokio::test]
+async fn the_authority_of_a_target_is_trusted_beside_that_of_the_node() {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    for shown in [TARGET_PEM, SELF_PEM] {
+        let url = format!("https://localhost:{}", target(shown).0.port());
+        let text = format!("[[target]]\nurl = '{url}'\nca_file = '{CERTIFICATES}/self.pem'");
+        std::fs::write(file.path(), text).expect("writable");
+        let deliver = made(&DeliverOptions {
+            extra_roots_pem: Some(ROOT_PEM.into()),
+            credentials_file: Some(file.path().to_owned()),
+            ..DeliverOptions::default()
+        });
+        assert_eq!(
+            sent(&deliver.expect("the file is right"), attempt(url)).await,
+            status(200)
+        );
+    }
 }
 
 #[tokio::test]
@@ -164,14 +278,16 @@ async fn a_target_gets_the_client_certificate_that_the_file_of_credentials_has()
             ..DeliverOptions::default()
         });
         let answer = delivered(&deliver.expect("the file is right"), attempt(format!("{url}/x"))).await;
-        let is_delivered = matches!(
-            &answer,
-            Delivered::Ended {
-                answer: TargetAnswer::Status { code: 200, .. },
-                ..
-            }
+        let kind = NoAnswer::Caused(Cause::ClientCertificate);
+        let expected = if is_accepted {
+            status(200)
+        } else {
+            TargetAnswer::None { kind }
+        };
+        assert!(
+            matches!(answer, Delivered::Ended { answer, .. } if answer == expected),
+            "{answer:?}"
         );
-        assert_eq!(is_delivered, is_accepted, "{cert}: {answer:?}");
-        assert_eq!(serving.join().expect("no panic").is_some(), is_accepted);
+        assert_eq!(received(serving).await.is_some(), is_accepted);
     }
 }

@@ -78,6 +78,27 @@ async fn only_the_named_target_and_namespaces_get_the_headers() {
 }
 
 #[test]
+fn a_wrong_table_for_oauth_is_refused_and_no_secret_is_shown() {
+    let right = "[[target]]\nurl = 'https://a'\n[target.oauth2]\ntoken_url = 'https://b'\nclient_id = 'c'\nclient_secret = '31337'";
+    File::new(right).deliver().expect("the file is right");
+    for (part, wrong, expected) in [
+        ("https://b", "http://b", "must be an https URL"),
+        ("https://b", "https://c:31337@b", "without user and password"),
+        ("'31337'", "31337", "line 6: wrong value, expected a string"),
+        ("client_id = 'c'", "", "missing field `client_id`"),
+        ("'c'", "'c'\nauth = '31337'", "expected `basic` or `body`"),
+        ("'c'", "'c'\nparameters = { scope = 'x' }", "xcron sets it itself"),
+        ("//a'", "//a'\nheaders = { Authorization = '31337' }", "give either"),
+    ] {
+        let refused = File::new(&right.replace(part, wrong))
+            .deliver()
+            .expect_err(wrong)
+            .to_string();
+        assert!(refused.contains(expected) && !refused.contains("31337"), "{refused}");
+    }
+}
+
+#[test]
 fn a_wrong_file_is_refused_and_no_credential_is_shown() {
     for (text, expected) in [
         ("\nurl = 's3cret'", "line 2"),

@@ -1,0 +1,137 @@
+//! Makes the connections that reqwest cannot make: to one of several addresses, or through the proxy. Name lookup, TCP, the tunnel and
+//! TLS share the time to connect.
+
+use std::net::{IpAddr, SocketAddr};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use http::Uri;
+use http::uri::Scheme;
+use hyper_rustls::MaybeHttpsStream;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use tokio::time::{Sleep, sleep};
+use tokio_rustls::TlsConnector;
+use tower_service::Service;
+
+use crate::core::reason::{Cause, NoAnswer};
+use crate::fire::deliver::failure::Failure;
+use crate::fire::deliver::names::{NotAllowed, TargetNames};
+use crate::fire::deliver::race::race;
+use crate::fire::deliver::tunnel::{Proxy, Stream};
+
+/// The interval of TCP keepalive probes, their number, and how long sent data may stay unacknowledged: the same as in reqwest.
+const KEEPALIVE: Duration = Duration::from_secs(15);
+const KEEPALIVE_PROBES: u32 = 3;
+#[cfg(target_os = "linux")]
+const UNACKNOWLEDGED: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Debug)]
+pub(super) struct Connector {
+    pub(super) names: TargetNames,
+    pub(super) proxy: Option<Arc<Proxy>>,
+    pub(super) tls: Arc<ClientConfig>,
+    pub(super) time: Duration,
+}
+
+impl Service<Uri> for Connector {
+    type Response = MaybeHttpsStream<Stream>;
+    type Error = Failure;
+    type Future = BoxFuture<'static, Result<Self::Response, Failure>>;
+
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), Failure>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        Box::pin(self.clone().connect(uri))
+    }
+}
+
+impl Connector {
+    async fn connect(self, uri: Uri) -> Result<MaybeHttpsStream<Stream>, Failure> {
+        let mut time = pin!(sleep(self.time));
+        let is_https = uri.scheme() == Some(&Scheme::HTTPS);
+        let host = uri.host().unwrap_or_default();
+        let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
+        let mut addresses = self.addresses(host, port).await?;
+        addresses.retain(|address| self.names.rules.permits(host, address.ip()));
+        if addresses.is_empty() {
+            return Err(Failure::of(&NotAllowed, false));
+        }
+        let stream = self.reach(host, &addresses, time.as_mut()).await?;
+        if !is_https {
+            return Ok(MaybeHttpsStream::Http(stream));
+        }
+        let name = ServerName::try_from(without_brackets(host).to_owned());
+        let name = name.map_err(|_| Failure::caused(Cause::CertificateName, "no certificate can have this name"))?;
+        let handshake = TlsConnector::from(self.tls).connect(name, TokioIo::new(stream));
+        tokio::select! {
+            biased;
+            tls = handshake => match tls {
+                Ok(tls) => Ok(MaybeHttpsStream::Https(TokioIo::new(tls))),
+                Err(error) => Err(Failure::of(&error, false)),
+            },
+            () = time => Err(Failure::new(NoAnswer::ConnectTimeout, "the TLS handshake did not end in time")),
+        }
+    }
+
+    /// All addresses of a host as a URL writes it. A lookup gives up before the time to connect is over.
+    async fn addresses(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, Failure> {
+        if let Ok(address) = without_brackets(host).parse::<IpAddr>() {
+            return Ok(vec![(address, port).into()]);
+        }
+        let found = self.names.names.addresses(host).await;
+        let found = found.map_err(|error| Failure::of(&error, false))?;
+        Ok(found.iter().map(|address| (*address, port).into()).collect())
+    }
+
+    /// A TCP connection or a tunnel to one of these addresses. If some are exceptions from the proxy, only those are tried.
+    async fn reach(&self, host: &str, addresses: &[SocketAddr], mut time: Pin<&mut Sleep>) -> Result<Stream, Failure> {
+        let mut direct = addresses.to_vec();
+        direct.retain(|address| (self.proxy.as_ref()).is_none_or(|proxy| proxy.is_exception(host, *address)));
+        let Some(proxy) = self.proxy.as_deref().filter(|_| direct.is_empty()) else {
+            return Ok(race(&direct, time, tcp).await?.1);
+        };
+        let name = proxy.server.host.to_string();
+        let unreachable = |failure: Failure| {
+            self.names.names.look_up_again_soon(&name);
+            failure.at("the proxy", Cause::ProxyUnreachable)
+        };
+        let of_proxy = self.addresses(&name, proxy.server.port).await.map_err(unreachable)?;
+        let (reached, stream) = race(&of_proxy, time.as_mut(), tcp).await.map_err(unreachable)?;
+        let mut first = Some(stream);
+        let tunnel = |address| {
+            let open = first.take();
+            async move {
+                let stream = match open {
+                    Some(stream) => stream,
+                    None => tcp(reached).await.map_err(unreachable)?,
+                };
+                proxy.tunnel(stream, address).await
+            }
+        };
+        Ok(race(addresses, time, tunnel).await?.1)
+    }
+}
+
+fn without_brackets(host: &str) -> &str {
+    host.trim_matches(['[', ']'])
+}
+
+async fn tcp(address: SocketAddr) -> Result<Stream, Failure> {
+    let mut connector = HttpConnector::new();
+    connector.set_nodelay(true);
+    connector.set_keepalive(Some(KEEPALIVE));
+    connector.set_keepalive_interval(Some(KEEPALIVE));
+    connector.set_keepalive_retries(Some(KEEPALIVE_PROBES));
+    #[cfg(target_os = "linux")]
+    connector.set_tcp_user_timeout(Some(UNACKNOWLEDGED));
+    let uri = Uri::try_from(format!("http://{address}")).map_err(|error| Failure::of(&error, false))?;
+    connector.call(uri).await.map_err(|error| Failure::of(&error, false))
+}

@@ -1,0 +1,256 @@
+//! OAuth 2 access tokens for a target, by the grant "client credentials" (RFC 6749, 4.4).
+//!
+//! A token is fetched when an attempt needs one, and used until shortly before it expires, or until the target answers 401. There is
+//! one request at a time, and all attempts that wait share its result. Tokens are in memory only.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue};
+use reqwest::{Method, Request, StatusCode};
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use url::{Url, form_urlencoded};
+
+use crate::core::reason::{Cause, NoAnswer};
+use crate::core::target::is_callable;
+use crate::fire::deliver::clients::Clients;
+use crate::fire::deliver::failure::{BoxError, Failure};
+use crate::fire::deliver::tunnel::is_this_machine;
+use crate::limits::{OAUTH_ANSWER_BYTES_MAX, OAUTH_PAUSE_MS};
+use crate::target_rules::basic;
+
+/// The lifetime of a token whose answer does not tell it.
+const LIFE_UNTOLD: Duration = Duration::from_mins(5);
+const LIFE_MAX: Duration = Duration::from_hours(24);
+/// A token is not used this long before it expires, or in the second half of a short life: it must still hold when it arrives.
+const MARGIN: Duration = Duration::from_secs(30);
+/// The errors of RFC 6749, 5.2. Nothing else of an answer is logged, since it may repeat the secret.
+const ERRORS: [&str; 6] = [
+    "invalid_request",
+    "invalid_client",
+    "invalid_grant",
+    "unauthorized_client",
+    "unsupported_grant_type",
+    "invalid_scope",
+];
+const OWN_PARAMETERS: [&str; 4] = ["grant_type", "scope", "client_id", "client_secret"];
+
+/// The table `oauth2` of an entry of the file.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Grant {
+    token_url: String,
+    client_id: String,
+    client_secret: String,
+    /// Separated by spaces.
+    scope: Option<String>,
+    #[serde(default)]
+    auth: Auth,
+    /// Further parameters of the request, such as `audience`.
+    #[serde(default)]
+    parameters: BTreeMap<String, String>,
+}
+
+/// Where the client's id and secret are sent (RFC 6749, 2.3.1).
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Auth {
+    #[default]
+    Basic,
+    Body,
+}
+
+/// The value of the header `Authorization`.
+#[derive(Debug)]
+pub(in crate::fire::deliver) struct Token {
+    pub(in crate::fire::deliver) header: HeaderValue,
+    /// The monotonic time from which it is not used.
+    until: Duration,
+}
+
+type Fetched = Result<Arc<Token>, Failure>;
+
+/// The tokens of one entry.
+pub(in crate::fire::deliver) struct Tokens {
+    url: Url,
+    headers: HeaderMap,
+    form: String,
+    clients: Clients,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    token: Option<Arc<Token>>,
+    running: Option<watch::Receiver<Option<Fetched>>>,
+    /// No request begins before this monotonic time, so that a target that refuses every token does not flood the endpoint.
+    next: Duration,
+}
+
+impl fmt::Debug for Tokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tokens").finish_non_exhaustive()
+    }
+}
+
+impl Tokens {
+    /// The error says what is wrong with the table.
+    pub(super) fn new(grant: &Grant, clients: Clients) -> Result<Arc<Self>, String> {
+        let is_safe = |url: &Url| url.scheme() == "https" || url.host().is_some_and(|h| is_this_machine(&h.to_owned()));
+        let url = Url::parse(&grant.token_url).ok().filter(is_callable).filter(is_safe);
+        let url = url.ok_or("`token_url` must be an https URL without user and password; http only for localhost")?;
+        if let Some(own) = OWN_PARAMETERS.iter().find(|own| grant.parameters.contains_key(**own)) {
+            return Err(format!("`parameters` cannot have `{own}`: xcron sets it itself"));
+        }
+        let mut headers = HeaderMap::new();
+        headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
+        headers.insert(
+            CONTENT_TYPE,
+            HeaderValue::from_static("application/x-www-form-urlencoded"),
+        );
+        let mut form = form_urlencoded::Serializer::new(String::new());
+        form.append_pair("grant_type", "client_credentials");
+        form.extend_pairs(grant.scope.iter().map(|scope| ("scope", scope)));
+        form.extend_pairs(&grant.parameters);
+        match grant.auth {
+            Auth::Basic => {
+                let encoded = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
+                let credentials = basic(&encoded(&grant.client_id), &encoded(&grant.client_secret));
+                headers.insert(AUTHORIZATION, credentials);
+            }
+            Auth::Body => {
+                form.append_pair("client_id", &grant.client_id);
+                form.append_pair("client_secret", &grant.client_secret);
+            }
+        }
+        Ok(Arc::new(Self {
+            url,
+            headers,
+            form: form.finish(),
+            clients,
+            state: Mutex::default(),
+        }))
+    }
+
+    /// A token that is valid now. If the caller stops waiting, the request continues for the others.
+    pub(in crate::fire::deliver) async fn token(self: &Arc<Self>) -> Fetched {
+        let mut running = {
+            let now = self.clients.now();
+            let mut state = self.state.lock();
+            if let Some(token) = state.token.as_ref().filter(|token| now < token.until) {
+                return Ok(token.clone());
+            }
+            let pause = state.next.saturating_sub(now);
+            // A request whose task has panicked must not be waited for.
+            let running = state.running.take().filter(|running| running.has_changed().is_ok());
+            state
+                .running
+                .insert(running.unwrap_or_else(|| self.begin(pause)))
+                .clone()
+        };
+        let fetched = running
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|ended| ended.clone());
+        fetched.unwrap_or_else(|| {
+            Err(Failure::caused(
+                Cause::TokenFailed,
+                "the request for a token was stopped",
+            ))
+        })
+    }
+
+    /// The target has refused this token. A newer one stays.
+    pub(in crate::fire::deliver) fn forget(&self, refused: &Arc<Token>) {
+        self.state.lock().token.take_if(|token| Arc::ptr_eq(token, refused));
+    }
+
+    fn begin(self: &Arc<Self>, pause: Duration) -> watch::Receiver<Option<Fetched>> {
+        let (sender, receiver) = watch::channel(None);
+        let tokens = self.clone();
+        tokio::spawn(async move {
+            sleep(pause).await;
+            let began = tokens.clients.now();
+            let fetched = tokens.fetch(began).await.map(Arc::new);
+            *tokens.state.lock() = State {
+                token: fetched.clone().ok(),
+                running: None,
+                next: began + Duration::from_millis(OAUTH_PAUSE_MS),
+            };
+            sender.send_replace(Some(fetched));
+        });
+        receiver
+    }
+
+    async fn fetch(&self, began: Duration) -> Result<Token, Failure> {
+        let who = format!("the token endpoint {}", self.url.origin().ascii_serialization());
+        let (status, body) = match timeout(self.clients.attempt_time(), self.exchange()).await {
+            Ok(answered) => answered.map_err(|error| Failure::of(&*error, false)),
+            Err(_) => Err(Failure::new(NoAnswer::Timeout, "no answer in time")),
+        }
+        .inspect_err(|_| self.clients.look_up_again_soon(self.url.as_str()))
+        .map_err(|failure| failure.at(&who, Cause::TokenFailed))?;
+        let read = token_in(status, &body);
+        let (header, life) = read.map_err(|(cause, what)| Failure::caused(cause, format!("{who} {what}")))?;
+        let until = began + life.saturating_sub(MARGIN.min(life / 2));
+        Ok(Token { header, until })
+    }
+
+    async fn exchange(&self) -> Result<(StatusCode, Vec<u8>), BoxError> {
+        if !self.clients.permits(&self.url) {
+            return Err("its address is never allowed".into());
+        }
+        let mut request = Request::new(Method::POST, self.url.clone());
+        *request.headers_mut() = self.headers.clone();
+        *request.body_mut() = Some(self.form.clone().into());
+        let (mut response, _) = self.clients.execute(request, false).await?;
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(reqwest::Error::without_url)? {
+            if body.len() + chunk.len() > OAUTH_ANSWER_BYTES_MAX {
+                return Err(format!("its answer has more than {OAUTH_ANSWER_BYTES_MAX} bytes").into());
+            }
+            body.extend_from_slice(&chunk);
+        }
+        Ok((response.status(), body))
+    }
+}
+
+/// The header and the lifetime of the token in an answer (RFC 6749, 5.1), or what the endpoint did instead.
+fn token_in(status: StatusCode, body: &[u8]) -> Result<(HeaderValue, Duration), (Cause, String)> {
+    let json: Value = serde_json::from_slice(body).unwrap_or_default();
+    if !status.is_success() {
+        let is_refused = matches!(status.as_u16(), 400 | 401 | 403);
+        let cause = if is_refused {
+            Cause::TokenRefused
+        } else {
+            Cause::TokenFailed
+        };
+        let error = ERRORS.iter().find(|error| json["error"] == **error);
+        let error = error.map(|error| format!(": {error}")).unwrap_or_default();
+        return Err((cause, format!("answered {status}{error}")));
+    }
+    let unusable = |what: &str| (Cause::TokenFailed, format!("answered {what}"));
+    let token = json["access_token"].as_str();
+    let token = token.filter(|token| !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()));
+    let header = token.and_then(|token| HeaderValue::try_from(format!("Bearer {token}")).ok());
+    let mut header = header.ok_or_else(|| unusable("no JSON with an `access_token` that fits into a header"))?;
+    header.set_sensitive(true);
+    if (json["token_type"].as_str()).is_some_and(|kind| !kind.eq_ignore_ascii_case("bearer")) {
+        return Err(unusable("a `token_type` other than Bearer"));
+    }
+    // Some servers write the number as a string.
+    let seconds = &json["expires_in"];
+    let seconds = seconds.as_f64().or_else(|| seconds.as_str()?.parse().ok());
+    let life = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds.min(LIFE_MAX.as_secs_f64())).ok());
+    Ok((header, life.unwrap_or(LIFE_UNTOLD)))
+}
+
+#[cfg(test)]
+mod tests;

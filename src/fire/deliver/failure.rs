@@ -1,0 +1,203 @@
+//! Why a request got no response: the reason that is stored, or the resource that this node lacked, and a text for the log.
+//!
+//! Finds them in the errors of the HTTP clients, of TLS and of the system.
+
+use std::error::Error;
+use std::io;
+
+use rustix::io::Errno;
+use rustls::{AlertDescription, CertificateError, InvalidMessage};
+
+use crate::core::reason::{Cause, NoAnswer};
+use crate::fire::deliver::LocalLimit;
+use crate::fire::deliver::names::{LookupError, NotAllowed};
+
+type AnyError = dyn Error + 'static;
+
+/// Any error of a request.
+pub(super) type BoxError = Box<dyn Error + Send + Sync>;
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub(super) struct Failure {
+    pub(super) fault: Fault,
+    /// It has no credential, and neither path nor query of a URL.
+    pub(super) text: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// This node lacked a resource. That says nothing about the target.
+    Lacks(LocalLimit),
+    Failed(NoAnswer),
+}
+
+impl Failure {
+    pub(super) fn new(kind: NoAnswer, text: impl Into<String>) -> Self {
+        Self {
+            fault: Fault::Failed(kind),
+            text: text.into(),
+        }
+    }
+
+    pub(super) fn caused(cause: Cause, text: impl Into<String>) -> Self {
+        Self::new(NoAnswer::Caused(cause), text)
+    }
+
+    /// `is_sent`: a byte of the request may have been sent.
+    pub(super) fn of(error: &AnyError, is_sent: bool) -> Self {
+        let fault = if is_sent {
+            Fault::Failed(after_sending(error))
+        } else if let Some(known) = find::<Self>(error).next() {
+            return known.clone();
+        } else {
+            local_limit(error).map_or_else(|| Fault::Failed(before_sending(error)), Fault::Lacks)
+        };
+        let text = chain(error);
+        Self { fault, text }
+    }
+
+    /// The same failure, of the server `who` on which the attempt depends. A lack of this node stays one.
+    pub(super) fn at(self, who: &str, cause: Cause) -> Self {
+        let fault = match self.fault {
+            Fault::Lacks(_) => self.fault,
+            Fault::Failed(_) => Fault::Failed(NoAnswer::Caused(cause)),
+        };
+        let text = format!("{who}: {}", self.text);
+        Self { fault, text }
+    }
+
+    /// Whether the server may have moved, if nothing was sent: nothing accepted the request at the known addresses.
+    pub(super) fn doubts_the_address(&self) -> bool {
+        match self.fault {
+            Fault::Failed(kind) => !matches!(kind, NoAnswer::Dns | NoAnswer::BadUrl | NoAnswer::NotAllowed),
+            Fault::Lacks(limit) => limit == LocalLimit::Route,
+        }
+    }
+}
+
+/// An error with all its causes. The outermost error is only "error sending request".
+pub(super) fn chain(error: &AnyError) -> String {
+    let errors = std::iter::successors(Some(error), |error| (*error).source());
+    errors.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}
+
+/// The resource that this node lacked, if that was the cause.
+fn local_limit(error: &AnyError) -> Option<LocalLimit> {
+    let code = match find::<LookupError>(error).next() {
+        Some(LookupError::Local(code)) => *code,
+        _ => find::<io::Error>(error).find_map(io::Error::raw_os_error)?,
+    };
+    Some(match Errno::from_raw_os_error(code) {
+        Errno::MFILE | Errno::NFILE => LocalLimit::Files,
+        Errno::NOBUFS | Errno::NOMEM => LocalLimit::Memory,
+        Errno::ADDRNOTAVAIL => LocalLimit::Ports,
+        // The last is of a kernel without IPv6.
+        Errno::NETUNREACH | Errno::NETDOWN | Errno::AFNOSUPPORT => LocalLimit::Route,
+        _ => return None,
+    })
+}
+
+fn before_sending(error: &AnyError) -> NoAnswer {
+    use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, HostUnreachable, UnexpectedEof};
+    if find(error).any(reqwest::Error::is_builder) {
+        // For example a host that is valid in a URL and not in a request.
+        return NoAnswer::BadUrl;
+    }
+    if find::<NotAllowed>(error).next().is_some() {
+        return NoAnswer::NotAllowed;
+    }
+    if find::<LookupError>(error).next().is_some() {
+        return NoAnswer::Dns;
+    }
+    if is_timeout(error) {
+        return NoAnswer::ConnectTimeout;
+    }
+    if let Some(tls) = find(error).next() {
+        return NoAnswer::Caused(tls_cause(tls));
+    }
+    match find::<io::Error>(error).last().map(io::Error::kind) {
+        Some(ConnectionRefused) => NoAnswer::Refused,
+        Some(HostUnreachable) => NoAnswer::Unreachable,
+        Some(ConnectionReset | ConnectionAborted) => NoAnswer::Reset,
+        // TCP alone never fails like this: the target has closed the connection during the handshake.
+        Some(UnexpectedEof) => NoAnswer::Caused(Cause::Handshake),
+        _ => NoAnswer::Connect,
+    }
+}
+
+fn after_sending(error: &AnyError) -> NoAnswer {
+    if is_timeout(error) {
+        NoAnswer::Timeout
+    } else if find(error)
+        .map(tls_cause)
+        .any(|cause| cause == Cause::ClientCertificate)
+    {
+        // In TLS 1.3 a client sends its request before the server has judged its certificate.
+        NoAnswer::Caused(Cause::ClientCertificate)
+    } else if is_closed(error) {
+        NoAnswer::Reset
+    } else if find(error).any(hyper::Error::is_parse) {
+        NoAnswer::BadAnswer
+    } else {
+        NoAnswer::Other
+    }
+}
+
+fn tls_cause(error: &rustls::Error) -> Cause {
+    use AlertDescription as Alert;
+    use CertificateError as Certificate;
+    match error {
+        rustls::Error::InvalidCertificate(fault) => match fault {
+            // The second is of an authority that has the name of a trusted one, and another key.
+            Certificate::UnknownIssuer | Certificate::BadSignature => Cause::CertificateUntrusted,
+            Certificate::Expired | Certificate::ExpiredContext { .. } => Cause::CertificateExpired,
+            Certificate::NotValidYet | Certificate::NotValidYetContext { .. } => Cause::CertificateNotYetValid,
+            Certificate::NotValidForName | Certificate::NotValidForNameContext { .. } => Cause::CertificateName,
+            _ => Cause::CertificateInvalid,
+        },
+        rustls::Error::AlertReceived(
+            Alert::CertificateRequired
+            | Alert::BadCertificate
+            | Alert::UnknownCA
+            | Alert::CertificateExpired
+            | Alert::CertificateRevoked
+            | Alert::CertificateUnknown
+            | Alert::UnsupportedCertificate,
+        ) => Cause::ClientCertificate,
+        rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion) => {
+            Cause::NotTls
+        }
+        _ => Cause::Handshake,
+    }
+}
+
+fn is_timeout(error: &AnyError) -> bool {
+    let is_late = |error: &io::Error| error.kind() == io::ErrorKind::TimedOut;
+    find(error).any(reqwest::Error::is_timeout) || find(error).any(is_late)
+}
+
+/// Whether the target closed the connection, regularly or not.
+fn is_closed(error: &AnyError) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    let is_over = |error: &hyper::Error| error.is_incomplete_message() || error.is_canceled() || error.is_closed();
+    let is_cut = |error: &io::Error| {
+        matches!(
+            error.kind(),
+            BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
+        )
+    };
+    find(error).any(is_over) || find(error).any(is_cut)
+}
+
+/// This error and its causes, as far as they have the type. `source` leaves out the error inside an I/O error; this includes it.
+fn find<E: Error + 'static>(error: &AnyError) -> impl Iterator<Item = &E> {
+    let all = std::iter::successors(Some(error), |error: &&AnyError| {
+        let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+        match inner {
+            Some(inner) => Some(inner as &AnyError),
+            None => (*error).source(),
+        }
+    });
+    all.filter_map(AnyError::downcast_ref)
+}

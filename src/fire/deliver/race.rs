@@ -1,0 +1,93 @@
+//! Connects to one of the addresses of a name as RFC 8305 says: the next one is tried when the last has failed, or has been silent for
+//! [`NEXT_ADDRESS_MS`]. The first connection wins. If there is none, the error of each address is kept.
+
+use std::future::{Future, poll_fn};
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio::time::{Sleep, sleep};
+
+use crate::core::reason::NoAnswer;
+use crate::fire::deliver::LocalLimit;
+use crate::fire::deliver::failure::{Failure, Fault};
+use crate::limits::{ADDRESSES_AT_ONCE_MAX, NEXT_ADDRESS_MS};
+
+/// The first connection that `connect` makes before `time` is over, and its address. The others are dropped.
+pub(super) async fn race<T, F: Future<Output = Result<T, Failure>>>(
+    addresses: &[SocketAddr],
+    mut time: Pin<&mut Sleep>,
+    mut connect: impl FnMut(SocketAddr) -> F,
+) -> Result<(SocketAddr, T), Failure> {
+    let silent = |(address, _)| (address, Failure::new(NoAnswer::ConnectTimeout, "no answer in time"));
+    let mut waiting = interleaved(addresses).into_iter();
+    let (mut running, mut failed) = (Vec::new(), Vec::new());
+    loop {
+        if let Some(address) = waiting.next() {
+            if running.len() == ADDRESSES_AT_ONCE_MAX {
+                failed.push(silent(running.remove(0)));
+            }
+            running.push((address, Box::pin(connect(address))));
+        }
+        if running.is_empty() {
+            return Err(summary(&failed));
+        }
+        let ended = poll_fn(|context| {
+            for (index, (_, connecting)) in running.iter_mut().enumerate() {
+                if let Poll::Ready(result) = Pin::as_mut(connecting).poll(context) {
+                    return Poll::Ready((index, result));
+                }
+            }
+            Poll::Pending
+        });
+        tokio::select! {
+            biased;
+            (index, result) = ended => match (running.remove(index).0, result) {
+                (address, Ok(connection)) => return Ok((address, connection)),
+                (address, Err(failure)) => failed.push((address, failure)),
+            },
+            () = time.as_mut() => {
+                failed.extend(running.into_iter().map(silent));
+                return Err(summary(&failed));
+            }
+            () = sleep(Duration::from_millis(NEXT_ADDRESS_MS)), if waiting.len() > 0 => {}
+        }
+    }
+}
+
+/// The families take turns, and that of the first address begins.
+fn interleaved(addresses: &[SocketAddr]) -> Vec<SocketAddr> {
+    let begins_with_v6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
+    let mut counts = [0_usize; 2];
+    let turn = |address: &SocketAddr| {
+        let family = usize::from(address.is_ipv6() != begins_with_v6);
+        counts[family] += 1;
+        (counts[family], family, *address)
+    };
+    let mut turns: Vec<_> = addresses.iter().map(turn).collect();
+    turns.sort_unstable();
+    turns.into_iter().map(|(.., address)| address).collect()
+}
+
+/// The fault that says most, and the text of every address.
+fn summary(failed: &[(SocketAddr, Failure)]) -> Failure {
+    let rank = |fault: &Fault| match fault {
+        // With the resource this address might have answered.
+        Fault::Lacks(LocalLimit::Files | LocalLimit::Memory) => 0,
+        Fault::Failed(NoAnswer::Refused) => 1,
+        Fault::Failed(NoAnswer::ConnectTimeout) => 3,
+        Fault::Failed(_) => 2,
+        // A machine without IPv6 lacks nothing, as long as the target has an address that it can try.
+        Fault::Lacks(_) => 4,
+    };
+    let fault = failed.iter().map(|(_, failure)| failure.fault).min_by_key(rank);
+    let texts = failed.iter().map(|(address, failure)| format!("{address}: {failure}"));
+    Failure {
+        fault: fault.unwrap_or(Fault::Failed(NoAnswer::Dns)),
+        text: texts.collect::<Vec<_>>().join("; "),
+    }
+}
+
+#[cfg(test)]
+mod tests;

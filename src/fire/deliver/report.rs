@@ -1,0 +1,75 @@
+//! Turns a failure into the result of its attempt, and logs what an operator can mend: certificates, the proxy, OAuth.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use crate::clock::Clock;
+use crate::core::origin::origin_of;
+use crate::core::reason::{Cause, NoAnswer};
+use crate::core::release::SECOND;
+use crate::core::retry::TargetAnswer;
+use crate::fire::deliver::Delivered;
+use crate::fire::deliver::failure::{Failure, Fault};
+use crate::log_limit::LogLimit;
+
+/// How much of an error is logged. A target chooses the names in its certificate.
+const ERROR_CHARS_MAX: usize = 1_000;
+
+pub(super) struct Reports {
+    clock: Arc<dyn Clock>,
+    /// By target and cause.
+    lines: LogLimit<(String, &'static str)>,
+    /// The oldest release in the cluster. Unset: the node is alone.
+    pub(super) release: OnceLock<Box<dyn Fn() -> u16 + Send + Sync>>,
+}
+
+impl fmt::Debug for Reports {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reports").finish_non_exhaustive()
+    }
+}
+
+impl Reports {
+    pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            clock,
+            lines: LogLimit::default(),
+            release: OnceLock::new(),
+        }
+    }
+
+    /// The result of an attempt at this URL. `is_sent`: a byte of the request may have been sent.
+    pub(super) fn failed(&self, url: &str, failure: &Failure, is_sent: bool) -> Delivered {
+        let kind = match failure.fault {
+            Fault::Lacks(limit) => return Delivered::NotTried(limit),
+            Fault::Failed(NoAnswer::Caused(cause)) => {
+                self.log(url, cause, &failure.text);
+                // Release 0.1.0 would show the cause as a status.
+                let is_understood = self.release.get().is_none_or(|release| release() >= SECOND);
+                if is_understood {
+                    NoAnswer::Caused(cause)
+                } else {
+                    cause.of()
+                }
+            }
+            Fault::Failed(kind) => kind,
+        };
+        let answer = TargetAnswer::None { kind };
+        Delivered::Ended { answer, is_sent }
+    }
+
+    fn log(&self, url: &str, cause: Cause, text: &str) {
+        // Without path and query, which may contain secrets.
+        let target = origin_of(url).map(|url| url.origin().ascii_serialization());
+        let target = target.unwrap_or_default();
+        if let Some(left_out) = self.lines.line((target.clone(), cause.name()), self.clock.monotonic()) {
+            tracing::warn!(
+                target = target.as_str(),
+                cause = cause.name(),
+                error = text.chars().take(ERROR_CHARS_MAX).collect::<String>(),
+                left_out,
+                "a callback cannot reach its target; left_out is the number of omitted lines"
+            );
+        }
+    }
+}

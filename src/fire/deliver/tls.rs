@@ -1,0 +1,50 @@
+//! The settings of TLS to targets: whose certificates are trusted, and the client certificate.
+
+use std::sync::Arc;
+
+use rustls::crypto::{self, CryptoProvider};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, RootCertStore};
+
+use crate::fire::deliver::DeliverBuildError;
+use crate::fire::deliver::failure::chain;
+use crate::trust::{Trust, certificates_in};
+
+/// A client certificate with its chain, and its key.
+pub(super) type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+
+/// Trusts the root certificates of the machine, and the certificates in these PEM files.
+///
+/// Without root certificates there is a warning and no error: http targets work, and https targets fail.
+pub(super) fn tls(
+    files: [Option<&[u8]>; 2],
+    identity: Option<Identity>,
+) -> Result<Arc<ClientConfig>, DeliverBuildError> {
+    let mut given = Vec::new();
+    for pem in files.into_iter().flatten() {
+        given.extend(certificates_in(pem).ok_or(DeliverBuildError::ExtraRoots(None))?);
+    }
+    let has_given = !given.is_empty();
+    let shipped = || Arc::new(crypto::ring::default_provider());
+    let provider = CryptoProvider::get_default().map_or_else(shipped, Arc::clone);
+    let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()
+        .map_err(DeliverBuildError::Tls)?;
+    let config = match Trust::new(given, provider) {
+        Ok(trust) => config.dangerous().with_custom_certificate_verifier(Arc::new(trust)),
+        Err(error) if has_given => return Err(DeliverBuildError::ExtraRoots(Some(Box::new(error)))),
+        Err(error) => {
+            tracing::warn!(
+                error = %chain(&error),
+                "no root certificates on this machine: callbacks to https fail; install ca-certificates or set fire.ca_file"
+            );
+            config.with_root_certificates(RootCertStore::empty())
+        }
+    };
+    Ok(Arc::new(match identity {
+        None => config.with_no_client_auth(),
+        Some((chain, key)) => config
+            .with_client_auth_cert(chain, key)
+            .map_err(DeliverBuildError::Tls)?,
+    }))
+}

@@ -1,0 +1,100 @@
+//! The egress proxy: which addresses are reached through it, and the tunnel to one of them (RFC 9110, 9.3.6).
+//!
+//! The proxy is given an address that this node has checked, never a name: it might resolve that differently.
+
+use std::net::{IpAddr, SocketAddr};
+
+use bytes::Bytes;
+use http::header::{HOST, PROXY_AUTHORIZATION, USER_AGENT};
+use http::{Request, StatusCode};
+use http_body_util::Empty;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
+use url::Host;
+
+use crate::core::reason::Cause;
+use crate::fire::deliver::failure::{BoxError, Failure, chain};
+use crate::fire::deliver::headers::AGENT;
+use crate::limits::PROXY_ANSWER_BYTES_MAX;
+use crate::target_rules::{ProxyServer, Targets};
+
+pub(super) type Stream = TokioIo<TcpStream>;
+
+#[derive(Debug)]
+pub(super) struct Proxy {
+    pub(super) server: ProxyServer,
+    pub(super) exceptions: Targets,
+}
+
+impl Proxy {
+    /// Whether this address of the host is reached without the proxy.
+    pub(super) fn is_exception(&self, host: &str, address: SocketAddr) -> bool {
+        // A proxy on another machine would take this address for its own.
+        let is_misread = is_here(address.ip()) && !is_this_machine(&self.server.host);
+        is_misread || self.exceptions.includes(host, address.ip(), address.port())
+    }
+
+    /// Turns a connection to the proxy into one to this address.
+    pub(super) async fn tunnel(&self, stream: Stream, address: SocketAddr) -> Result<Stream, Failure> {
+        let broken = |error: BoxError| Failure::caused(Cause::ProxyFailed, format!("the proxy: {}", chain(&*error)));
+        self.ask(stream, address).await.map_err(broken)?.map_err(|status| {
+            let cause = match status.as_u16() {
+                401 | 407 => Cause::ProxyCredentials,
+                400..=499 => Cause::ProxyDenied,
+                _ => Cause::ProxyFailed,
+            };
+            Failure::caused(cause, format!("the proxy answered CONNECT with {status}"))
+        })
+    }
+
+    /// The tunnel, or the status with which the proxy has refused it.
+    async fn ask(&self, stream: Stream, address: SocketAddr) -> Result<Result<Stream, StatusCode>, BoxError> {
+        let authority = address.to_string();
+        let mut request = Request::connect(&authority)
+            .header(HOST, &authority)
+            .header(USER_AGENT, AGENT);
+        if let Some(authorization) = &self.server.authorization {
+            request = request.header(PROXY_AUTHORIZATION, authorization);
+        }
+        let request = request.body(Empty::<Bytes>::new())?;
+        let mut builder = http1::Builder::new();
+        // Some proxies know their headers in the usual spelling only.
+        builder.title_case_headers(true).max_buf_size(PROXY_ANSWER_BYTES_MAX);
+        let (mut sender, connection) = builder.handshake(stream).await?;
+        let asking = async {
+            let response = sender.send_request(request).await?;
+            if !response.status().is_success() {
+                return Ok(Err(response.status()));
+            }
+            // In HTTP and TLS the client speaks first, so bytes behind the head are not of a receiver.
+            match hyper::upgrade::on(response).await?.downcast::<Stream>() {
+                Ok(parts) if parts.read_buf.is_empty() => Ok(Ok(parts.io)),
+                _ => Err("it sent data before the request".into()),
+            }
+        };
+        let driving = async {
+            // The request gets its error too.
+            drop(connection.with_upgrades().await);
+            std::future::pending().await
+        };
+        tokio::select! {
+            asked = asking => asked,
+            never = driving => never,
+        }
+    }
+}
+
+/// Whether the host means the machine that uses it.
+pub(super) fn is_this_machine(host: &Host) -> bool {
+    match host {
+        Host::Domain(name) => name == "localhost",
+        Host::Ipv4(address) => is_here((*address).into()),
+        Host::Ipv6(address) => is_here((*address).into()),
+    }
+}
+
+fn is_here(address: IpAddr) -> bool {
+    let address = address.to_canonical();
+    address.is_loopback() || address.is_unspecified()
+}
