@@ -35,7 +35,7 @@ pub(super) async fn count(store: &GroupStore, from_ms: u64) -> Result<Forecast, 
         // The count may take a tenth of a second.
         tokio::task::yield_now().await;
     }
-    day.add_later_dues(|key| {
+    let timetable_of = |key| {
         let Some(task) = store.task(key)? else { return Ok(None) };
         let runs = match task.definition.bounds.runs_max {
             0 => u64::MAX,
@@ -47,6 +47,9 @@ pub(super) async fn count(store: &GroupStore, from_ms: u64) -> Result<Forecast, 
         // A schedule that this release cannot read has no later due times here.
         let timetable = task.timetable().ok().flatten();
         Ok::<_, Refusal>(timetable.map(|timetable| (timetable, runs)))
-    })?;
+    };
+    while !day.add_some_later_dues(timetable_of)? {
+        tokio::task::yield_now().await;
+    }
     Ok(day.finish())
 }
