@@ -34,7 +34,7 @@ struct Queues {
 
 /// The right to make one search.
 #[derive(Debug)]
-pub struct Turn {
+pub struct SearchTurn {
     blocking: Arc<dyn Blocking>,
     _all: OwnedMutexGuard<()>,
     _own: OwnedMutexGuard<()>,
@@ -50,9 +50,9 @@ impl Searches {
     }
 
     /// Waits for a turn of the namespace. Dropping the future leaves the queue.
-    pub async fn turn(&self, namespace: &str) -> Turn {
+    pub async fn turn(&self, namespace: &str) -> SearchTurn {
         let own = self.queue_of(namespace).lock_owned().await;
-        Turn {
+        SearchTurn {
             blocking: self.0.blocking.clone(),
             _all: self.0.all.clone().lock_owned().await,
             _own: own,
@@ -60,7 +60,7 @@ impl Searches {
     }
 
     /// A turn for a request. `None` after `wait`: its client may have left.
-    pub async fn turn_within(&self, namespace: &str, wait: Duration) -> Option<Turn> {
+    pub async fn turn_within(&self, namespace: &str, wait: Duration) -> Option<SearchTurn> {
         tokio::time::timeout(wait, self.turn(namespace)).await.ok()
     }
 
@@ -98,7 +98,7 @@ impl Searches {
     }
 }
 
-impl Turn {
+impl SearchTurn {
     /// Runs the search. The turn lasts until it has ended, even if the future is dropped.
     pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let blocking = self.blocking.clone();

@@ -12,7 +12,7 @@ use crate::core::apply::{DueEntry, TimerKind};
 use crate::core::schedule::{Timetable, steps};
 use crate::core::target::Target;
 use crate::id::TaskKey;
-use crate::limits::FORECAST_STEPS_MAX;
+use crate::limits::{FORECAST_STEPS_MAX, QUICK_STEPS_MAX};
 
 const MINUTE_MS: u64 = 60_000;
 /// The minutes of a forecast.
@@ -93,6 +93,25 @@ struct Entry {
     stands_for: f64,
 }
 
+/// A task of the sample whose later due times are being read.
+struct Sampled {
+    key: TaskKey,
+    target: Target,
+    timetable: Timetable,
+    /// The last due time that is counted, and how many more it may have.
+    last_ms: u64,
+    runs: u64,
+}
+
+/// The later due times of the sample, as far as they are read.
+#[derive(Default)]
+struct Later {
+    task: Option<Sampled>,
+    /// For each task and minute: the first due time, and the number of fires.
+    found: Vec<(Target, TaskKey, u64, f64)>,
+    steps: u64,
+}
+
 /// Counts the entries of the due index as they are read.
 pub struct DayCount {
     from_ms: u64,
@@ -105,6 +124,7 @@ pub struct DayCount {
     sample: BTreeMap<TaskKey, (u64, Target)>,
     /// Of the tasks with lower keys, all are known.
     known_below: Option<TaskKey>,
+    later: Later,
     is_estimate: bool,
 }
 
@@ -119,6 +139,7 @@ impl DayCount {
             counted: BTreeMap::new(),
             sample: BTreeMap::new(),
             known_below: None,
+            later: Later::default(),
             is_estimate: false,
         }
     }
@@ -228,32 +249,62 @@ impl DayCount {
         &mut self,
         mut timetable: impl FnMut(TaskKey) -> Result<Option<(Timetable, u64)>, E>,
     ) -> Result<(), E> {
-        self.close_minute(1.0);
-        let (mut found, mut spent) = (Vec::new(), 0);
-        for (key, (due_ms, target)) in std::mem::take(&mut self.sample) {
-            if self.known_below.is_some_and(|known| key >= known) {
-                break;
-            }
-            if found.len() >= SAMPLE_MINUTES_MAX || spent >= FORECAST_STEPS_MAX {
-                self.known_below = Some(key);
-                break;
-            }
-            let (read, taken) = steps::counted(|| {
-                if let Some((timetable, runs)) = timetable(key)? {
-                    let later = later_minutes(&timetable, due_ms, self.end_ms(), runs);
-                    found.extend(later.map(|(at_ms, fires)| (target, key, at_ms, fires)));
-                }
-                Ok::<_, E>(())
-            });
-            read?;
-            spent += taken;
-        }
-        let share = self.known_below.map_or(1.0, share_below);
-        self.is_estimate |= self.known_below.is_some() && !found.is_empty();
-        for (target, key, at_ms, fires) in found {
-            self.count(target, key, at_ms, fires / share);
-        }
+        while !self.add_some_later_dues(&mut timetable)? {}
         Ok(())
+    }
+
+    /// A part of [`Self::add_later_dues`] that is short enough for a thread that others wait for. Returns whether it was the last.
+    pub fn add_some_later_dues<E>(
+        &mut self,
+        mut timetable: impl FnMut(TaskKey) -> Result<Option<(Timetable, u64)>, E>,
+    ) -> Result<bool, E> {
+        self.close_minute(1.0);
+        let pause_at = self.later.steps + QUICK_STEPS_MAX;
+        while self.later.steps < pause_at {
+            let (has_more, taken) = steps::counted(|| self.read_later(&mut timetable));
+            self.later.steps += taken;
+            if !has_more? {
+                let found = std::mem::take(&mut self.later.found);
+                let share = self.known_below.map_or(1.0, share_below);
+                self.is_estimate |= self.known_below.is_some() && !found.is_empty();
+                for (target, key, at_ms, fires) in found {
+                    self.count(target, key, at_ms, fires / share);
+                }
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Reads one minute of a task, or the next task of the sample. `false` at the end of the sample.
+    fn read_later<E>(
+        &mut self,
+        timetable: impl FnOnce(TaskKey) -> Result<Option<(Timetable, u64)>, E>,
+    ) -> Result<bool, E> {
+        let (end_ms, later) = (self.end_ms(), &mut self.later);
+        if let Some(task) = &mut later.task
+            && let Some((at_ms, fires)) = task.next_minute(end_ms)
+        {
+            later.found.push((task.target, task.key, at_ms, fires));
+            return Ok(true);
+        }
+        later.task = None;
+        let is_known = |(key, _): &(TaskKey, _)| self.known_below.is_none_or(|known| *key < known);
+        let Some((key, (last_ms, target))) = self.sample.pop_first().filter(is_known) else {
+            return Ok(false);
+        };
+        if later.found.len() >= SAMPLE_MINUTES_MAX || later.steps >= FORECAST_STEPS_MAX {
+            self.known_below = Some(key);
+            return Ok(false);
+        }
+        later.task = timetable(key)?.map(|(timetable, runs)| Sampled {
+            key,
+            target,
+            timetable,
+            last_ms,
+            runs,
+        });
+        Ok(true)
     }
 
     #[expect(
@@ -302,19 +353,19 @@ fn share_below(key: TaskKey) -> f64 {
     (u128::from_be_bytes(key.0) as f64 / u128::MAX as f64).max(f64::MIN_POSITIVE)
 }
 
-/// The minutes with due times after `due_ms` and before `end_ms`: the first due time of each, and how many it has. At most `runs` in
-/// all.
-#[expect(clippy::cast_precision_loss, reason = "a minute has few due times")]
-fn later_minutes(timetable: &Timetable, due_ms: u64, end_ms: u64, runs: u64) -> impl Iterator<Item = (u64, f64)> {
-    let (mut last_ms, mut left) = (due_ms, runs);
-    std::iter::from_fn(move || {
-        let first_ms = timetable.next_between(last_ms, end_ms)?;
-        let minute = timetable.missed(first_ms, (first_ms / MINUTE_MS + 1) * MINUTE_MS - 1);
-        last_ms = minute.latest_ms;
-        let fires = left.min(minute.skipped + 1);
-        left -= fires;
+impl Sampled {
+    /// The next minute with due times before `end_ms`: the first of them, and how many it has.
+    #[expect(clippy::cast_precision_loss, reason = "a minute has few due times")]
+    fn next_minute(&mut self, end_ms: u64) -> Option<(u64, f64)> {
+        let first_ms = self.timetable.next_between(self.last_ms, end_ms)?;
+        let minute = self
+            .timetable
+            .missed(first_ms, (first_ms / MINUTE_MS + 1) * MINUTE_MS - 1);
+        self.last_ms = minute.latest_ms;
+        let fires = self.runs.min(minute.skipped + 1);
+        self.runs -= fires;
         (fires > 0).then_some((first_ms, fires as f64))
-    })
+    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use proptest::prelude::*;
 
 use super::*;
-use crate::core::schedule::{Rhythm, Series};
+use crate::core::schedule::{Cron, Excluded, Mixed, Rhythm, Seed, Series};
 use crate::id::TaskId;
 
 /// 2026-03-01T00:00:30Z: in the middle of a minute.
@@ -44,6 +44,34 @@ fn due(number: usize, after_ms: u64, target: Target) -> (u64, TaskKey, DueEntry)
     let key = TaskId::parse(&number.to_string()).expect("valid").key();
     let kind = TimerKind::Fire;
     (FROM_MS + after_ms, key, DueEntry { kind, target })
+}
+
+#[test]
+fn costly_schedules_are_read_in_short_parts_and_the_rest_is_estimated() {
+    let never_today = Cron::covering("* * 25 12 *", "UTC", Seed::default()).expect("a good line");
+    let costly = Timetable::new(Rhythm::Mixed(Mixed {
+        series: vec![Series::Every {
+            interval_ms: 30_000,
+            anchor_ms: 0,
+        }],
+        excluded: vec![Excluded::Cron(never_today); 32],
+    }));
+    let mut day = DayCount::new(FROM_MS);
+    for number in 0..10 {
+        day.take(&[due(number, number as u64 * 30_000, TARGET)]);
+    }
+    let (mut read, mut spent, mut is_done) = (0, 0, false);
+    while !is_done {
+        let timetable = |_| {
+            read += 1;
+            Ok::<_, Infallible>(Some((costly.clone(), u64::MAX)))
+        };
+        let (Ok(was_last), taken) = steps::counted(|| day.add_some_later_dues(timetable));
+        assert!(taken < 2 * QUICK_STEPS_MAX, "{taken}");
+        (spent, is_done) = (spent + taken, was_last);
+    }
+    assert!((FORECAST_STEPS_MAX..2 * FORECAST_STEPS_MAX).contains(&spent), "{spent}");
+    assert!(read < 10 && day.finish().is_estimate, "{read}");
 }
 
 /// Whether an estimate is less than a third off.
