@@ -17,8 +17,7 @@ use crate::entropy::Entropy;
 use crate::events::Events;
 use crate::pace::CreatePace;
 use crate::readiness::Readiness;
-use crate::recent::Recent;
-use crate::router::{DirectoryCalls, Outlook, Tasks};
+use crate::router::{DirectoryCalls, Tasks};
 use crate::searches::Searches;
 use reference::pages;
 use reference::routes::Routes;
@@ -52,8 +51,10 @@ mod reference;
 mod request;
 mod schedule;
 mod search;
+mod secrets;
 mod server;
 mod sight;
+mod team;
 mod tls;
 mod tokens;
 mod v1;
@@ -67,9 +68,10 @@ pub use guard::Guard;
 pub use metrics::Metrics;
 pub use monitoring::monitoring;
 pub use operations::Operations;
+pub use secrets::SigningSecrets;
 pub use server::{Listen, ServeLimits, ServerParts, serve};
 pub use tls::Certificate;
-pub use v1::BatchPlaces;
+pub use v1::{BatchPlaces, Forecasts};
 pub use waiting::{WaitingState, app_until};
 
 /// What the handlers need.
@@ -82,8 +84,8 @@ pub struct ApiState {
     pub cluster: Arc<dyn ClusterCalls>,
     /// Work that goes on after its request was answered.
     pub operations: Arc<Operations>,
-    /// The latest forecast, and when it began, in milliseconds since the Unix epoch.
-    pub forecast: Arc<Recent<(u64, Outlook)>>,
+    pub forecast: Arc<Forecasts>,
+    pub signing_secrets: SigningSecrets,
     /// The time of a request, and the clock for its duration.
     pub clock: Arc<dyn Clock>,
     /// Source of the request ids and task ids.
@@ -139,6 +141,7 @@ fn routes() -> Routes {
         .merge(limits::routes())
         .merge(audited::routes())
         .merge(tokens::routes())
+        .merge(secrets::routes())
         .merge(export::routes())
         .merge(backup::routes())
         .on(&cluster::STATUS, cluster::status)

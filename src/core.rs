@@ -28,6 +28,7 @@ pub mod reason;
 pub mod release;
 pub mod retry;
 pub mod schedule;
+pub mod share;
 pub mod stored;
 pub mod target;
 pub mod task;

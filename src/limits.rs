@@ -47,9 +47,14 @@ pub const BATCH_ITEMS_AT_ONCE: usize = 1_000;
 pub const BATCH_BYTES_AT_ONCE: usize = 1 << 20;
 /// Removed or replaced rows that one scan steps over, before it tells its caller where to continue. This takes about a millisecond.
 pub const SCAN_SKIPPED_ROWS_MAX: usize = 4_096;
-/// Operations on many tasks that run on a node at the same time, and those that it can show.
+/// Operations on many tasks of one namespace that run on a node at the same time, and those that it can show.
 pub const OPERATIONS_RUNNING_MAX: usize = 8;
 pub const OPERATIONS_KEPT: usize = 100;
+/// The same for all namespaces together.
+pub const OPERATIONS_RUNNING_IN_ALL_MAX: usize = OPERATIONS_RUNNING_MAX * (FREE_PER_PLACE_HELD + 1);
+pub const OPERATIONS_KEPT_IN_ALL: usize = 1_000;
+/// A kept operation counts once for each so many bytes of its filter.
+pub const OPERATION_FILTER_BYTES: usize = 16 << 10;
 /// How long a dry run confirms the real call, in milliseconds: one hour.
 pub const BULK_CONFIRM_MS: u64 = 3_600_000;
 /// Latest instant in a task, in milliseconds since the Unix epoch: the end of the year 9999 in UTC.
@@ -76,8 +81,23 @@ pub const TOKENS_MAX: usize = 1_000;
 pub const TOKEN_NAME_CHARS_MAX: usize = 64;
 /// Most flows with limits of their own.
 pub const FLOWS_MAX: usize = 1_000;
+/// Longest name of a flow that gets limits, in bytes, and the most bytes of all such names that a namespace can add up.
+pub const FLOW_NAME_BYTES_MAX: usize = 2_048;
+pub const FLOW_NAMES_BYTES_MAX: usize = 128 << 10;
+/// For each flow, token or running operation that a namespace has, so many places must stay free for others.
+pub const FREE_PER_PLACE_HELD: usize = 3;
 /// Most namespaces with quotas.
 pub const QUOTAS_MAX: usize = 1_000;
+/// Most idle namespaces under the default quota whose counts a node keeps, and how many of them it counts again in a second.
+pub const IDLE_NAMESPACES_KEPT: usize = 20_000;
+pub const IDLE_NAMESPACES_PER_ROUND: usize = 64;
+/// For the forecast of a namespace: the most keys that are read in a group, and the most pending tasks. The rest is estimated.
+pub const FORECAST_KEYS_MAX: usize = 4_096;
+pub const FORECAST_TASKS_MAX: u64 = 500;
+/// Most forecasts that a node caches.
+pub const FORECASTS_KEPT: usize = 64;
+/// A node's copy of the directory is reported as out of date if its leader has not confirmed it for so long, in milliseconds.
+pub const DIRECTORY_OUTDATED_MS: u64 = 30_000;
 /// How long a node accepts tokens after it has last heard of the directory's majority, in milliseconds. After it, a token may have been
 /// revoked without this node's knowledge.
 pub const DIRECTORY_STALE_MS_MAX: u64 = 5 * 60 * 1_000;

@@ -16,6 +16,7 @@ mod read;
 mod refusal;
 mod replica;
 mod scatter;
+mod turns;
 mod wire;
 
 #[cfg(test)]
@@ -25,12 +26,12 @@ use crate::core::facet::FoundBy;
 use crate::core::intent::{Rejection, Request, Written};
 use crate::core::quota::Exceeded;
 use crate::core::task::TaskView;
-use crate::id::{GroupId, NodeId, TaskId};
+use crate::id::{GroupId, Namespace, NodeId, TaskId};
 use crate::peer::BoxFuture;
 
 pub use backups::{BackupCursor, BackupPage, BackupViews};
 pub use call::{Router, RouterParts};
-pub use directory::{DirectoryCalls, DirectoryFollower, KnownDirectory};
+pub use directory::{DirectoryAge, DirectoryCalls, DirectoryFollower, KnownDirectory};
 pub use dues::{DueCursor, FailedFire, Failures, Missing, Upcoming};
 pub use fires::{EndedFire, Fires};
 pub use flows::{Asked, FlowLedgers};
@@ -127,8 +128,8 @@ pub trait Tasks: Send + Sync + 'static {
     /// Pending tasks of a namespace with a quota, about a second ago.
     fn pending_of(&self, namespace: &str) -> Option<u64>;
 
-    /// The fires of the day that begins at `from_ms`.
-    fn forecast(&self, from_ms: u64) -> BoxFuture<'_, Outlook>;
+    /// The fires of the day that begins at `from_ms`: of one namespace, or of all.
+    fn forecast(&self, from_ms: u64, namespace: Option<Namespace>) -> BoxFuture<'_, Outlook>;
 }
 
 /// What gossip shows of leaders and other nodes.

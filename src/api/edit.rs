@@ -21,17 +21,22 @@ pub(super) fn known(api: &ApiState) -> Result<Arc<Directory>, ApiError> {
 /// `taken` is the error text if the directory has something else with this name, or no room.
 pub(super) async fn edit(api: &ApiState, limit: Option<Duration>, edit: Edit, taken: &str) -> Result<(), ApiError> {
     let edited = within(limit, api.directory.edit(edit)).await;
-    match edited.unwrap_or(Err(Failed::Unknown)) {
-        Ok(()) => Ok(()),
-        Err(Failed::Unknown) => {
+    let edited = edited.unwrap_or(Err(Failed::Unknown));
+    edited.map_err(|failed| failure(failed, taken))
+}
+
+/// The error for an edit that has failed.
+pub(super) fn failure(failed: Failed, taken: &str) -> ApiError {
+    match failed {
+        Failed::Unknown => {
             let detail = "whether it was changed is not known. Sending the same request again is safe";
-            Err(ApiError::new(Kind::Unknown, detail))
+            ApiError::new(Kind::Unknown, detail)
         }
-        Err(Failed::NotDone(NotDone::Unavailable(why))) => {
+        Failed::NotDone(NotDone::Unavailable(why)) => {
             let detail = format!("it was not changed: {why}. Try again");
-            Err(ApiError::new(Kind::Unavailable, detail))
+            ApiError::new(Kind::Unavailable, detail)
         }
-        Err(Failed::Rejected(_)) => Err(ApiError::new(Kind::NameTaken, taken)),
-        Err(Failed::NotDone(_)) => Err(ApiError::new(Kind::Unavailable, "it was not changed. Try again")),
+        Failed::Rejected(_) => ApiError::new(Kind::NameTaken, taken),
+        Failed::NotDone(_) => ApiError::new(Kind::Unavailable, "it was not changed. Try again"),
     }
 }

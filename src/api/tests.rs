@@ -247,7 +247,7 @@ impl Tasks for FakeTasks {
         Some(3)
     }
 
-    fn forecast(&self, _: u64) -> BoxFuture<'_, Outlook> {
+    fn forecast(&self, _: u64, _: Option<crate::id::Namespace>) -> BoxFuture<'_, Outlook> {
         Box::pin(async { forecast::outlook() })
     }
 }
@@ -388,6 +388,7 @@ pub(super) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
         }),
         operations: Arc::default(),
         forecast: Arc::default(),
+        signing_secrets: Arc::new(|namespace, name| Some(vec![format!("whsec_{namespace}/{name}")])),
         clock: Arc::new(FixedClock),
         entropy: Arc::new(CountingEntropy::default()),
         readiness: seen,

@@ -38,6 +38,7 @@ use dry_run::{DRY_RUN, WrittenOrExplained, is_dry_run};
 use task::{TaskFields, Written as WrittenFields};
 
 pub use batch::BatchPlaces;
+pub use forecast::Forecasts;
 
 mod action;
 mod backfill;

@@ -71,7 +71,9 @@ pub(super) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
 
 async fn of_cluster(args: &Args, out: &mut impl Write) -> anyhow::Result<()> {
     let api = args.online.api()?;
-    api.refuse_namespace()?;
+    if let Some(namespace) = api.told_namespace() {
+        complain(&format!("not exported: all namespaces but {namespace}"));
+    }
     if args.all {
         api.refuse_curl()?;
     }

@@ -60,7 +60,6 @@ struct Target {
 pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let api = args.online.api()?;
-    api.refuse_namespace()?;
     let answer = runtime.block_on(api.get("/v1/forecast"))?;
     let answer: Answer = serde_json::from_slice(&answer)
         .context("the answer is not that of /v1/forecast: is it a node of another release?")?;

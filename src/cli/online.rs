@@ -29,7 +29,16 @@ const CA_VARIABLE: &str = "XCRON_CA_FILE";
 /// The variables that commands read, and a node does not.
 pub(super) const VARIABLES: [&str; 4] = [API_VARIABLE, NAMESPACE_VARIABLE, TOKEN_VARIABLE, CA_VARIABLE];
 /// The paths of the calls that have a namespace begin like this.
-const WITH_NAMESPACE: [&str; 5] = ["/v1/tasks", "/v1/flows", "/v1/fires", "/v1/schedules", "/v1/operations"];
+const WITH_NAMESPACE: [&str; 8] = [
+    "/v1/tasks",
+    "/v1/flows",
+    "/v1/fires",
+    "/v1/schedules",
+    "/v1/operations",
+    "/v1/forecast",
+    "/v1/export",
+    "/v1/secrets",
+];
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The flags that say which node is asked, and how.
@@ -120,6 +129,11 @@ impl Online {
 }
 
 impl Online {
+    /// Whether a flag is given that makes sense only if a node is asked.
+    pub(super) fn has_node_flag(&self) -> bool {
+        self.url.is_some() || self.profile.is_some() || self.token_file.is_some() || self.curl
+    }
+
     /// The token that a flag or the environment gives.
     fn token(&self) -> anyhow::Result<Option<String>> {
         let Some(path) = &self.token_file else {

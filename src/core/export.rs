@@ -10,7 +10,7 @@ mod limits;
 mod plan;
 
 pub use groups::GroupSet;
-pub use limits::{FlowLine, LimitLine, QuotaLine, limit_lines};
+pub use limits::{FlowLine, LimitLine, QuotaLine, limit_lines, limit_lines_of};
 pub use plan::{ImportPlan, Loss, Overdue, PlannedTask, plan};
 
 use serde::{Deserialize, Serialize};

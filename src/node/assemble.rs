@@ -63,7 +63,7 @@ impl Node {
         };
         let router = Arc::new(router(&world, &replicas, &routes, &trusted_clock));
         let directory = follow_directory(&world, &router, &replicas, &dispatcher, &mut watches);
-        let known = (directory.watch(), space, dispatcher.clone());
+        let known = (directory.as_ref(), space, dispatcher.clone());
         let cluster = part_in_cluster(&config, &world, &groups, known, (routes, peers), &trusted_clock);
         let is_alone = world.peers.is_none();
         let (mut loops, moving) = cluster_loops(
@@ -190,7 +190,7 @@ fn part_in_cluster<P>(
     config: &Config,
     world: &World<P>,
     groups: &Groups,
-    (directory, space, dispatcher): (router::KnownDirectory, Space, Dispatcher),
+    (directory, space, dispatcher): (&DirectoryFollower, Space, Dispatcher),
     (routes, peers): (Routes, Option<Peers>),
     trusted_clock: &TrustedClock,
 ) -> Cluster {
@@ -199,7 +199,7 @@ fn part_in_cluster<P>(
         observing: Arc::new(cluster::Observing::new(ActivitySources {
             groups: groups.clone(),
             dispatcher,
-            directory: directory.clone(),
+            directory: directory.watch(),
             metrics: world.metrics.clone(),
         })),
         remembered: Arc::new(move || memory.as_ref().map(Memory::addresses).unwrap_or_default()),
@@ -207,7 +207,8 @@ fn part_in_cluster<P>(
         node: world.identity.node,
         cluster: world.identity.cluster,
         view: world.view.clone(),
-        directory,
+        directory: directory.watch(),
+        directory_age: directory.age(),
         space,
         gossip: world.peers.as_ref().map(|peers| peers.membership.clone()),
         groups: groups.clone(),

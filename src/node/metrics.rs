@@ -22,6 +22,8 @@ declare! {
         groups_under_replicated: Gauge = "groups_under_replicated";
         /// Log entries that the slowest copy of a group led here lacks.
         replication_lag: Gauge = "replication_lag_entries";
+        /// Time since the directory's leader has confirmed this node's copy of tokens, flows and quotas.
+        directory_age: Gauge = "directory_age_seconds";
         /// Nodes that are silent and have not left in order.
         nodes_dead: Gauge = "nodes_dead";
         /// Live nodes whose groups are moving away.

@@ -151,9 +151,9 @@ impl Router {
         }
     }
 
-    pub(super) async fn forecast(&self, from_ms: u64) -> Outlook {
+    pub(super) async fn forecast(&self, call_for: impl Fn(GroupId) -> GroupCall) -> Outlook {
         let asked = self.groups().count().iter().map(async |group| {
-            let call = GroupCall::Forecast { group, from_ms };
+            let call = call_for(group);
             (group, self.search(group, &call).await)
         });
         let mut answers = stream::iter(asked).buffered(COUNTS_AT_ONCE);

@@ -86,8 +86,16 @@ pub(super) enum GroupCall<R = Request> {
     Backup(GroupId),
     /// Read a later part.
     BackupNext(BackupCursor),
-    /// Do this edit if the directory has this revision, else answer with the directory. Only for `release::SECOND` and later.
+    /// Do this edit unless the same thing was edited after this revision, else answer with the directory. Only for
+    /// `release::SECOND` and later, as are all that follow.
     EditAt(Edit, u64),
+    /// Read the directory if it has a later revision: as [`Self::ReadNewestDirectory`] does, or else from the receiver's replica.
+    DirectoryAfter {
+        revision: u64,
+        from_leader: bool,
+    },
+    /// Count as [`Self::Forecast`] does, for one namespace.
+    ForecastOf(GroupId, String, u64),
 }
 
 /// The answer of the group.
@@ -113,6 +121,8 @@ pub(super) enum GroupReply {
     Granted(Grant),
     Usage(Vec<Usage>),
     Backup(BackupPage),
+    /// The directory has no later revision.
+    Unchanged,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -148,6 +158,7 @@ enum ReplyV1<'a> {
     Granted(Grant),
     Usage(Vec<Usage>),
     Backup(BackupPage),
+    Unchanged,
 }
 
 impl GroupCall {
@@ -185,6 +196,7 @@ pub(super) fn encode_answer(answer: &Result<GroupReply, Refusal>) -> Bytes {
             read: *read,
         },
         Ok(GroupReply::Edited) => ReplyV1::Edited,
+        Ok(GroupReply::Unchanged) => ReplyV1::Unchanged,
         Ok(GroupReply::Directory(directory)) => ReplyV1::Directory(stored::encode_directory(directory).into()),
         Ok(GroupReply::Fires(fires)) => ReplyV1::Fires(fires.clone()),
         Ok(GroupReply::Batch(results)) => ReplyV1::Batch(results.clone()),
@@ -222,6 +234,7 @@ pub(super) fn decode_answer(bytes: &[u8]) -> Result<GroupReply, Refusal> {
             Ok(GroupReply::Tasks { tasks, read })
         }
         ReplyV1::Edited => Ok(GroupReply::Edited),
+        ReplyV1::Unchanged => Ok(GroupReply::Unchanged),
         ReplyV1::Directory(bytes) => {
             let directory = stored::decode_directory(&bytes).map_err(unreadable)?;
             Ok(GroupReply::Directory(directory))

@@ -374,6 +374,12 @@ impl GroupStore {
         }
     }
 
+    /// The revision of the directory, if this is its group.
+    pub fn directory_revision(&self) -> Result<u64, StoreError> {
+        let bytes = self.kv.get(Table::State, &key::directory())?;
+        bytes.map_or(Ok(0), |bytes| self.decoded(stored::directory_revision(&bytes)))
+    }
+
     fn decoded<T>(&self, result: Result<T, RecordError>) -> Result<T, StoreError> {
         result.map_err(|error| StoreError::Record {
             group: self.group,

@@ -34,5 +34,6 @@ mod readme;
 mod receivers;
 mod releases;
 mod targets;
+mod teams;
 mod text;
 mod watching;

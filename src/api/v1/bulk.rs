@@ -35,7 +35,7 @@ use crate::core::form::table::{FieldKind, Form, FormField, names};
 use crate::core::intent::{self, Condition, Intent, Rejection};
 use crate::core::task::TaskView;
 use crate::id::Namespace;
-use crate::limits::{BULK_CONFIRM_MS, CLOCK_OFFSET_MS_MAX, OPERATIONS_RUNNING_MAX};
+use crate::limits::{BULK_CONFIRM_MS, CLOCK_OFFSET_MS_MAX};
 use crate::router::Failed;
 
 /// A dry run ends after this time, even if there are more tasks.
@@ -323,12 +323,9 @@ fn start(
     let operation = api
         .operations
         .begin(id, order.action.name(), (order.namespace, order.filter), now_ms);
-    let operation = operation.map_err(|_| ApiError {
+    let operation = operation.map_err(|too_many| ApiError {
         retry_after_ms: Some(RETRY_AFTER_MS),
-        ..ApiError::new(
-            Kind::TooMany,
-            format!("{OPERATIONS_RUNNING_MAX} operations run on this node already: wait for one, or cancel one"),
-        )
+        ..ApiError::new(Kind::TooMany, too_many.to_string())
     })?;
     let work = Work {
         api: api.clone(),

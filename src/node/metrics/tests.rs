@@ -34,6 +34,8 @@ HELP xcron_groups_under_replicated Groups led here of which fewer live and caugh
 TYPE xcron_groups_under_replicated gauge
 HELP xcron_replication_lag_entries Log entries that the slowest copy of a group led here lacks.
 TYPE xcron_replication_lag_entries gauge
+HELP xcron_directory_age_seconds Time since the directory's leader has confirmed this node's copy of tokens, flows and quotas.
+TYPE xcron_directory_age_seconds gauge
 HELP xcron_nodes_dead Nodes that are silent and have not left in order.
 TYPE xcron_nodes_dead gauge
 HELP xcron_nodes_draining Live nodes whose groups are moving away.

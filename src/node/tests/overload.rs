@@ -31,6 +31,7 @@ fn api_of(node: &Node) -> api::ApiState {
         cluster: Arc::new(node.cluster.clone()),
         operations: Arc::default(),
         forecast: Arc::default(),
+        signing_secrets: Arc::new(|_, _| None),
         clock: node.clock.clone(),
         entropy: node.entropy.clone(),
         readiness: watch::channel(Readiness::Ready).1,
