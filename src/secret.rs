@@ -154,6 +154,12 @@ impl ClusterSecret {
             .collect()
     }
 
+    /// The same secrets as texts for receivers.
+    pub fn signing_texts(&self, namespace: &str, name: &str) -> Vec<String> {
+        let secrets = self.signing_secrets(namespace, name);
+        secrets.iter().map(SigningSecret::text).collect()
+    }
+
     /// The tokens of whoever knows the secret, one for each key. They may do everything, and need no directory: with one, a cluster is
     /// founded, and the first other token is made.
     pub fn operator_tokens(&self) -> Vec<String> {
