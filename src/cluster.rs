@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, join3};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -38,7 +38,7 @@ use crate::net::{AddressBook, Peers, Service};
 use crate::peer::{BoxFuture, Call};
 use crate::placement;
 use crate::raft::Groups;
-use crate::router::LeaderHints;
+use crate::router::{DirectoryAge, LeaderHints};
 use crate::space::Space;
 use crate::trusted_clock::TrustedClock;
 
@@ -84,6 +84,7 @@ pub struct ClusterParts {
     pub view: watch::Receiver<Arc<ClusterView>>,
     /// The cluster's directory; `None` until it is known.
     pub directory: watch::Receiver<Option<Arc<Directory>>>,
+    pub directory_age: DirectoryAge,
     /// Publishes this node's own facts; `None` for a single node.
     pub gossip: Option<Membership>,
     pub groups: Groups,
@@ -240,7 +241,12 @@ impl Cluster {
     }
 
     async fn status(&self) -> ClusterStatus {
-        let (mut status, others) = futures_util::future::join(self.reports(), self.ask_all(Request::Faults)).await;
+        let (mut status, others, outdated) = join3(
+            self.reports(),
+            self.ask_all(Request::Faults),
+            self.outdated_directories(),
+        )
+        .await;
         let others = others.into_iter().filter_map(|(node, answer)| match answer {
             Answer::Faults(faults) => Some((node, faults)),
             _ => None,
@@ -248,7 +254,21 @@ impl Cluster {
         let nodes: BTreeMap<_, _> = others.chain([(self.0.node, self.0.groups.faults())]).collect();
         let faults = nodes.iter().flat_map(|(node, faults)| verify::problems(*node, faults));
         status.problems.splice(0..0, faults);
+        status.problems.extend(outdated);
         status
+    }
+
+    /// A problem for each node whose copy of the directory is out of date.
+    async fn outdated_directories(&self) -> Vec<String> {
+        let others = self.ask_all(Request::DirectoryAge).await.into_iter();
+        let others = others.filter_map(|(node, answer)| match answer {
+            Answer::DirectoryAge(age_ms) => Some((node, age_ms)),
+            _ => None,
+        });
+        let ages: BTreeMap<_, _> = others.chain([(self.0.node, self.0.directory_age.ms())]).collect();
+        ages.into_iter()
+            .filter_map(|(node, age_ms)| DirectoryAge::problem(node, age_ms))
+            .collect()
     }
 
     /// Asks every live node for its report, and combines the reports.
@@ -356,6 +376,7 @@ impl Cluster {
             Ok(Request::Activity) => status::encode(&Answer::Activity(self.own_activity().await)),
             Ok(Request::Relay(call)) => status::encode(&Answer::Relayed(self.0.routes.pass_on(call).await)),
             Ok(Request::Faults) => status::encode(&Answer::Faults(self.0.groups.faults())),
+            Ok(Request::DirectoryAge) => status::encode(&Answer::DirectoryAge(self.0.directory_age.ms())),
             Ok(Request::Verify { run }) => {
                 let (results, pending) = self.0.groups.verify_on_demand(run);
                 status::encode(&Answer::Verified(results, pending))

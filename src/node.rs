@@ -114,7 +114,7 @@ pub async fn run<L: api::Listen, P: net::ListenPeers>(
     let node = Node::start(config, world).await?;
     node.identity_store.note_sound()?;
     let (readiness, readiness_seen) = watch::channel(Readiness::Starting);
-    front.show(node.api(readiness_seen, basics.audit), node.directory.clone());
+    front.show(node.api(readiness_seen, &basics), node.directory.clone());
     let serving = node.watched().judge(&readiness, ready);
     let result = tokio::select! {
         biased;
@@ -298,12 +298,16 @@ impl Node {
             is_alone: self.is_alone,
             replicas: self.config.replicas,
             directory: self.directory.watch(),
+            directory_age: self.directory.age(),
+            needs_token: self.config.needs_token(),
             unserved: self.unserved.clone(),
         }
     }
 
     /// The API of a node that serves.
-    fn api(&self, readiness: watch::Receiver<Readiness>, audit: api::Audit) -> api::App {
+    fn api(&self, readiness: watch::Receiver<Readiness>, basics: &Basics) -> api::App {
+        let secret = basics.secret.clone();
+        let signing_secrets = move |namespace: &str, name: &str| Some(secret.get()?.signing_texts(namespace, name));
         api::app(api::ApiState {
             tasks: self.router.clone(),
             directory: self.directory.clone(),
@@ -316,7 +320,8 @@ impl Node {
             metrics_text: self.metrics_text(),
             metrics: self.metrics.api.clone(),
             events: self.dispatcher.events().clone(),
-            audit,
+            audit: basics.audit.clone(),
+            signing_secrets: Arc::new(signing_secrets),
             batches: Arc::default(),
             pace: self.dispatcher.pace().clone(),
             searches: self.dispatcher.searches().clone(),

@@ -47,6 +47,8 @@ pub struct Observed {
     pub clock: Option<String>,
     /// The groups have replicas on other nodes, but this node was started without a port for them.
     pub lacks_peer_port: bool,
+    /// Requests need tokens, and the node's copy of the directory is too old to check them.
+    pub refuses_tokens: bool,
 }
 
 /// Applies the rules to one check after the other.
@@ -69,6 +71,10 @@ impl Judge {
         let grace = if self.has_served { UNLED_GRACE } else { Duration::ZERO };
         if self.unled_since.is_some_and(|since| now >= since + grace) {
             return Readiness::NotReady(self.without_leaders(seen));
+        }
+        if seen.refuses_tokens {
+            let reason = "the leader of the cluster's directory does not answer, so this node cannot check tokens";
+            return Readiness::NotReady(reason.to_owned());
         }
         self.has_served = true;
         Readiness::Ready
@@ -176,6 +182,17 @@ mod tests {
         };
         assert!(reason_of(&judge.judge(&stalled, at(9))).contains("stalled"));
         assert_eq!(judge.judge(&seen(0), at(9)), Readiness::Ready);
+    }
+
+    #[test]
+    fn a_node_that_refuses_tokens_is_not_ready() {
+        let mut judge = Judge::default();
+        let refusing = Observed {
+            refuses_tokens: true,
+            ..seen(0)
+        };
+        assert!(reason_of(&judge.judge(&refusing, Duration::ZERO)).contains("cannot check tokens"));
+        assert_eq!(judge.judge(&seen(0), Duration::ZERO), Readiness::Ready);
     }
 
     #[test]

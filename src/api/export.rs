@@ -1,4 +1,4 @@
-//! `GET /v1/export`: the tasks of the whole cluster as lines of JSON, a part of them in each answer. The header `Link` leads
+//! `GET /v1/export`: the tasks of the cluster or of one namespace as lines of JSON, a part of them in each answer. The header `Link` leads
 //! to the next part. `GET /v1/export/limits`: its flows and quotas.
 //!
 //! `core/export.rs` owns the form of a line. `router` reads the tasks.
@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
-use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderValue, LINK};
+use hyper::{StatusCode, Uri};
 
 use crate::api::call::{timed_out, within};
 use crate::api::context::Context;
@@ -19,11 +19,14 @@ use crate::api::envelope::respond;
 use crate::api::error::{ApiError, Kind, read_error};
 use crate::api::reference::routes::Routes;
 use crate::api::reference::{Answer, Call, NEXT_PAGE, Parameter, READS};
+use crate::api::team::{ONLY, only};
 use crate::api::{ApiState, problem};
 use crate::core::access::Scope;
-use crate::core::export::{is_exported, limit_lines, text};
+use crate::core::export::{is_exported, limit_lines_of, text};
+use crate::core::facet::{FoundBy, id_text};
 use crate::core::form::table::FieldKind;
-use crate::router::{Consistency, Cursor};
+use crate::id::Namespace;
+use crate::router::{CallResult, Consistency, Cursor, Page};
 
 /// An answer of this size is complete. The last read of a group may add about as many bytes again.
 const ANSWER_BYTES: usize = 1 << 20;
@@ -42,6 +45,7 @@ static EXPORT: Call = Call {
             "From the header `Link` of the answer before",
             "",
         ),
+        ONLY,
     ],
     answers: &[Answer::text("application/x-ndjson", "Tasks").with_headers(&[NEXT_PAGE])],
     problems: &[READS],
@@ -51,8 +55,9 @@ static EXPORT: Call = Call {
 };
 static LIMITS: Call = Call {
     id: "exportLimits",
-    title: "Lists the flows and quotas of all namespaces, one JSON object on each line",
+    title: "Lists the flows and quotas, one JSON object on each line",
     about: "`xcron export --all` writes them before the tasks.",
+    parameters: &[ONLY],
     answers: &[Answer::text("application/x-ndjson", "Flows and quotas")],
     needs: Some(Scope::Admin),
     ..Call::get("/v1/export/limits")
@@ -63,9 +68,13 @@ pub(super) fn routes() -> Routes {
 }
 
 /// `GET /v1/export/limits`.
-async fn limits(State(api): State<Arc<ApiState>>) -> Response {
-    match known(&api) {
-        Ok(directory) => answered(limit_lines(&directory).into_bytes(), None),
+async fn limits(State(api): State<Arc<ApiState>>, uri: Uri) -> Response {
+    let lines = only(uri.query()).and_then(|only| {
+        let directory = known(&api)?;
+        Ok(limit_lines_of(&directory, only.as_ref().map(Namespace::as_str)))
+    });
+    match lines {
+        Ok(lines) => answered(lines.into_bytes(), None),
         Err(error) => problem::of(&error),
     }
 }
@@ -75,6 +84,7 @@ async fn limits(State(api): State<Arc<ApiState>>) -> Response {
 struct Parameters {
     cursor: Cursor,
     finished: bool,
+    namespace: Option<Namespace>,
 }
 
 /// `GET /v1/export`.
@@ -99,7 +109,10 @@ async fn tasks(State(api): State<Arc<ApiState>>, request: Request) -> Response {
 }
 
 fn parameters(query: &str) -> Result<Parameters, ApiError> {
-    let mut parameters = Parameters::default();
+    let mut parameters = Parameters {
+        namespace: only(Some(query))?,
+        ..Parameters::default()
+    };
     for (name, value) in ::url::form_urlencoded::parse(query.as_bytes()) {
         match (&*name, &*value) {
             ("cursor", text) => {
@@ -107,6 +120,7 @@ fn parameters(query: &str) -> Result<Parameters, ApiError> {
                     .parse()
                     .map_err(|error| ApiError::new(Kind::Malformed, format!("`cursor` is {text:?}: {error}")))?;
             }
+            ("namespace", _) => {}
             ("finished", "true") => parameters.finished = true,
             ("finished", "false") => parameters.finished = false,
             ("finished", text) => {
@@ -114,7 +128,8 @@ fn parameters(query: &str) -> Result<Parameters, ApiError> {
                 return Err(ApiError::new(Kind::Malformed, message));
             }
             (other, _) => {
-                let message = format!("there is no parameter {other:?} here: there are `cursor` and `finished`");
+                let message =
+                    format!("there is no parameter {other:?} here: there are `cursor`, `finished` and `namespace`");
                 return Err(ApiError::new(Kind::Malformed, message));
             }
         }
@@ -122,14 +137,22 @@ fn parameters(query: &str) -> Result<Parameters, ApiError> {
     Ok(parameters)
 }
 
+/// Some tasks from the cursor on. Those of one namespace come from the index of ids, so that no others are read and no cursor tells of
+/// them.
+async fn page(api: &ApiState, namespace: Option<&Namespace>, from: Cursor) -> CallResult<Page> {
+    let Some(namespace) = namespace else {
+        return api.tasks.page(from, Consistency::Linearizable).await;
+    };
+    let start = id_text((!namespace.is_default()).then(|| namespace.as_str()), "");
+    api.tasks.find(FoundBy::Ids(start), from).await
+}
+
 /// The lines of one answer, and the parameters of the next request.
 async fn lines(api: &ApiState, parameters: Parameters) -> Result<(Vec<u8>, Option<Parameters>), ApiError> {
     let began = api.clock.monotonic();
-    let (mut lines, mut from) = (Vec::new(), parameters.cursor);
+    let (mut lines, mut from) = (Vec::new(), parameters.cursor.clone());
     loop {
-        let page = api
-            .tasks
-            .page(from, Consistency::Linearizable)
+        let page = page(api, parameters.namespace.as_ref(), from)
             .await
             .map_err(|failed| read_error(failed, "id"))?;
         for task in page
@@ -157,8 +180,13 @@ async fn lines(api: &ApiState, parameters: Parameters) -> Result<(Vec<u8>, Optio
         };
         let is_long = api.clock.monotonic().saturating_sub(began) >= ANSWER_TIME;
         if lines.len() >= ANSWER_BYTES || is_long {
-            let finished = parameters.finished;
-            return Ok((lines, Some(Parameters { cursor: next, finished })));
+            return Ok((
+                lines,
+                Some(Parameters {
+                    cursor: next,
+                    ..parameters
+                }),
+            ));
         }
         from = next;
     }
@@ -168,11 +196,19 @@ fn answered(lines: Vec<u8>, next: Option<Parameters>) -> Response {
     let mut response = respond(StatusCode::OK, lines);
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
-    if let Some(Parameters { cursor, finished }) = next {
+    if let Some(Parameters {
+        cursor,
+        finished,
+        namespace,
+    }) = next
+    {
         let mut link = format!("</v1/export?cursor={cursor}");
         if finished {
             // Writing to a `String` cannot fail.
             let _ = write!(link, "&finished=true");
+        }
+        if let Some(namespace) = namespace {
+            let _ = write!(link, "&namespace={namespace}");
         }
         link.push_str(">; rel=\"next\"");
         headers.insert(LINK, HeaderValue::try_from(link).expect("digits and letters"));

@@ -12,12 +12,13 @@ use serde::Serialize;
 use crate::api::body::WholeBody;
 use crate::api::call::{choice, namespace, read};
 use crate::api::context::Context;
-use crate::api::edit::{edit, known};
+use crate::api::edit::known;
 use crate::api::envelope::respond;
 use crate::api::error::ApiError;
 use crate::api::problem::{self, codes};
 use crate::api::reference::routes::Routes;
 use crate::api::reference::{Answer, BODIES, Body, Call, NAMESPACE, Parameter};
+use crate::api::team::{edit_for, team};
 use crate::api::{ApiState, Shared};
 use crate::core::access::Scope;
 use crate::core::activity::{FLOW_RATE_SECS, FlowActivity};
@@ -29,13 +30,13 @@ use crate::core::form::table::{FieldKind, Form, FormField};
 use crate::core::instant::rfc3339_ms;
 use crate::core::target::bare_target;
 use crate::id::{Namespace, TaskId};
-use crate::limits::{NOTE_CHARS_MAX, URL_BYTES_MAX};
+use crate::limits::{FLOW_NAME_BYTES_MAX, NOTE_CHARS_MAX};
 
 /// Most callbacks of a flow at the same time that can be set.
 const CONCURRENCY_MAX: u64 = 1_000_000;
 const NAME: Parameter = Parameter::path(
     "name",
-    FieldKind::Text(URL_BYTES_MAX),
+    FieldKind::Text(FLOW_NAME_BYTES_MAX),
     "The name that tasks have in `flow`. Or a target, as scheme, host and port: it has the tasks without a `flow`. Its slashes are \
      written `%2F`",
     "billing-api",
@@ -45,6 +46,12 @@ const WITH_ACTIVITY: Parameter = Parameter::query(
     FieldKind::Boolean,
     "With `true` each flow has its `activity`, and those without limits are listed too if they had callbacks lately",
     "true",
+);
+const IMPORTED: Parameter = Parameter::query(
+    "imported",
+    FieldKind::Boolean,
+    "With `true` the name may be longer, as an export may have it. Only with a token for all namespaces",
+    "false",
 );
 const LIMITS: Form = Form::new(
     "FlowLimits",
@@ -94,7 +101,7 @@ static PUT: Call = Call {
     id: "putFlow",
     title: "Sets the limits of a flow",
     about: "They hold in the whole cluster, from the next second on. A limit that is left out is removed.",
-    parameters: &[NAME, NAMESPACE],
+    parameters: &[NAME, NAMESPACE, IMPORTED],
     body: Some(Body::new(
         &LIMITS,
         &[r#"{"rate":"100/s","concurrency":20}"#, r#"{"rate":"10/m"}"#, "{}"],
@@ -108,7 +115,7 @@ static PAUSE: Call = Call {
     id: "pauseFlow",
     title: "Pauses a flow",
     about: "No callback of it begins. Nothing is skipped: what is due waits, and begins when the flow is resumed.",
-    parameters: &[NAME, NAMESPACE],
+    parameters: &[NAME, NAMESPACE, IMPORTED],
     body: Some(Body {
         is_optional: true,
         ..Body::new(&PAUSE_FIELDS, &[r#"{"note":"the receiver is repaired"}"#])
@@ -316,14 +323,24 @@ async fn change(
 ) -> Response {
     let context = Context::of(&request, api.entropy.as_ref());
     let changed = async {
-        let (namespace, name) = named(name, request.uri().query().unwrap_or_default())?;
+        let (team, query) = (team(&request), request.uri().query().unwrap_or_default());
+        let (namespace, name) = named(name, query)?;
+        let key = flow_key(&namespace, &name);
+        let is_imported = choice(query, &IMPORTED)? == Some("true") && team.is_none();
+        if name.len() > FLOW_NAME_BYTES_MAX && !is_imported && !known(api)?.flows.contains_key(&key) {
+            let bytes = name.len();
+            return Err(malformed(format!(
+                "the name of a flow may have {FLOW_NAME_BYTES_MAX} bytes, and this one has {bytes}"
+            ))
+            .into());
+        }
         let WholeBody {
             bytes,
             reservation: _reservation,
         } = read(request, &context).await?;
-        let wanted = to_edit(flow_key(&namespace, &name), &bytes)?;
+        let wanted = to_edit(key, &bytes)?;
         let full = "as many flows have limits as can: remove those of another one";
-        edit(api, context.limit, wanted, full).await?;
+        edit_for(api, team.as_ref(), context.limit, wanted, full).await?;
         shown(api, &namespace, &name)
     };
     changed.await.unwrap_or_else(|error| problem::of(&error))

@@ -4,7 +4,7 @@
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
-use hyper::StatusCode;
+use hyper::{StatusCode, Uri};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -13,10 +13,11 @@ use crate::api::call::read;
 use crate::api::context::Context;
 use crate::api::edit::{edit, known};
 use crate::api::envelope::respond;
-use crate::api::error::ApiError;
+use crate::api::error::{ApiError, Kind};
 use crate::api::problem::{self, codes};
 use crate::api::reference::routes::Routes;
 use crate::api::reference::{Answer, BODIES, Body, Call, Parameter};
+use crate::api::team::{ONLY, only};
 use crate::api::{ApiState, Shared};
 use crate::core::access::Scope;
 use crate::core::directory::{Directory, Edit};
@@ -66,13 +67,15 @@ const FIELDS: Form = Form::new(
 static LIST: Call = Call {
     id: "namespaces",
     title: "Lists the namespaces with quotas",
+    about: "With a namespace it lists that one, even if it has no quota of its own.",
+    parameters: &[ONLY],
     answers: &[Answer::json::<Listed<'_>>(200, "The namespaces, by name")],
     ..Call::get("/v1/namespaces")
 };
 static SHOW: Call = Call {
     id: "getNamespace",
     title: "Shows the quota of a namespace, and how much of it is used",
-    parameters: &[NAME],
+    parameters: &[NAME, ONLY],
     answers: &[Answer::json::<Shown<'_>>(
         200,
         "Its quota. A namespace without one is shown too",
@@ -142,7 +145,7 @@ struct Shown<'a> {
     quota: ShownQuota,
     /// The limits that hold: its own, and for the rest those of the default quota.
     effective: ShownQuota,
-    /// Tasks that wait for a due time, about a second ago. Null without a quota.
+    /// Tasks that wait for a due time, about a second ago. Null unless they are counted for a quota.
     pending: Option<u64>,
 }
 
@@ -200,20 +203,34 @@ fn json(value: &impl Serialize) -> Response {
 }
 
 /// `GET /v1/namespaces`.
-async fn list(State(api): Shared) -> Response {
-    match known(&api) {
-        Ok(directory) => {
-            let names = directory.with_quotas().into_iter();
-            let namespaces = names.map(|name| Shown::new(&api, &directory, name)).collect();
-            json(&Listed { namespaces })
-        }
-        Err(error) => problem::of(&error),
-    }
+async fn list(State(api): Shared, uri: Uri) -> Response {
+    listed(&api, &uri).unwrap_or_else(|error| problem::of(&error))
+}
+
+fn listed(api: &ApiState, uri: &Uri) -> Result<Response, ApiError> {
+    let (only, directory) = (only(uri.query())?, known(api)?);
+    let show = |name| Shown::new(api, &directory, name);
+    let namespaces = match &only {
+        Some(only) => vec![show(only.as_str())],
+        None => directory
+            .with_quotas()
+            .into_iter()
+            .map(String::as_str)
+            .map(show)
+            .collect(),
+    };
+    Ok(json(&Listed { namespaces }))
 }
 
 /// `GET /v1/namespaces/{name}`.
-async fn show(State(api): Shared, name: Name) -> Response {
-    let shown = named(name).and_then(|name| shown(&api, &name));
+async fn show(State(api): Shared, name: Name, uri: Uri) -> Response {
+    let shown = named(name).and_then(|name| match only(uri.query())? {
+        Some(only) if only != name => {
+            let message = format!("the request is for the namespace {only} alone, and its path names {name}");
+            Err(ApiError::new(Kind::NotAllowed, message))
+        }
+        _ => shown(&api, &name),
+    });
     shown.unwrap_or_else(|error| problem::of(&error))
 }
 

@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use hyper::Method;
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::cli::online::{Api, Online};
@@ -16,6 +16,7 @@ Examples:
   xcron namespace set billing --pending 1000000 --creates-per-second 500
   xcron namespace show billing
   xcron namespace set billing                     without a quota again
+  xcron namespace set-default --attempts-per-second 500 --callbacks-in-flight 200
   xcron task list --namespace billing";
 
 /// Arguments of `xcron namespace`.
@@ -32,32 +33,61 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show the namespaces that have quotas
+    /// Show the namespaces that have quotas, or that of your token, with the limits that hold
     List,
     /// Show the quota of one namespace, and how much of it is used
     Show { name: String },
     /// Set the quota of a namespace; a limit that is not given is removed
     Set {
         name: String,
-        /// Most tasks that wait for a due time
-        #[arg(long, value_name = "COUNT")]
-        pending: Option<u64>,
-        /// Most tasks that are created in a second
-        #[arg(long, value_name = "COUNT")]
-        creates_per_second: Option<u64>,
-        /// Most bytes of one task, with its URL, headers and body
-        #[arg(long, value_name = "BYTES")]
-        task_bytes: Option<u64>,
+        #[command(flatten)]
+        limits: Limits,
     },
+    /// Show the default quota
+    ShowDefault,
+    /// Set the default quota: each of its limits holds for the namespaces that lack it; a limit that is not given is removed
+    SetDefault {
+        #[command(flatten)]
+        limits: Limits,
+    },
+}
+
+/// The body of a request. Release 0.1.0 refuses the limits on callbacks, even as null.
+#[derive(Debug, clap::Args, Serialize)]
+struct Limits {
+    /// Most tasks that wait for a due time
+    #[arg(long, value_name = "COUNT")]
+    pending: Option<u64>,
+    /// Most tasks that are created in a second
+    #[arg(long, value_name = "COUNT")]
+    creates_per_second: Option<u64>,
+    /// Most bytes of one task, with its URL, headers and body
+    #[arg(long, value_name = "BYTES")]
+    task_bytes: Option<u64>,
+    /// Most attempts that begin in a second, in the whole cluster
+    #[arg(long, value_name = "COUNT")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attempts_per_second: Option<u64>,
+    /// Most callbacks at the same time, in the whole cluster
+    #[arg(long, value_name = "COUNT")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    callbacks_in_flight: Option<u64>,
+}
+
+/// A limit that holds. Release 0.1.0 has no default quota.
+fn limit(space: &Value, name: &str) -> String {
+    text(&space.get("effective").unwrap_or(&space["quota"])[name])
 }
 
 const NAMESPACES: Listing = Listing {
     columns: &[
         Column::new("name", |space| text(&space["name"])),
         Column::new("pending", |space| text(&space["pending"])),
-        Column::new("most pending", |space| text(&space["quota"]["pending"])),
-        Column::new("creates/s", |space| text(&space["quota"]["creates_per_second"])),
-        Column::new("bytes a task", |space| text(&space["quota"]["task_bytes"])),
+        Column::new("most pending", |space| limit(space, "pending")),
+        Column::new("creates/s", |space| limit(space, "creates_per_second")),
+        Column::new("bytes a task", |space| limit(space, "task_bytes")),
+        Column::new("attempts/s", |space| limit(space, "attempts_per_second")),
+        Column::new("in flight", |space| limit(space, "callbacks_in_flight")),
     ],
     id: "name",
     if_empty: "no namespace has a quota: 'xcron namespace set NAME --pending 1000000' sets one",
@@ -79,14 +109,13 @@ async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
             show.list(&listed.namespaces, &NAMESPACES)
         }
         Command::Show { name } => show.one(&api.get(&format!("/v1/namespaces/{name}")).await?, "name"),
-        Command::Set {
-            name,
-            pending,
-            creates_per_second,
-            task_bytes,
-        } => {
-            let quota = json!({"pending": pending, "creates_per_second": creates_per_second, "task_bytes": task_bytes});
-            let body = quota.to_string();
+        Command::ShowDefault => show.one(&api.get("/v1/default-quota").await?, "quota"),
+        Command::SetDefault { limits } => {
+            let body = serde_json::to_string(&limits)?;
+            show.one(&api.send(Method::PUT, "/v1/default-quota", body).await?, "quota")
+        }
+        Command::Set { name, limits } => {
+            let body = serde_json::to_string(&limits)?;
             let answer = api.send(Method::PUT, &format!("/v1/namespaces/{name}"), body).await?;
             show.one(&answer, "name")
         }

@@ -45,7 +45,7 @@ enum Command {
         /// read: see tasks; write: change tasks too; operate: the cluster too; admin: tokens too
         #[arg(long)]
         scope: String,
-        /// How long it is valid, such as 90d; without it until it is revoked
+        /// How long it is valid, such as 90d; without it until it is revoked, or as long as your token of one namespace
         #[arg(long, value_name = "DURATION")]
         expires: Option<String>,
     },

@@ -43,6 +43,8 @@ pub(super) enum Request {
     Faults,
     /// Verify the groups that you lead, once for this run, and report the results so far.
     Verify { run: u64 },
+    /// Tell how long ago your copy of the directory was confirmed.
+    DirectoryAge,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +74,8 @@ pub(super) enum Answer {
     Faults(Vec<(GroupId, Integrity)>),
     /// With the number of results that are still to come.
     Verified(Vec<Verified>, usize),
+    /// In milliseconds.
+    DirectoryAge(u64),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

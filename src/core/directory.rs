@@ -14,6 +14,12 @@ use crate::core::release::{FIRST, SECOND};
 use crate::id::NodeId;
 use crate::limits::{FLOWS_MAX, QUOTAS_MAX, TOKENS_MAX};
 
+mod order;
+mod team;
+
+pub use order::EditLog;
+pub use team::Denied;
+
 /// The time of the last backup is stored as the pause of a flow with this key, which no namespace can have. Release 0.1.0 refuses a
 /// directory with a new section, and making a backup must not prevent a downgrade.
 const LAST_BACKUP: &str = "xcron.internal/last-backup";

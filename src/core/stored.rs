@@ -15,7 +15,7 @@ mod sections;
 mod state;
 mod task;
 
-pub use directory::{decode_directory, encode_directory};
+pub use directory::{decode_directory, directory_revision, encode_directory};
 pub use state::{decode_page, decode_state, encode_page, encode_state};
 pub use task::{DefinitionRecord, decode_task, encode_new_task, encode_task, extract_of, task_since};
 

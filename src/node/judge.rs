@@ -20,7 +20,7 @@ use crate::membership::{ClusterView, Health};
 use crate::node::metrics::AllMetrics;
 use crate::raft::{Group, Groups};
 use crate::readiness::{Judge, Observed, Readiness};
-use crate::router::{KnownDirectory, Router};
+use crate::router::{DirectoryAge, KnownDirectory, Router};
 use crate::trusted_clock::{Hold, TrustedClock};
 
 /// How often a starting node checks whether every group has a leader.
@@ -55,6 +55,8 @@ pub(super) struct Watched {
     /// Number of replicas from the settings. The directory's value takes precedence.
     pub replicas: u8,
     pub directory: KnownDirectory,
+    pub directory_age: DirectoryAge,
+    pub needs_token: bool,
     pub unserved: Arc<Mutex<Unserved>>,
 }
 
@@ -125,6 +127,7 @@ impl Watched {
         metrics.groups_without_leader.set(unled.len());
         metrics.groups_under_replicated.set(under);
         metrics.replication_lag.set(lag);
+        metrics.directory_age.set(self.directory_age.ms() / 1_000);
         let known = view.members.values().filter(|member| !member.has_left);
         let has_others = |group: &Group| group.members().members.len() > 1;
         let unreached = self.unreached_leaders();
@@ -133,6 +136,7 @@ impl Watched {
             unreached_leaders: nodes_text(&BTreeSet::from_iter(unreached)),
             is_stalled: self.cluster.health() == Health::Stalled,
             lacks_peer_port: self.is_alone && !unled.is_empty() && self.groups.iter().any(|group| has_others(&group)),
+            refuses_tokens: self.needs_token && !self.directory_age.accepts_tokens(),
             groups: count.get().into(),
             unled: unled.len(),
             nodes: known.clone().count(),

@@ -12,8 +12,9 @@ use bytes::Bytes;
 use crate::clock::Clock;
 use crate::core::facet::FoundBy;
 use crate::core::intent::{Rejection, Request, Written};
+use crate::core::release::SECOND;
 use crate::core::task::TaskView;
-use crate::id::{GroupId, NodeId, TaskId};
+use crate::id::{GroupId, Namespace, NodeId, TaskId};
 use crate::metrics::Counters;
 use crate::net::{CallError, Service};
 use crate::peer::{BoxFuture, Call};
@@ -79,8 +80,13 @@ impl Router {
     /// Sends the call to the leader until there is an answer or the time is over. If the result of one try is unknown, it is
     /// repeated: a write is done once, however often it is sent.
     pub(super) async fn search(&self, group: GroupId, call: &GroupCall) -> CallResult<GroupReply> {
-        // A leader of an older release would take such an edit for damaged bytes.
-        if matches!(call, GroupCall::Edit(edit) | GroupCall::EditAt(edit, _) if edit.needs() > self.0.hints.release()) {
+        // A leader of an older release would take such a call for damaged bytes.
+        let needs = match call {
+            GroupCall::Edit(edit) | GroupCall::EditAt(edit, _) => Some(edit.needs()),
+            GroupCall::ForecastOf(..) => Some(SECOND),
+            _ => None,
+        };
+        if needs.is_some_and(|needs| needs > self.release()) {
             return Err(unavailable(OLDER_RELEASE));
         }
         let end = self.0.clock.monotonic() + SEARCH;
@@ -353,8 +359,11 @@ impl Tasks for Router {
         self.0.replicas.quotas().pending(namespace)
     }
 
-    fn forecast(&self, from_ms: u64) -> BoxFuture<'_, Outlook> {
-        Box::pin(self.forecast(from_ms))
+    fn forecast(&self, from_ms: u64, namespace: Option<Namespace>) -> BoxFuture<'_, Outlook> {
+        Box::pin(self.forecast(move |group| match &namespace {
+            Some(namespace) => GroupCall::ForecastOf(group, namespace.to_string(), from_ms),
+            None => GroupCall::Forecast { group, from_ms },
+        }))
     }
 }
 

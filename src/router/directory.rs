@@ -1,37 +1,42 @@
 //! Keeps a copy of the cluster's directory on every node, and sends edits to its leader.
 //!
 //! A node with a replica of it reads its own, and asks the leader from time to time: only then is it sure to know the latest edits.
+//! The directory is sent only if it has changed.
 //! Creating and reading tasks never wait for the directory. A starting node fires nothing until it has read it once.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::clock::Clock;
-use crate::core::directory::{Directory, Edit};
+use crate::core::directory::{Denied, Directory, Edit};
 use crate::core::release::SECOND;
-use crate::id::GroupId;
-use crate::limits::DIRECTORY_STALE_MS_MAX;
+use crate::id::{GroupId, Namespace};
+use crate::limits::DIRECTORY_OUTDATED_MS;
 use crate::peer::BoxFuture;
 use crate::router::call::Router;
+use crate::router::turns::Turns;
 use crate::router::wire::{GroupCall, GroupReply};
-use crate::router::{CallResult, Failed};
+use crate::router::{CallResult, Failed, NotDone};
+
+mod age;
+
+pub use age::DirectoryAge;
 
 /// How often a node reads the directory.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often it asks the leader, in milliseconds.
-const CONFIRM_MS: u64 = 30_000;
+const CONFIRM_MS: u64 = 10_000;
 /// For so long a starting node asks for the newest directory, in milliseconds: its own replica may lack what has changed while it was
 /// down. Then any replica will do.
 const FIRST_MS: u64 = 3_000;
 /// How often it asks in this time.
 const FIRST_INTERVAL: Duration = Duration::from_millis(50);
-/// How often an edit is tried while those of other nodes come first.
+/// How often an edit is tried while other edits of the same thing come first.
 const EDIT_TRIES_MAX: u32 = 100;
 
-const _: () = assert!(CONFIRM_MS * 2 < DIRECTORY_STALE_MS_MAX);
+const _: () = assert!(CONFIRM_MS * 2 < DIRECTORY_OUTDATED_MS);
 
 /// The directory as this node knows it; `None` until it was read once.
 pub type KnownDirectory = watch::Receiver<Option<Arc<Directory>>>;
@@ -41,10 +46,20 @@ pub trait DirectoryCalls: Send + Sync + 'static {
     /// Changes the directory. Repeating an edit is a success. It is rejected if the name has something else, or there is no room for more.
     fn edit(&self, edit: Edit) -> BoxFuture<'_, CallResult<()>>;
 
+    /// Changes the directory for a token of one namespace, if [`Directory::allows`] it.
+    fn edit_for<'a>(&'a self, team: &'a Namespace, edit: Edit) -> BoxFuture<'a, CallResult<Result<(), Denied>>> {
+        Box::pin(async move {
+            match self.known().ok_or_else(no_leader)?.allows(team.as_str(), &edit) {
+                Ok(()) => self.edit(edit).await.map(Ok),
+                denied => Ok(denied),
+            }
+        })
+    }
+
     /// The directory as this node knows it, usually not older than a second.
     fn known(&self) -> Option<Arc<Directory>>;
 
-    /// Whether the leader of the directory has answered within [`DIRECTORY_STALE_MS_MAX`].
+    /// Whether the leader of the directory has answered within [`DIRECTORY_STALE_MS_MAX`](crate::limits::DIRECTORY_STALE_MS_MAX).
     fn is_confirmed(&self) -> bool;
 }
 
@@ -53,21 +68,24 @@ pub struct DirectoryFollower {
     router: Arc<Router>,
     clock: Arc<dyn Clock>,
     known: watch::Sender<Option<Arc<Directory>>>,
-    /// When a question was sent that the leader has answered, by the monotonic clock.
-    confirmed_ms: Mutex<Option<u64>>,
-    /// The edits of one node take turns, so that they do not make each other try again.
-    editing: tokio::sync::Mutex<()>,
+    age: DirectoryAge,
+    /// By the namespace of the token that edits.
+    turns: Turns,
 }
 
 impl DirectoryFollower {
     pub fn new(router: Arc<Router>, clock: Arc<dyn Clock>) -> Self {
         Self {
             router,
+            age: DirectoryAge::new(clock.clone()),
             clock,
             known: watch::Sender::new(None),
-            confirmed_ms: Mutex::new(None),
-            editing: tokio::sync::Mutex::default(),
+            turns: Turns::default(),
         }
+    }
+
+    pub fn age(&self) -> DirectoryAge {
+        self.age.clone()
     }
 
     /// The directory, now and after each change.
@@ -85,43 +103,88 @@ impl DirectoryFollower {
         });
         // Callbacks wait for this.
         let _ = tokio::time::timeout(Duration::from_millis(FIRST_MS), first).await;
+        let mut was_outdated = false;
         loop {
             let may_wait = self.known.borrow().is_some();
-            let is_confirmed = may_wait && self.is_older_than(CONFIRM_MS) && self.confirm().await;
+            let is_confirmed = may_wait && !self.age.is_within(CONFIRM_MS) && self.confirm().await;
             if !is_confirmed {
-                let read = self.router.ask_any(GroupId::DIRECTORY, &GroupCall::ReadDirectory).await;
+                let read = self.router.ask_any(GroupId::DIRECTORY, &self.question(false)).await;
                 if let Ok(GroupReply::Directory(read)) = read {
                     self.learn(read);
                 }
             }
+            let is_outdated = self.age.ms() >= DIRECTORY_OUTDATED_MS;
+            match (std::mem::replace(&mut was_outdated, is_outdated), is_outdated) {
+                (false, true) => tracing::warn!(
+                    age_secs = self.age.ms() / 1_000,
+                    "this node's copy of the directory may be out of date, because the directory's leader does not answer: it may \
+                     miss revoked tokens, pauses and quotas"
+                ),
+                (true, false) => tracing::info!("this node's copy of the directory is up to date again"),
+                _ => {}
+            }
             tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// The call that reads the directory, if possible only a later revision than this node's.
+    fn question(&self, from_leader: bool) -> GroupCall {
+        match self.known().filter(|_| self.router.release() >= SECOND) {
+            Some(known) => GroupCall::DirectoryAfter {
+                revision: known.revision,
+                from_leader,
+            },
+            None if from_leader => GroupCall::ReadNewestDirectory,
+            None => GroupCall::ReadDirectory,
         }
     }
 
     /// Reads the directory from its leader. `false` if there was no answer.
     async fn confirm(&self) -> bool {
         let asked_ms = self.clock.monotonic_ms();
-        let read = self
-            .router
-            .search(GroupId::DIRECTORY, &GroupCall::ReadNewestDirectory)
-            .await;
-        let Ok(GroupReply::Directory(read)) = read else {
-            return false;
-        };
-        self.learn(read);
-        *self.confirmed_ms.lock() = Some(asked_ms);
+        match self.router.search(GroupId::DIRECTORY, &self.question(true)).await {
+            Ok(GroupReply::Directory(read)) => self.learn(read),
+            Ok(GroupReply::Unchanged) => {}
+            _ => return false,
+        }
+        self.age.confirm(asked_ms);
         true
+    }
+
+    /// Sends an edit that was decided on this `revision`, and reads the result. `is_wanted` says whether it is still to be made on a
+    /// later one.
+    async fn send(&self, edit: &Edit, revision: u64, is_wanted: impl Fn(&Directory) -> bool) -> CallResult<()> {
+        let reply = if self.router.release() >= SECOND {
+            self.send_in_order(edit, revision, is_wanted).await
+        } else {
+            self.router
+                .search(GroupId::DIRECTORY, &GroupCall::Edit(edit.clone()))
+                .await
+        };
+        if reply? != GroupReply::Edited {
+            return Err(Failed::Unknown);
+        }
+        // Who has made a token on this node can use it here at once.
+        self.confirm().await;
+        Ok(())
     }
 
     /// A call that is sent again may arrive a second time much later, from a link that was cut. So it names the revision that it is
     /// for, and cannot undo a later edit.
-    async fn edit_in_order(&self, edit: &Edit) -> CallResult<GroupReply> {
-        let _turn = self.editing.lock().await;
+    async fn send_in_order(
+        &self,
+        edit: &Edit,
+        mut revision: u64,
+        is_wanted: impl Fn(&Directory) -> bool,
+    ) -> CallResult<GroupReply> {
         for tries in 0..EDIT_TRIES_MAX {
-            let revision = self.known().map_or(0, |known| known.revision);
             let call = GroupCall::EditAt(edit.clone(), revision);
             match self.router.search(GroupId::DIRECTORY, &call).await {
-                Ok(GroupReply::Directory(newest)) => self.learn(newest),
+                Ok(GroupReply::Directory(newest)) if !is_wanted(&newest) => return Ok(GroupReply::Edited),
+                Ok(GroupReply::Directory(newest)) => {
+                    revision = newest.revision;
+                    self.learn(newest);
+                }
                 // The new revision may have come from an earlier try.
                 Err(Failed::NotDone(_)) if tries > 0 => break,
                 reply => return reply,
@@ -140,27 +203,35 @@ impl DirectoryFollower {
             is_newer
         });
     }
+}
 
-    fn is_older_than(&self, age_ms: u64) -> bool {
-        let confirmed_ms = *self.confirmed_ms.lock();
-        confirmed_ms.is_none_or(|confirmed_ms| self.clock.monotonic_ms() >= confirmed_ms + age_ms)
-    }
+fn no_leader() -> Failed {
+    Failed::NotDone(NotDone::Unavailable(
+        "the leader of the cluster's directory does not answer".to_owned(),
+    ))
 }
 
 impl DirectoryCalls for DirectoryFollower {
     fn edit(&self, edit: Edit) -> BoxFuture<'_, CallResult<()>> {
         Box::pin(async move {
-            let reply = if self.router.release() >= SECOND {
-                self.edit_in_order(&edit).await
-            } else {
-                self.router.search(GroupId::DIRECTORY, &GroupCall::Edit(edit)).await
-            };
-            match reply? {
-                // Who has made a token on this node can use it here at once.
-                GroupReply::Edited => drop(self.confirm().await),
-                _ => return Err(Failed::Unknown),
+            let _turn = self.turns.take(None, &edit).await;
+            let revision = self.known().map_or(0, |known| known.revision);
+            self.send(&edit, revision, |_| true).await
+        })
+    }
+
+    fn edit_for<'a>(&'a self, team: &'a Namespace, edit: Edit) -> BoxFuture<'a, CallResult<Result<(), Denied>>> {
+        Box::pin(async move {
+            let _turn = self.turns.take(Some(team.as_str()), &edit).await;
+            // The share is checked against the newest revision. Other nodes may each add one entry in the meantime.
+            let is_confirmed = self.confirm().await;
+            let known = self.known().filter(|_| is_confirmed).ok_or_else(no_leader)?;
+            if let Err(denied) = known.allows(team.as_str(), &edit) {
+                return Ok(Err(denied));
             }
-            Ok(())
+            // If the token is gone by then, its name may belong to another namespace.
+            let is_wanted = |later: &Directory| !edit.is_revocation() || later.allows(team.as_str(), &edit).is_ok();
+            self.send(&edit, known.revision, is_wanted).await.map(Ok)
         })
     }
 
@@ -169,6 +240,6 @@ impl DirectoryCalls for DirectoryFollower {
     }
 
     fn is_confirmed(&self) -> bool {
-        !self.is_older_than(DIRECTORY_STALE_MS_MAX)
+        self.age.accepts_tokens()
     }
 }

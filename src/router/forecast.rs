@@ -4,14 +4,19 @@
 
 use crate::core::apply::View;
 use crate::core::forecast::{DayCount, Forecast, TargetForecast};
+use crate::id::TaskKey;
 use crate::router::dues::Missing;
 use crate::router::refusal::Refusal;
-use crate::store::GroupStore;
+use crate::store::{Due, GroupStore, Scanned, StoreError};
+
+mod namespace;
+
+pub(super) use namespace::count_of;
 
 /// Entries of the due index that are read at once.
 const SCAN_ROWS: usize = 64;
 
-/// The forecast of the cluster.
+/// The forecast of the cluster, or of one namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outlook {
     pub forecast: Forecast,
@@ -23,10 +28,22 @@ pub struct Outlook {
 
 /// Counts the fires of a group in the day that begins at `from_ms`.
 pub(super) async fn count(store: &GroupStore, from_ms: u64) -> Result<Forecast, Refusal> {
+    count_dues(store, from_ms, |from, end_ms| {
+        store.dues_bounded(from, end_ms, SCAN_ROWS)
+    })
+    .await
+}
+
+/// The same for the entries that `dues` reads, in order: some from a position on, and before an instant.
+async fn count_dues(
+    store: &GroupStore,
+    from_ms: u64,
+    dues: impl Fn((u64, TaskKey), u64) -> Result<Scanned<Due, (u64, TaskKey)>, StoreError>,
+) -> Result<Forecast, Refusal> {
     let mut day = DayCount::new(from_ms);
     let mut from = day.next();
     loop {
-        let entries = store.dues_bounded(from, day.end_ms(), SCAN_ROWS)?;
+        let entries = dues(from, day.end_ms())?;
         if entries.found.is_empty() && entries.stopped_at.is_none() {
             break;
         }

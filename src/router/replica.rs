@@ -10,8 +10,7 @@ use bytes::Bytes;
 
 use crate::clock::Clock;
 use crate::core::apply::View;
-use crate::core::directory::{Directory, Edit};
-use crate::core::intent::{Decision, Moment, Rejection, Request, Undecided, Written, decide_unread};
+use crate::core::intent::{Decision, Moment, Request, Undecided, Written, decide_unread};
 use crate::core::op::{self, EncodedOps, Op, Reply};
 use crate::core::release::RELEASE;
 use crate::core::schedule::steps;
@@ -33,6 +32,7 @@ use crate::searches::Searches;
 use crate::space::Space;
 
 mod batch;
+mod directory;
 mod search;
 
 /// How often a waiting call checks whether this node still has its lease.
@@ -65,33 +65,13 @@ pub struct ReplicaParts {
     pub searches: Searches,
 }
 
-/// The groups of this node, for the calls of clients. The lock lets one edit of the directory be decided at a time.
+/// The groups of this node, for the calls of clients.
 #[derive(Clone)]
-pub struct Replicas(Arc<ReplicaParts>, Arc<tokio::sync::Mutex<()>>);
+pub struct Replicas(Arc<ReplicaParts>, Arc<directory::Editing>);
 
 impl Replicas {
     pub fn new(parts: ReplicaParts) -> Self {
         Self(Arc::new(parts), Arc::default())
-    }
-
-    async fn edit(&self, edit: &Edit) -> Result<GroupReply, Refusal> {
-        let group = self.led(GroupId::DIRECTORY)?;
-        match self.propose(&group, &Op::Edit(edit.clone())).await? {
-            Reply::Done => Ok(GroupReply::Edited),
-            _ => Err(Refusal::Rejected(Rejection::Taken)),
-        }
-    }
-
-    async fn edit_at(&self, edit: &Edit, revision: u64) -> Result<GroupReply, Refusal> {
-        let turn = tokio::time::timeout(self.0.deadline, self.1.lock()).await;
-        let _turn = turn.map_err(|_| Refusal::Failed("too many changes are waiting".to_owned()))?;
-        self.barrier(&self.led(GroupId::DIRECTORY)?).await?;
-        let directory = self.directory().await?;
-        if directory.revision == revision {
-            self.edit(edit).await
-        } else {
-            Ok(GroupReply::Directory(directory))
-        }
     }
 
     pub(super) fn groups(&self) -> &Groups {
@@ -150,12 +130,12 @@ impl Replicas {
                 before_ms,
                 limit,
             } => Dues::of_failures(self.held(*group).await?.store(), *from, *before_ms, *limit).map(GroupReply::Dues),
-            GroupCall::Edit(edit) => self.edit(edit).await,
-            GroupCall::EditAt(edit, revision) => self.edit_at(edit, *revision).await,
-            GroupCall::ReadDirectory => self.directory().await.map(GroupReply::Directory),
-            GroupCall::ReadNewestDirectory => {
-                self.barrier(&self.led(GroupId::DIRECTORY)?).await?;
-                self.directory().await.map(GroupReply::Directory)
+            GroupCall::Edit(edit) => self.edit(edit, None).await,
+            GroupCall::EditAt(edit, revision) => self.edit(edit, Some(*revision)).await,
+            GroupCall::ReadDirectory => self.read_directory(None, false).await,
+            GroupCall::ReadNewestDirectory => self.read_directory(None, true).await,
+            GroupCall::DirectoryAfter { revision, from_leader } => {
+                self.read_directory(Some(*revision), *from_leader).await
             }
             GroupCall::Backup(group) => {
                 let group = self.led(*group)?;
@@ -163,7 +143,7 @@ impl Replicas {
                 Ok(GroupReply::Backup(self.0.backups.first(self.groups(), &group).await?))
             }
             GroupCall::BackupNext(cursor) => self.0.backups.next(self.groups(), cursor).await.map(GroupReply::Backup),
-            GroupCall::Usage(names) => Ok(GroupReply::Usage(self.quotas().own(names))),
+            GroupCall::Usage(names) => Ok(GroupReply::Usage(self.quotas().own(self.groups(), names))),
             GroupCall::Begin(flow, asked) => {
                 let home = self.led(home_of(self.groups(), *flow))?;
                 let lead = home.leads().ok_or(Refusal::NotLeader(None))?;
@@ -180,6 +160,12 @@ impl Replicas {
             GroupCall::Forecast { group, from_ms } => {
                 let group = self.led(*group)?;
                 forecast::count(group.store(), *from_ms).await.map(GroupReply::Forecast)
+            }
+            GroupCall::ForecastOf(group, namespace, from_ms) => {
+                let group = self.led(*group)?;
+                forecast::count_of(group.store(), namespace, *from_ms)
+                    .await
+                    .map(GroupReply::Forecast)
             }
             GroupCall::Tasks(group, keys) => {
                 let (tasks, read) = read_tasks(&self.held(*group).await?, keys)?;
@@ -330,11 +316,6 @@ impl Replicas {
             Ok(Some(Err(_))) => Err(Refusal::NotLeader(group.leader())),
             Ok(None) | Err(_) => Err(Refusal::NotLeader(None)),
         }
-    }
-
-    /// The directory from this node's replica.
-    async fn directory(&self) -> Result<Directory, Refusal> {
-        Ok(self.held(GroupId::DIRECTORY).await?.store().directory()?)
     }
 
     /// This node's replica of the group, if it can be read.

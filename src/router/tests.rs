@@ -24,6 +24,7 @@ use crate::raft::testing::{Cluster, Endpoint, GROUP, any_change, create, eventua
 use crate::space::Space;
 
 mod batch;
+mod directory;
 mod secrets;
 
 /// What gossip shows: the leader, and the release of the oldest node.

@@ -1,5 +1,6 @@
 //! `/tokens`, `/namespaces` and `/audit`: who may do what, how much, and who has done it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use askama::Template;
@@ -21,6 +22,8 @@ struct Tokens<'a> {
     list: Vec<Token>,
     /// The text of a new token. It stands in this answer only, and in no address.
     made: Option<&'a str>,
+    /// The signing secrets that were asked for.
+    secrets: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -32,6 +35,11 @@ struct Token {
     expires_at: Option<Instant>,
 }
 
+#[derive(Deserialize)]
+struct Secrets {
+    secrets: Vec<String>,
+}
+
 pub(super) async fn tokens(v: Arc<Visit>) -> Page {
     let list = v.api.get::<List<Token>>("/v1/tokens").await?.entries;
     Ok(v.show(
@@ -40,6 +48,7 @@ pub(super) async fn tokens(v: Arc<Visit>) -> Page {
             v: &v,
             list,
             made: None,
+            secrets: Vec::new(),
         },
     ))
 }
@@ -51,9 +60,14 @@ pub(super) async fn change_token(v: Arc<Visit>) -> Page {
             .await?;
         return Ok(v.go("/tokens?done=edit"));
     }
-    let mut body = v.fields.object(&["name", "scope", "expires_in"], &[]);
-    body["namespace"] = v.fields.given("only").into();
-    let made: Value = v.api.post("/v1/tokens", &body).await?;
+    let (made, secrets) = if let Some(name) = v.fields.given("sign_with") {
+        let shown: Secrets = v.api.get(&v.to(format!("/v1/secrets/{}", encoded(name)))).await?;
+        (Value::Null, shown.secrets)
+    } else {
+        let mut body = v.fields.object(&["name", "scope", "expires_in"], &[]);
+        body["namespace"] = v.fields.given("only").into();
+        (v.api.post::<Value>("/v1/tokens", &body).await?, Vec::new())
+    };
     // The token must be shown even if the list cannot be.
     let list = v
         .api
@@ -67,6 +81,7 @@ pub(super) async fn change_token(v: Arc<Visit>) -> Page {
             v: &v,
             list,
             made: made["token"].as_str(),
+            secrets,
         },
     ))
 }
@@ -76,6 +91,8 @@ pub(super) async fn change_token(v: Arc<Visit>) -> Page {
 struct Namespaces<'a> {
     v: &'a Visit,
     list: List<Namespace>,
+    /// `None` for somebody who may not see the cluster.
+    default: Option<Quota>,
 }
 
 #[derive(Deserialize)]
@@ -83,29 +100,61 @@ struct Namespace {
     name: String,
     pending: Option<u64>,
     quota: Quota,
+    effective: Quota,
 }
 
 #[derive(Deserialize)]
-struct Quota {
-    pending: Option<u64>,
-    creates_per_second: Option<u64>,
-    task_bytes: Option<u64>,
+struct DefaultQuota {
+    quota: Quota,
+}
+
+/// The limits of a quota: their fields in the API and in the form.
+const LIMITS: [&str; 5] = [
+    "pending",
+    "creates_per_second",
+    "task_bytes",
+    "attempts_per_second",
+    "callbacks_in_flight",
+];
+
+#[derive(Deserialize)]
+struct Quota(BTreeMap<String, Option<u64>>);
+
+impl Quota {
+    fn limits(&self) -> [Option<u64>; 5] {
+        LIMITS.map(|name| self.0.get(name).copied().flatten())
+    }
+
+    /// The page with the form for this namespace, filled with these limits.
+    fn form(&self, namespace: &str) -> String {
+        let given = LIMITS.iter().zip(self.limits());
+        let pairs = given.filter_map(|(name, limit)| Some(format!("{name}={}", limit?)));
+        let pairs: Vec<String> = [format!("name={namespace}")].into_iter().chain(pairs).collect();
+        format!("/namespaces?{}", pairs.join("&"))
+    }
 }
 
 pub(super) async fn namespaces(v: Arc<Visit>) -> Page {
     let list = v.api.get("/v1/namespaces").await?;
-    Ok(v.show(v.t("Namespaces"), &Namespaces { v: &v, list }))
+    let default = if v.sees_cluster() {
+        Some(v.api.get::<DefaultQuota>("/v1/default-quota").await?.quota)
+    } else {
+        None
+    };
+    let title = if v.sees_cluster() {
+        v.t("Namespaces")
+    } else {
+        v.t("Quota")
+    };
+    Ok(v.show(title, &Namespaces { v: &v, list, default }))
 }
 
 pub(super) async fn set_quota(v: Arc<Visit>) -> Page {
-    let quota = v.fields.object(&[], &["pending", "creates_per_second", "task_bytes"]);
-    v.api
-        .change(
-            Method::PUT,
-            &format!("/v1/namespaces/{}", encoded(v.fields.get("name"))),
-            quota,
-        )
-        .await?;
+    let path = match v.fields.get("name") {
+        "*" => "/v1/default-quota".to_owned(),
+        name => format!("/v1/namespaces/{}", encoded(name)),
+    };
+    v.api.change(Method::PUT, &path, v.fields.object(&[], &LIMITS)).await?;
     Ok(v.go("/namespaces?done=edit"))
 }
 

@@ -67,8 +67,8 @@ async fn a_token_allows_its_scope_and_its_namespace() {
         (caller(Scope::Operate, None), Method::POST, "/v1/clock/accept", 200),
         (caller(Scope::Operate, None), Method::GET, "/v1/tokens", 403),
         (caller(Scope::Admin, None), Method::GET, "/v1/tokens", 200),
-        (caller(Scope::Admin, Some("billing")), Method::GET, "/v1/tokens", 403),
-        (caller(Scope::Admin, Some("billing")), Method::GET, "/v1/export", 403),
+        (caller(Scope::Admin, Some("billing")), Method::GET, "/v1/tokens", 200),
+        (caller(Scope::Admin, Some("billing")), Method::GET, "/v1/export", 200),
         (caller(Scope::Admin, Some("billing")), Method::GET, "/v1/backup", 403),
         (caller(Scope::Operate, None), Method::GET, "/v1/backup", 403),
         (

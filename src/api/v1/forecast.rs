@@ -1,4 +1,5 @@
-//! `GET /v1/forecast`: the fires of the next 24 hours, minute by minute, in all and for the busiest targets.
+//! `GET /v1/forecast`: the fires of the next 24 hours, minute by minute, in all and for the busiest targets: of the
+//! cluster, or of one namespace.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use hyper::StatusCode;
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -15,10 +17,13 @@ use crate::api::call::{choice, timed_out, within};
 use crate::api::context::Context;
 use crate::api::envelope::respond;
 use crate::api::reference::{Answer, CACHED, Call, READS};
+use crate::api::team::{ONLY, only};
 use crate::api::v1::answer;
 use crate::core::flow::parts_of;
 use crate::core::forecast::FORECAST_MINUTES;
 use crate::core::instant::rfc3339_ms;
+use crate::id::Namespace;
+use crate::limits::FORECASTS_KEPT;
 use crate::recent::Recent;
 use crate::router;
 
@@ -33,11 +38,39 @@ const CACHED_MAX: Duration = Duration::from_mins(2);
 pub(super) static FORECAST: Call = Call {
     id: "forecast",
     title: "Shows how many fires each minute of the next 24 hours has",
-    parameters: &[CACHED],
+    parameters: &[CACHED, ONLY],
     answers: &[Answer::json::<Outlook>(200, "In all, and for the busiest targets")],
     problems: &[READS],
     ..Call::get("/v1/forecast")
 };
+
+/// The forecasts of the cluster and of namespaces that were asked for lately, the latest last.
+#[derive(Debug, Default)]
+pub struct Forecasts(Mutex<Vec<(Option<Namespace>, Arc<Kept>)>>);
+
+#[derive(Debug, Default)]
+struct Kept {
+    /// With its beginning, in milliseconds since the Unix epoch.
+    recent: Recent<(u64, router::Outlook)>,
+    /// A namespace has one forecast counted at a time.
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl Forecasts {
+    fn of(&self, namespace: Option<&Namespace>) -> Arc<Kept> {
+        let mut all = self.0.lock();
+        let found = all.iter().position(|(other, _)| other.as_ref() == namespace);
+        let kept = found.map(|at| all.remove(at).1).unwrap_or_default();
+        all.push((namespace.cloned(), kept.clone()));
+        let mut surplus = all.len().saturating_sub(FORECASTS_KEPT);
+        all.retain(|(_, kept)| {
+            let is_dropped = surplus > 0 && Arc::strong_count(kept) == 1;
+            surplus -= usize::from(is_dropped);
+            !is_dropped
+        });
+        kept
+    }
+}
 
 #[derive(Serialize, JsonSchema)]
 struct Outlook {
@@ -82,11 +115,17 @@ struct Incomplete {
 pub(super) async fn forecast(State(api): State<Arc<ApiState>>, request: Request) -> Response {
     let limit = Context::of(&request, api.entropy.as_ref()).limit;
     let cached = choice(request.uri().query().unwrap_or_default(), &CACHED);
+    let only = only(request.uri().query());
     drop(request);
     answer(&api, &FORECAST, async {
-        let own = Recent::default();
-        let recent = if cached? == Some("true") { &api.forecast } else { &own };
-        let counted = within(limit, recent.get(api.clock.as_ref(), count(&api))).await;
+        let (only, own) = (only?, Recent::default());
+        let kept = api.forecast.of(only.as_ref());
+        let recent = if cached? == Some("true") { &kept.recent } else { &own };
+        let counting = async {
+            let _turn = kept.turn.lock().await;
+            count(&api, only).await
+        };
+        let counted = within(limit, recent.get(api.clock.as_ref(), counting)).await;
         let (from_ms, outlook) =
             &*counted.ok_or_else(|| timed_out(limit, "the fires were not counted", "try again"))?;
         let begin_ms = from_ms / MINUTE_MS * MINUTE_MS;
@@ -129,9 +168,9 @@ pub(super) async fn forecast(State(api): State<Arc<ApiState>>, request: Request)
 }
 
 /// The forecast from now on, and how long it may be cached.
-async fn count(api: &ApiState) -> ((u64, router::Outlook), Duration) {
+async fn count(api: &ApiState, only: Option<Namespace>) -> ((u64, router::Outlook), Duration) {
     let (from_ms, began) = (api.clock.wall_ms(), api.clock.monotonic());
-    let outlook = api.tasks.forecast(from_ms).await;
+    let outlook = api.tasks.forecast(from_ms, only).await;
     let took = api.clock.monotonic().saturating_sub(began);
     // With missing groups the time was spent waiting, and they may be back soon.
     let longest = if outlook.missing.is_empty() {
@@ -145,4 +184,20 @@ async fn count(api: &ApiState) -> ((u64, router::Outlook), Duration) {
 fn all_minutes(found: &BTreeMap<u16, u64>) -> Vec<u64> {
     let fires = |minute| found.get(&minute).copied().unwrap_or(0);
     (0..FORECAST_MINUTES).map(fires).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_forecasts_are_kept_and_one_that_is_counted_stays() {
+        let forecasts = Forecasts::default();
+        let counted = forecasts.of(None);
+        for number in 0..10 * FORECASTS_KEPT {
+            forecasts.of(Some(&Namespace::parse(&number.to_string()).expect("a name")));
+        }
+        assert_eq!(forecasts.0.lock().len(), FORECASTS_KEPT);
+        assert!(Arc::ptr_eq(&counted, &forecasts.of(None)));
+    }
 }

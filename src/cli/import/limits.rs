@@ -8,6 +8,7 @@ use serde_json::json;
 use crate::cli::import::requests::send;
 use crate::cli::online::Api;
 use crate::core::export::{FlowLine, QuotaLine};
+use crate::limits::FLOW_NAME_BYTES_MAX;
 
 /// Every node knows the new limits of a flow after this time: each reads them once a second.
 pub(super) const SPREAD: Duration = Duration::from_secs(2);
@@ -23,15 +24,21 @@ fn escaped(text: &str) -> String {
 /// A pause is imported even if the flow has other limits here. It is an error if that fails: the flow's tasks would fire.
 pub(super) async fn import_flow(api: &Api, flow: &FlowLine) -> anyhow::Result<Outcome> {
     let (name, namespace) = (escaped(&flow.name), escaped(&flow.namespace));
-    let path = |call: &str| format!("/v1/flows/{name}{call}?namespace={namespace}");
+    let path = |method: &Method, call: &str| {
+        // Release 0.1.0 has stored names of any length.
+        let is_long = *method != Method::GET && flow.name.len() > FLOW_NAME_BYTES_MAX;
+        let imported = if is_long { "&imported=true" } else { "" };
+        format!("/v1/flows/{name}{call}?namespace={namespace}{imported}")
+    };
     let failed = |why: String| {
         anyhow::anyhow!(
             "flow {:?} cannot be imported, so the tasks after it are not: {why}",
             flow.name
         )
     };
-    let request = async |method, call: &str, body: String| {
-        send(api, method, &path(call), &body)
+    let request = async |method: Method, call: &str, body: String| {
+        let path = path(&method, call);
+        send(api, method, &path, &body)
             .await?
             .map_err(|refused| failed(refused.detail))
     };

@@ -47,8 +47,15 @@ impl QuotaLine {
 
 /// The lines of all flows and quotas, each with its end.
 pub fn limit_lines(directory: &Directory) -> String {
+    limit_lines_of(directory, None)
+}
+
+/// The same for one namespace, if there is one. The default quota belongs to none.
+pub fn limit_lines_of(directory: &Directory, only: Option<&str>) -> String {
     let v = LINE_V1;
-    let flows = directory.user_flows().map(|(key, limits)| {
+    let is_wanted = |namespace: &str| only.is_none_or(|only| only == namespace);
+    let flows = directory.user_flows().filter(|(key, _)| is_wanted(parts_of(key).0));
+    let flows = flows.map(|(key, limits)| {
         let (namespace, name) = parts_of(key);
         let flow = Some(FlowLine {
             namespace: namespace.to_owned(),
@@ -62,7 +69,8 @@ pub fn limit_lines(directory: &Directory) -> String {
     let own = directory.with_quotas().into_iter();
     let own = own.map(|namespace| (namespace.as_str(), directory.own_quota(namespace)));
     let default = (!directory.default_quota.is_free()).then_some((QuotaLine::DEFAULT, directory.default_quota));
-    let quotas = own.chain(default).map(|(namespace, quota)| {
+    let quotas = own.chain(default).filter(|(namespace, _)| is_wanted(namespace));
+    let quotas = quotas.map(|(namespace, quota)| {
         let namespace = namespace.to_owned();
         let quota = Some(QuotaLine { namespace, quota });
         LimitLine { v, flow: None, quota }

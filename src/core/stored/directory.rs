@@ -63,6 +63,11 @@ fn unless_empty<T>(table: &BTreeMap<String, T>) -> Option<&BTreeMap<String, T>> 
     Some(table).filter(|table| !table.is_empty())
 }
 
+/// The revision of a stored directory, without the work of decoding its sections.
+pub fn directory_revision(bytes: &[u8]) -> Result<u64, RecordError> {
+    decode::<DirectoryV1<'_>>(WHAT, DIRECTORY_V1, bytes).map(|record| record.revision)
+}
+
 pub fn decode_directory(bytes: &[u8]) -> Result<Directory, RecordError> {
     let record: DirectoryV1<'_> = decode(WHAT, DIRECTORY_V1, bytes)?;
     record.sections.check(WHAT, &SECTIONS)?;

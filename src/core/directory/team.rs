@@ -1,0 +1,178 @@
+//! Which edits a token of one namespace may make: its share of the directory.
+//!
+//! This is checked before an edit is logged, because applying it must give the same result in every release. Only new entries count
+//! against a share, so whatever is stored can be changed and removed.
+
+use crate::core::access::Token;
+use crate::core::directory::{Directory, Edit};
+use crate::core::flow::{Pace, parts_of};
+use crate::core::share::has_room;
+use crate::limits::{FLOW_NAMES_BYTES_MAX, FLOWS_MAX, TOKENS_MAX};
+
+/// Why a namespace may not make an edit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Denied {
+    #[error("the namespace has limits or a pause on {0} flows, which is its share: remove those of one")]
+    Flows(usize),
+    #[error(
+        "the names of the namespace's flows with limits would take more than {FLOW_NAMES_BYTES_MAX} bytes, which is its share: \
+         remove the limits of one"
+    )]
+    FlowNames,
+    #[error("the namespace has {0} tokens, which is its share: revoke one")]
+    Tokens(usize),
+    /// It is about something of another namespace or of the cluster, or about a token that does not exist.
+    #[error("the namespace has nothing with this name")]
+    NotOwn,
+}
+
+impl Directory {
+    /// Checks an edit that is made with a token of this namespace.
+    pub fn allows(&self, namespace: &str, edit: &Edit) -> Result<(), Denied> {
+        let is_own = |token: &Token| token.namespace.as_deref() == Some(namespace);
+        match edit {
+            Edit::PaceFlow(key, _) | Edit::PauseFlow(key, _) if parts_of(key).0 != namespace => Err(Denied::NotOwn),
+            Edit::PaceFlow(_, pace) if *pace == Pace::default() => Ok(()),
+            Edit::PauseFlow(_, None) => Ok(()),
+            Edit::PaceFlow(key, _) | Edit::PauseFlow(key, _) => self.allows_flow(key),
+            Edit::AddToken(_, token) if is_own(token) => {
+                // Expired tokens make room when it is needed.
+                let is_valid = |old: &&Token| old.expire_ms.is_none_or(|expire_ms| expire_ms > token.created_ms);
+                let valid = || self.tokens.values().filter(is_valid);
+                let own = valid().filter(|old| is_own(old)).count();
+                let has_room = has_room(own, valid().count(), TOKENS_MAX);
+                has_room.then_some(()).ok_or(Denied::Tokens(own))
+            }
+            Edit::RemoveToken(name) if self.tokens.get(name).is_some_and(is_own) => Ok(()),
+            _ => Err(Denied::NotOwn),
+        }
+    }
+
+    fn allows_flow(&self, key: &str) -> Result<(), Denied> {
+        if self.flows.contains_key(key) {
+            return Ok(());
+        }
+        let (namespace, name) = parts_of(key);
+        let own = self
+            .flows
+            .keys()
+            .map(|key| parts_of(key))
+            .filter(|(own, _)| *own == namespace);
+        let (count, bytes) = own.fold((0, 0), |(count, bytes), (_, name)| (count + 1, bytes + name.len()));
+        if !has_room(count, self.user_flows().count(), FLOWS_MAX) {
+            return Err(Denied::Flows(count));
+        }
+        if bytes + name.len() > FLOW_NAMES_BYTES_MAX {
+            return Err(Denied::FlowNames);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::access::{Scope, TokenDigest};
+    use crate::core::flow::{FlowLimits, FlowPause};
+    use crate::core::quota::FullQuota;
+    use crate::limits::FLOW_NAME_BYTES_MAX;
+
+    fn pause(key: &str) -> Edit {
+        let (at_ms, note) = (1, String::new());
+        Edit::PauseFlow(key.to_owned(), Some(FlowPause { at_ms, note }))
+    }
+
+    fn add(namespace: Option<&str>, name: &str, created_ms: u64) -> Edit {
+        let token = Token {
+            digest: TokenDigest::of(name),
+            scope: Scope::Read,
+            namespace: namespace.map(str::to_owned),
+            created_ms,
+            expire_ms: Some(created_ms + 10),
+        };
+        Edit::AddToken(name.to_owned(), token)
+    }
+
+    /// Makes edits for the namespace `a` until one is denied. Returns how many were made, too.
+    fn filled(edit: impl Fn(usize) -> Edit) -> (Directory, usize, Denied) {
+        let (mut directory, mut made) = (Directory::default(), 0);
+        loop {
+            if let Err(denied) = directory.allows("a", &edit(made)) {
+                return (directory, made, denied);
+            }
+            directory = directory.edited(&edit(made)).expect("a share is less than all");
+            made += 1;
+        }
+    }
+
+    #[test]
+    fn a_namespace_that_has_its_share_of_flows_leaves_room_for_others() {
+        let (directory, made, denied) = filled(|number| pause(&format!("a/{number}")));
+        assert_eq!((made, denied), (250, Denied::Flows(250)));
+        assert_eq!(directory.allows("b", &pause("b/0")), Ok(()));
+    }
+
+    #[test]
+    fn long_names_use_up_the_share_sooner() {
+        let (directory, made, denied) = filled(|number| pause(&format!("a/{number:0FLOW_NAME_BYTES_MAX$}")));
+        assert_eq!(
+            (made * FLOW_NAME_BYTES_MAX, denied),
+            (FLOW_NAMES_BYTES_MAX, Denied::FlowNames)
+        );
+        assert_eq!(directory.allows("a", &pause("a/x")), Err(Denied::FlowNames));
+        assert_eq!(directory.allows("b", &pause("b/x")), Ok(()));
+    }
+
+    #[test]
+    fn flows_that_are_stored_beyond_the_share_can_be_changed_resumed_and_removed() {
+        let mut directory = Directory::default();
+        let keys = (0..FLOWS_MAX).map(|number| format!("a/{number}"));
+        directory.flows = keys.map(|key| (key, FlowLimits::default())).collect();
+        for key in ["a/7", "a/unknown"] {
+            for edit in [
+                Edit::PauseFlow(key.to_owned(), None),
+                Edit::PaceFlow(key.to_owned(), Pace::default()),
+            ] {
+                assert_eq!(directory.allows("a", &edit), Ok(()), "{edit:?}");
+            }
+        }
+        assert_eq!(directory.allows("a", &pause("a/7")), Ok(()));
+        assert_eq!(
+            directory.allows("a", &pause("a/unknown")),
+            Err(Denied::Flows(FLOWS_MAX))
+        );
+    }
+
+    #[test]
+    fn a_namespace_has_a_share_of_the_tokens_that_have_not_expired() {
+        let (directory, made, denied) = filled(|number| add(Some("a"), &number.to_string(), 0));
+        assert_eq!((made, denied), (250, Denied::Tokens(250)));
+        assert_eq!(directory.allows("b", &add(Some("b"), "other", 0)), Ok(()));
+        assert_eq!(directory.allows("a", &add(Some("a"), "later", 10)), Ok(()));
+    }
+
+    #[test]
+    fn a_namespace_edits_nothing_of_others() {
+        let tokens = [
+            add(Some("a"), "own", 0),
+            add(Some("b"), "foreign", 0),
+            add(None, "ops", 0),
+        ];
+        let directory = tokens
+            .iter()
+            .fold(Directory::default(), |all, add| all.edited(add).expect("room"));
+        let remove = |name: &str| Edit::RemoveToken(name.to_owned());
+        assert_eq!(directory.allows("a", &remove("own")), Ok(()));
+        for edit in [
+            remove("foreign"),
+            remove("ops"),
+            remove("nobody"),
+            add(Some("b"), "new", 0),
+            add(None, "new", 0),
+            pause("b/x"),
+            Edit::quota(Some("a".to_owned()), FullQuota::default()),
+        ] {
+            assert_eq!(directory.allows("a", &edit), Err(Denied::NotOwn), "{edit:?}");
+        }
+    }
+}
