@@ -264,7 +264,10 @@ where
             match timeout(leave, answered).await {
                 Ok(result) => break result,
                 // The client still waits for an answer on this connection.
-                Err(_) if slot.is_busy() && !slot.is_stalled() => leave = LEAVE_TIMEOUT,
+                Err(_) if slot.is_busy() && !slot.is_stalled() => {
+                    slot.pass_on();
+                    leave = LEAVE_TIMEOUT;
+                }
                 Err(_) => return,
             }
         }

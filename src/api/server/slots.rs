@@ -39,6 +39,8 @@ struct Inner {
     idle: BTreeMap<u64, Arc<CloseSignal>>,
     /// How many of these have had no request.
     fresh: usize,
+    /// Up to so many of them are not the first to be closed.
+    fresh_spared: usize,
     /// Connections that were asked to close, and are still open.
     closing: usize,
 }
@@ -50,12 +52,18 @@ impl Inner {
         Some(removed)
     }
 
-    /// Takes the connection that is closed next.
-    fn remove_next(&mut self, fresh_spared: usize) -> Option<Arc<CloseSignal>> {
+    /// Asks the connection that is next to close. `false` if none is idle.
+    fn close_next(&mut self) -> bool {
         let kept_alive = self.idle.range(HAD_REQUEST..).next();
-        let kept_alive = kept_alive.filter(|_| self.fresh <= fresh_spared);
-        let (&number, _) = kept_alive.or_else(|| self.idle.first_key_value())?;
-        self.remove(number)
+        let kept_alive = kept_alive.filter(|_| self.fresh <= self.fresh_spared);
+        let next = kept_alive.or_else(|| self.idle.first_key_value());
+        let Some(next) = next.map(|(number, _)| *number).and_then(|number| self.remove(number)) else {
+            return false;
+        };
+        self.closing += 1;
+        next.is_closing.store(true, Ordering::SeqCst);
+        next.leave.notify_one();
+        true
     }
 }
 
@@ -69,7 +77,10 @@ struct CloseSignal {
 impl Slots {
     pub(super) fn new(limit: usize) -> Self {
         Self {
-            inner: Arc::default(),
+            inner: Arc::new(Mutex::new(Inner {
+                fresh_spared: limit / CONNECTIONS_PER_FRESH,
+                ..Inner::default()
+            })),
             freed: Arc::new(Notify::new()),
             limit: limit.max(1),
         }
@@ -90,12 +101,8 @@ impl Slots {
     /// Counts a new connection. It is idle until its first request. At the limit, it asks an idle one to close.
     pub(super) fn enter(&self) -> Slot {
         let mut inner = self.inner.lock();
-        if inner.open >= self.limit
-            && let Some(oldest) = inner.remove_next(self.limit / CONNECTIONS_PER_FRESH)
-        {
-            inner.closing += 1;
-            oldest.is_closing.store(true, Ordering::SeqCst);
-            oldest.leave.notify_one();
+        if inner.open >= self.limit {
+            inner.close_next();
         }
         inner.open += 1;
         drop(inner);
@@ -183,6 +190,15 @@ impl Slot {
     /// Whether its client has stopped in the middle of a body.
     pub(super) fn is_stalled(&self) -> bool {
         self.is_stalled.load(Ordering::SeqCst)
+    }
+
+    /// A request has come just as it was asked to close for a new one. Its answer may never end, so another one closes in its place.
+    pub(super) fn pass_on(&self) {
+        let mut inner = self.inner.lock();
+        if self.is_closing() && inner.close_next() {
+            inner.closing -= 1;
+            self.close.is_closing.store(false, Ordering::SeqCst);
+        }
     }
 
     /// Whether it was asked to close for a new one.
@@ -273,6 +289,19 @@ mod tests {
         assert!(!fresh.iter().any(Slot::is_closing) && kept_alive[2].is_closing());
         let _fourth = slots.enter();
         assert!(fresh[0].is_closing() && !kept_alive[3].is_closing());
+    }
+
+    #[test]
+    fn another_connection_closes_for_one_that_has_become_busy() {
+        let slots = Slots::new(2);
+        let [stream, idle, _new] = [(); 3].map(|()| slots.enter());
+        stream.set_busy();
+        assert!(stream.is_closing() && !idle.is_closing());
+        stream.pass_on();
+        assert!(!stream.is_closing() && is_told(&idle));
+        drop(idle);
+        let inner = slots.inner.lock();
+        assert_eq!((inner.open, inner.closing), (2, 0));
     }
 
     #[test]
