@@ -141,8 +141,8 @@ pub(super) fn random_id(api: &ApiState, namespace: &Namespace) -> TaskId {
 }
 
 /// Waits before so many items of a batch are created, if fires need the processors.
-pub(super) async fn give_way(api: &ApiState, items: usize) {
-    let wait = api.pace.wait(items, api.clock.monotonic());
+pub(super) async fn give_way(api: &ApiState, namespace: &str, items: usize) {
+    let wait = api.pace.wait_in(namespace, items, api.clock.monotonic());
     // A timer cannot wait less than a millisecond. The time is not lost: later creates wait for it.
     if let wait_ms @ 1.. = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX) {
         api.metrics.give_way_ms.add(wait_ms);
@@ -173,7 +173,7 @@ pub(super) async fn write(
     };
     let write = async {
         if matches!(request.intent, Intent::Create(_)) {
-            slowed_down(limit, give_way(api, ITEMS_PER_CREATE)).await;
+            slowed_down(limit, give_way(api, request.id.namespace(), ITEMS_PER_CREATE)).await;
         }
         api.tasks.write(request).await
     };
