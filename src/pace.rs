@@ -3,10 +3,13 @@
 //! `fire/group.rs` tells how late its timers wake. That does not depend on any target. The API asks how long a create must wait.
 //! Nothing is refused here, and no other call waits. See doc/decisions/036-overload.md.
 
+use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+
+use crate::id::DEFAULT;
 
 /// A timer that wakes later than this has waited for a processor.
 const LAG_MAX: Duration = Duration::from_millis(5);
@@ -36,8 +39,8 @@ struct State {
     /// From 0 to 1, at `raised_at`.
     pressure: f64,
     raised_at: Duration,
-    /// When the next create may go on.
-    next_at: Duration,
+    /// When the next create of each namespace may go on.
+    next_at: BTreeMap<String, Duration>,
 }
 
 impl State {
@@ -73,8 +76,14 @@ impl CreatePace {
         }
     }
 
-    /// Gives a turn to so many items of a batch, and returns how long they must wait for it.
+    /// [`Self::wait_in`] for the namespace `default`.
     pub fn wait(&self, items: usize, now: Duration) -> Duration {
+        self.wait_in(DEFAULT, items, now)
+    }
+
+    /// Gives a turn to so many items of a batch, and returns how long they must wait for it. The namespaces that create divide the rate
+    /// equally, so none waits behind another.
+    pub fn wait_in(&self, namespace: &str, items: usize, now: Duration) -> Duration {
         let mut state = self.state.lock();
         let pressure = state.pressure(now);
         if pressure < PRESSURE_MIN {
@@ -84,8 +93,10 @@ impl CreatePace {
         let turn = self
             .interval_max
             .mul_f64(pressure * part(items) / part(ITEMS_PER_CREATE));
-        let at = state.next_at.max(now);
-        state.next_at = (at + turn).min(now + WAIT_MAX);
+        state.next_at.retain(|_, at| *at > now);
+        let at = state.next_at.remove(namespace).unwrap_or(now);
+        let turn = turn.mul_f64(part(state.next_at.len() + 1));
+        (state.next_at).insert(namespace.to_owned(), (at + turn).min(now + WAIT_MAX));
         at.saturating_sub(now).min(WAIT_MAX)
     }
 }
@@ -119,6 +130,14 @@ mod tests {
         assert_eq!(wait_ms(&late_for(5_000, LAG_MAX), BEGIN), 0, "the timers were on time");
         assert_eq!(wait_ms(&late_for(1, 500 * MS), BEGIN), 15, "one pause is one step");
         assert_eq!(wait_ms(&late_for(5_001, 6 * MS), BEGIN), 99, "3,000 a second");
+    }
+
+    #[test]
+    fn a_namespace_waits_behind_no_other_and_has_an_equal_part_of_the_rate() {
+        let pace = late_for(5_001, 6 * MS);
+        pace.wait_in("flood", 1_000_000, BEGIN);
+        assert_eq!(pace.wait(ITEMS_PER_CREATE, BEGIN), Duration::ZERO);
+        assert_eq!(wait_ms(&pace, BEGIN).div_ceil(10), 20, "1,500 a second");
     }
 
     #[test]

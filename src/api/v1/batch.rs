@@ -428,7 +428,7 @@ async fn pause(api: &ApiState, namespace: &Namespace, items: usize) {
             .add(pause.as_millis().try_into().unwrap_or(0));
         tokio::time::sleep(pause).await;
     }
-    give_way(api, items).await;
+    give_way(api, namespace.as_str(), items).await;
 }
 
 /// The error of one item.
