@@ -1,7 +1,7 @@
 //! Firing: from the due index to the callback, and back into the log.
 //!
 //! `window.rs` holds the next due times of a group, and `group.rs` is its loop. `queues.rs` shares the limits fairly among
-//! targets, `dispatch.rs` makes the attempts, and `deliver.rs` is the HTTP part and the only user of reqwest.
+//! namespaces and targets, `dispatch.rs` makes the attempts, and `deliver.rs` is the HTTP part and the only user of reqwest.
 pub mod deliver;
 pub mod dispatch;
 pub mod firing;

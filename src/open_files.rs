@@ -38,7 +38,7 @@ pub struct Shares {
     pub peers: u32,
     /// Connections to the API.
     pub connections: u32,
-    /// Callbacks in flight.
+    /// Callbacks that connect at the same time, and name lookups.
     pub in_flight: u32,
     /// Idle connections to all targets of callbacks together.
     pub idle: u32,
@@ -77,6 +77,13 @@ struct Part {
     cost: u64,
     /// Its share of the remaining files, relative to the other parts.
     weight: u64,
+}
+
+impl Shares {
+    /// Callbacks in flight that have their connections: they do not need the file for a second address.
+    pub fn connected(&self) -> u32 {
+        self.in_flight.saturating_mul(2)
+    }
 }
 
 impl Default for Shares {

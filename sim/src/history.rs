@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use xcron::core::task::{MisfirePolicy, Overlap};
+use xcron::id::{Namespace, TaskId};
 use xcron_testkit::schedule::{Exclusion, Schedule};
 
 use crate::invariants::Voters;
@@ -430,4 +431,10 @@ pub struct Violation {
     pub task: Option<String>,
     /// What was seen, and what was expected.
     pub what: String,
+}
+
+/// The id of a task. That of another namespace than `default` is written `namespace/id`.
+pub fn task_id(text: &str) -> Option<TaskId> {
+    let (namespace, id) = text.split_once('/').unwrap_or(("default", text));
+    Some(TaskId::parse(id).ok()?.within(&Namespace::parse(namespace).ok()?))
 }

@@ -54,14 +54,14 @@ pub(super) fn fit(config: &mut Config, limit: u64) -> Result<(), TooFew> {
             has_peers: config.peer_listen.0.is_some(),
         },
     )?;
-    let fire = &mut config.fire;
+    let (fire, in_flight) = (&mut config.fire, shares.connected());
     for (setting, value, share) in [
         ("connections_max", &mut config.connections_max, shares.connections),
-        ("fire.in_flight_max", &mut fire.in_flight_max, shares.in_flight),
+        ("fire.in_flight_max", &mut fire.in_flight_max, in_flight),
         (
             "fire.in_flight_per_target_max",
             &mut fire.in_flight_per_target_max,
-            shares.in_flight,
+            in_flight,
         ),
     ] {
         if *value > share {

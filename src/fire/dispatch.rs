@@ -23,7 +23,7 @@ use crate::events::Events;
 use crate::failure::Failure;
 use crate::fire::deliver::{Deliver, LocalLimit};
 use crate::fire::metrics::Metrics;
-use crate::fire::queues::{PROBES, QueueLimits, Queues, TargetLoad};
+use crate::fire::queues::{FireQuotas, PROBES, QueueLimits, Queues, TargetLoad};
 use crate::fire::recorder::Recorder;
 use crate::fire::window::{Ticket, Work};
 use crate::fire::windows::Windows;
@@ -48,6 +48,7 @@ const STRANDED_POLLS: u32 = 10;
 
 mod attempt;
 mod count;
+mod enqueue;
 mod fired;
 mod record;
 mod slot;
@@ -80,6 +81,10 @@ impl Queued {
         }
     }
 
+    fn id(&self) -> (GroupId, u64, u64) {
+        (self.group, self.generation, self.number)
+    }
+
     /// The ticket by which the window knows it.
     pub fn ticket(&self) -> Ticket {
         Ticket {
@@ -100,6 +105,8 @@ pub struct DispatchParts {
     /// The windows: an attempt starts only if they allow it.
     pub windows: Windows,
     pub limits: QueueLimits,
+    /// Open files limit the callbacks in flight. One that connects may need two.
+    pub lacks_files: bool,
     pub deliver: Arc<dyn Deliver>,
     /// For tasks without a policy of their own.
     pub retry: RetryPolicy,
@@ -129,12 +136,16 @@ struct Inner {
     /// When this dispatcher was created, by the monotonic clock.
     started_ms: u64,
     queues: Mutex<Queues<Target, Queued>>,
+    /// The fires in flight that have a second place: group, generation and number.
+    connecting: Mutex<BTreeSet<(GroupId, u64, u64)>>,
     recorder: Mutex<Recorder>,
     /// Limits the log lines about failed fires, by target, and about attempts that this node could not make.
     failed: Throttle<Target>,
     not_tried: Throttle<LocalLimit>,
-    /// Notified when a limited target has got a fire, or has finished one.
+    /// Notified when a limited target has got a fire, or has finished one, and when a namespace has to wait for its rate.
     wanted: Notify,
+    /// When [`Dispatcher::keep_quotas`] is called again at the latest, by the monotonic clock.
+    next_turn: Mutex<Option<Duration>>,
     /// Whether it is known which targets are limited. Nothing begins before.
     knows_limits: AtomicBool,
     /// The cluster holds all firing.
@@ -151,7 +162,7 @@ struct Inner {
 
 impl Dispatcher {
     pub fn new(parts: DispatchParts) -> Self {
-        let queues = Mutex::new(Queues::new(parts.limits));
+        let queues = Mutex::new(Queues::new(parts.limits).counting_connects(parts.lacks_files));
         // An alert needs a series that is there before anything has happened.
         drop(parts.metrics.not_tried.of(LocalLimit::Files.name()));
         let started_ms = parts.clock.monotonic_ms();
@@ -166,10 +177,12 @@ impl Dispatcher {
             parts,
             started_ms,
             queues,
+            connecting: Mutex::default(),
             recorder: Mutex::default(),
             failed: Throttle::default(),
             not_tried: Throttle::default(),
             wanted: Notify::new(),
+            next_turn: Mutex::default(),
             knows_limits: AtomicBool::new(false),
             is_held: AtomicBool::new(false),
             active: watch::Sender::new(0),
@@ -193,23 +206,6 @@ impl Dispatcher {
         &self.0.pace
     }
 
-    /// Queues fires, and starts as many as the limits allow.
-    pub fn queue(&self, fires: impl Iterator<Item = (Target, Queued)>) {
-        {
-            let mut queues = self.0.queues.lock();
-            let mut throttled = 0;
-            for (target, fire) in fires {
-                queues.push(target, fire);
-                throttled += u64::from(queues.needs_permit(target));
-            }
-            if throttled > 0 {
-                self.0.parts.metrics.throttled.add(throttled);
-                self.0.wanted.notify_one();
-            }
-        }
-        self.start_allowed();
-    }
-
     /// How many fires of a target one group may have here. Few if the target does not answer.
     pub fn per_group_max(&self, target: Target) -> usize {
         let is_silent = self.0.queues.lock().is_silent(target);
@@ -227,6 +223,23 @@ impl Dispatcher {
         self.0.queues.lock().limit(targets);
         self.0.knows_limits.store(true, Ordering::SeqCst);
         self.start_allowed();
+    }
+
+    /// From now on these quotas of namespaces hold.
+    pub fn set_quotas(&self, quotas: Option<FireQuotas>) {
+        let now = self.0.parts.clock.monotonic();
+        self.0.queues.lock().set_quotas(quotas, now);
+        self.start_allowed();
+    }
+
+    /// Starts the fires that have waited for the rate of their namespace. Returns when to call it again, by the monotonic clock.
+    /// If that becomes earlier, [`Self::wants_permits`] completes.
+    pub fn keep_quotas(&self) -> Option<Duration> {
+        let now = self.0.parts.clock.monotonic();
+        if self.0.next_turn.lock().take_if(|at| *at <= now).is_some() {
+            self.start_allowed();
+        }
+        *self.0.next_turn.lock()
     }
 
     /// Holds all firing, or ends the hold. What came due during a hold counts as missed, as if the cluster had been down.
@@ -335,8 +348,19 @@ impl Dispatcher {
         });
     }
 
-    /// An attempt of this target has ended.
-    fn finish(&self, target: Target) {
+    /// A fire in flight has its connection, or needs none. `true` if that frees a place.
+    fn note_connected(&self, fire: Queued) -> bool {
+        let had_two = self.0.parts.lacks_files && self.0.connecting.lock().remove(&fire.id());
+        if had_two {
+            self.0.queues.lock().connected(fire.target);
+        }
+        had_two
+    }
+
+    /// The attempts of this fire have ended.
+    fn finish(&self, fire: Queued) {
+        self.note_connected(fire);
+        let target = fire.target;
         let mut queues = self.0.queues.lock();
         queues.finish(target);
         if queues.needs_permit(target) {

@@ -18,7 +18,7 @@ use crate::core::flow::{Ask, Grant, Pace, Rate, TELL_US, target_of_flow};
 use crate::core::target::Target;
 use crate::fire::Metrics;
 use crate::fire::dispatch::Dispatcher;
-use crate::fire::queues::TargetLoad;
+use crate::fire::queues::{FireQuotas, TargetLoad};
 use crate::metrics::Gauge;
 
 /// When to ask again after a question without an answer, in microseconds.
@@ -109,6 +109,8 @@ struct Keeper {
     flows: BTreeMap<Target, Flow>,
     /// The directory was read once.
     is_known: bool,
+    /// The revision of the directory whose quotas the dispatcher has, and when it got them.
+    quotas_of: Option<(u64, u64)>,
 }
 
 /// A question on its way.
@@ -122,12 +124,17 @@ pub async fn keep_flows(parts: FlowParts) {
         parts,
         flows: BTreeMap::new(),
         is_known: false,
+        quotas_of: None,
     };
     let mut asking = Asking::new();
     loop {
         let known = directory.borrow_and_update().clone();
+        // Before the limits of flows, because these let fires begin.
+        keeper.share_quotas(known.as_ref());
         keeper.learn(known.as_deref());
         let sleep = keeper.pass(&mut asking);
+        let now = keeper.parts.clock.monotonic();
+        let sleep = (dispatcher.keep_quotas()).map_or(sleep, |turn| sleep.min(turn.saturating_sub(now)));
         tokio::select! {
             biased;
             Some((flow, grant)) = asking.next(), if !asking.is_empty() => keeper.answered(flow, grant),
@@ -141,6 +148,23 @@ pub async fn keep_flows(parts: FlowParts) {
 impl Keeper {
     fn now_us(&self) -> u64 {
         u64::try_from(self.parts.clock.monotonic().as_micros()).unwrap_or(u64::MAX)
+    }
+
+    /// Gives the dispatcher this node's part of the quotas: when they change, and from time to time, because leaderships move.
+    fn share_quotas(&mut self, directory: Option<&Arc<Directory>>) {
+        let (Some(directory), now_us) = (directory.cloned(), self.now_us()) else {
+            return;
+        };
+        let is_fresh = |(revision, at_us)| revision == directory.revision && now_us < at_us + TELL_US / 2;
+        if self.quotas_of.is_some_and(is_fresh) {
+            return;
+        }
+        self.quotas_of = Some((directory.revision, now_us));
+        let quotas = directory.has_fire_quotas().then(|| FireQuotas {
+            of: Arc::new(move |namespace| directory.fire_quota(namespace)),
+            led: self.parts.ledgers.led(),
+        });
+        self.parts.dispatcher.set_quotas(quotas);
     }
 
     /// Takes over the limits and the hold in the directory.

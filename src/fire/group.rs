@@ -159,14 +159,13 @@ impl GroupFiring {
             self.windows
                 .of(self.group.id())
                 .with(|window| window.note_firing(now_ms));
-            let has_read = match self.read(now_ms) {
-                Ok(has_read) => has_read,
+            match self
+                .read(now_ms)
+                .and_then(|has_read| Ok(self.queue_due(now_ms)? || has_read))
+            {
+                Ok(true) => tokio::task::yield_now().await,
+                Ok(false) => self.sleep(now_ms).await,
                 Err(fault) => return fault,
-            };
-            if self.queue_due(now_ms) || has_read {
-                tokio::task::yield_now().await;
-            } else {
-                self.sleep(now_ms).await;
             }
         }
     }
@@ -191,7 +190,7 @@ impl GroupFiring {
     }
 
     /// Scans the next part of the due index if the window reaches less than half as far as it should, and reads entries that were
-    /// left in the index for some targets. `false` if there was nothing to read.
+    /// left in the index for some targets or namespaces. `false` if there was nothing to read.
     fn read(&self, now_ms: u64) -> Result<bool, StoreError> {
         let (shared, store) = (self.windows.of(self.group.id()), self.group.store());
         let begun = shared.with(|window| {
@@ -212,19 +211,27 @@ impl GroupFiring {
             let found = scan(store, &mut lanes)?;
             shared.with(|window| window.end_lanes(lanes, &found));
         }
-        Ok(refill.is_some() || lanes.is_some())
+        let mut dropped = shared.with(|window| window.begin_dropped(now_ms)).flatten();
+        if let Some((namespace, part)) = &mut dropped {
+            let found = scan(store, part)?;
+            shared.with(|window| window.end_dropped(namespace, *part, &found));
+        }
+        Ok(refill.is_some() || lanes.is_some() || dropped.is_some())
     }
 
     /// Queues the fires that are due. `true` if there was one.
-    fn queue_due(&self, now_ms: u64) -> bool {
+    fn queue_due(&self, now_ms: u64) -> Result<bool, StoreError> {
         let shared = self.windows.of(self.group.id());
         let most = |target| self.dispatcher.per_group_max(target);
         let taken = shared.with(|window| window.take_due(now_ms, TAKEN_MAX, most));
         let taken = taken.unwrap_or_default();
-        let is_any = !taken.is_empty();
-        let queued = |(.., ticket): (_, _, Ticket)| (ticket.target, Queued::new(self.group.id(), ticket));
-        self.dispatcher.queue(taken.into_iter().map(queued));
-        is_any
+        if taken.is_empty() {
+            return Ok(false);
+        }
+        let queued = |(.., ticket): (_, _, Ticket)| Queued::new(self.group.id(), ticket);
+        self.dispatcher
+            .queue(&self.group, taken.into_iter().map(queued).collect())?;
+        Ok(true)
     }
 
     /// Drops expired records in small batches. Fires never wait for this, and it slows down while some are due.

@@ -1,29 +1,28 @@
-//! Fair and bounded dispatch: chooses the next target among those with waiting fires.
+//! Fair and bounded dispatch: chooses the next flow among those with waiting fires.
 //!
-//! Pure; `fire/dispatch.rs` calls it under a lock. A place is a request in flight. Three rules protect targets from each other
-//! (doc/decisions/018-targets.md). A target may take a further place only while more places are free than it has; before its
-//! first answer, eight times as many must be free. A target that does not answer gets only a few places. Some places are reserved
-//! for targets that have answered, half are closed to those whose requests often hang, and most to those that are known not to answer.
+//! Pure; `fire/dispatch.rs` calls it under a lock. A place is a request in flight. Places are shared first among namespaces (here),
+//! then among hosts, then among flows (`queues/share.rs`). On each level the one with the fewest places is next, and nobody takes
+//! all that are free (doc/decisions/018-targets.md). Tasks without a flow have that of their target.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::hash::Hash;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::core::activity::{Breaker, FlowActivity};
+use crate::core::quota::FireQuota;
 
-/// Places for a target that does not answer. They test whether it has recovered.
-pub const PROBES: usize = 4;
-/// Consecutive attempts without an answer after which a target counts as silent.
-const SILENCES: u32 = 3;
-/// A target without an answer so far takes a further place only while this many times more places are free than it has. It may
-/// never answer, and more such targets may follow.
-const UNKNOWN_FREE_FACTOR: usize = 8;
-/// So many answers make up for one request that hung. A target with more such requests than that becomes erratic.
-const HUNG_WEIGHT: u32 = 8;
-/// A target is erratic from three such requests on. More than eight are not held against it.
-const HUNG_ERRATIC: u32 = SILENCES * HUNG_WEIGHT;
-const HUNG_MAX: u32 = 8 * HUNG_WEIGHT;
-/// Most idle targets whose health is remembered.
+use self::health::{Health, TrackRecord};
+use self::share::{Share, Standing};
+
+mod allowance;
+mod health;
+mod share;
+
+pub use allowance::Allowance;
+pub use health::{PROBES, Reaction};
+
+/// Most idle flows whose health is remembered.
 const REMEMBERED_MAX: usize = 4_096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,142 +31,70 @@ pub struct QueueLimits {
     pub in_flight_per_target_max: usize,
 }
 
-impl QueueLimits {
-    /// Places for targets of this health and all worse ones. The rest is reserved for better ones.
-    fn places(&self, health: Health) -> usize {
-        let all = self.in_flight_max;
-        match health {
-            Health::Answers => all,
-            Health::Unknown => all - all / 8,
-            Health::Erratic => all.div_ceil(2),
-            Health::Silent => (all / 4).max(1).min(all),
-        }
-    }
+/// For whom the requests of a flow count.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FlowOwner<K> {
+    pub namespace: Arc<str>,
+    /// Scheme, host and port.
+    pub host: K,
 }
 
-/// What the end of an attempt tells about its target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reaction {
-    /// It has answered, with any status but those of the next kind.
-    Answer,
-    /// It has answered that it gets too many requests: 429 or 503.
-    TooMuch,
-    /// No connection, or no answer in time.
-    Silence,
-    /// No answer in time to a request that had failed before.
-    RetryTimeout,
-}
-
-/// What is known of a target, the best first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Health {
-    Answers = 0,
-    Unknown = 1,
-    /// It answers, but many of its requests hang.
-    Erratic = 2,
-    /// Several attempts in a row had no answer.
-    Silent = 3,
-}
-
-impl Health {
-    const ALL: [Self; 4] = [Self::Answers, Self::Unknown, Self::Erratic, Self::Silent];
-
-    /// How many places must be free for each place that such a target has, before it gets a further one.
-    fn free_factor(self) -> usize {
-        match self {
-            Self::Answers | Self::Erratic | Self::Silent => 1,
-            Self::Unknown => UNKNOWN_FREE_FACTOR,
-        }
-    }
+/// The quotas of all namespaces.
+#[derive(Clone)]
+pub struct FireQuotas {
+    pub of: Arc<dyn Fn(&str) -> FireQuota + Send + Sync>,
+    /// How many groups this node leads, and how many there are.
+    pub led: (usize, usize),
 }
 
 #[derive(Debug)]
-struct TargetQueue<T> {
+struct FlowQueue<K, T> {
+    owner: FlowOwner<K>,
     waiting: VecDeque<T>,
     in_flight: usize,
-    /// Most places that it may have, as its recent answers allow.
-    allowed: usize,
-    /// Consecutive attempts without an answer.
-    silences: u32,
-    /// Rises with each missing answer that is blamed on its request, and falls with each answer.
-    hung: u32,
-    /// Of the attempts that were answered, when the latest one began.
-    answered_began: Option<Duration>,
-    /// When it was last served. Among equal targets the lowest turn is next.
+    /// Of those in flight, how many take a second place.
+    connecting: usize,
+    record: TrackRecord,
+    /// When it was last served. Among equal flows the lowest turn is next.
     turn: u64,
+    /// As its namespace knows it.
+    standing: Standing,
     /// Its key in `Queues::idle`.
     idle: Option<u64>,
 }
 
-impl<T> TargetQueue<T> {
-    fn health(&self) -> Health {
-        if self.silences >= SILENCES {
-            Health::Silent
-        } else if self.hung >= HUNG_ERRATIC {
-            Health::Erratic
-        } else if self.answered_began.is_some() {
-            Health::Answers
-        } else {
-            Health::Unknown
-        }
-    }
-
-    fn is_ready(&self) -> bool {
-        !self.waiting.is_empty() && self.in_flight < self.allowed
-    }
-
-    fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.in_flight == 0
-    }
-
-    /// There is nothing to remember: no answer and no failure yet.
-    fn has_no_history(&self) -> bool {
-        self.answered_began.is_none() && self.silences == 0
-    }
-
-    /// Whether a missing answer tells only about its request. With fewer places, a few such requests would hold all of them.
-    fn blames_request(&self, reaction: Reaction, began: Duration) -> bool {
-        let was_overtaken = self.answered_began >= Some(began);
-        was_overtaken || reaction == Reaction::RetryTimeout && self.answered_began.is_some()
-    }
-
-    /// Additive increase, multiplicative decrease.
-    fn record_reaction(&mut self, reaction: Reaction, began: Duration, limits: &QueueLimits) {
-        if matches!(reaction, Reaction::Answer | Reaction::TooMuch) {
-            (self.answered_began, self.silences) = (self.answered_began.max(Some(began)), 0);
-            self.hung = self.hung.saturating_sub(1);
-        } else if self.blames_request(reaction, began) {
-            self.hung = (self.hung + HUNG_WEIGHT).min(HUNG_MAX);
-            return;
-        } else {
-            self.silences = self.silences.saturating_add(1);
-        }
-        let most = limits.in_flight_per_target_max;
-        self.allowed = match reaction {
-            Reaction::Answer => (self.allowed + 1).min(most),
-            Reaction::TooMuch | Reaction::Silence | Reaction::RetryTimeout => (self.allowed / 2).max(PROBES.min(most)),
-        };
-    }
+#[derive(Debug)]
+struct Space<K> {
+    share: Share<K>,
+    allowance: Allowance,
+    in_flight: usize,
+    waiting: usize,
+    /// See [`Allowance::next_at`].
+    used_until: Duration,
+    turn: u64,
 }
 
-/// The waiting items of many targets.
-#[derive(Debug)]
+/// The waiting items of many flows. `target` is the key of a flow.
 pub struct Queues<K, T> {
     limits: QueueLimits,
-    targets: HashMap<K, TargetQueue<T>>,
-    /// Targets with waiting items that are below their own limit, by health. Fewest in flight first, then by turn.
-    ready: [BTreeSet<(usize, u64, K)>; Health::ALL.len()],
-    /// Number of items in flight, by the health of their targets.
-    flying: [usize; Health::ALL.len()],
-    /// Idle targets that are remembered, the oldest first.
+    /// A request takes a second place until it has its connection.
+    counts_connecting: bool,
+    targets: HashMap<K, FlowQueue<K, T>>,
+    spaces: BTreeMap<Arc<str>, Space<K>>,
+    /// The namespaces that want a place. Fewest places first, then by turn.
+    ready: BTreeSet<(usize, u64, Arc<str>)>,
+    quotas: Option<FireQuotas>,
+    /// Idle flows that are remembered, the oldest first.
     idle: BTreeMap<u64, K>,
     turns: u64,
     waiting: usize,
-    /// Targets whose items begin only with a permit, and how many permits they have.
+    in_flight: usize,
+    places: usize,
+    /// Flows whose items begin only with a permit, and how many permits they have.
     permits: HashMap<K, u32>,
 }
 
-/// What a target has.
+/// What a flow has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TargetLoad {
     /// Items that wait for a permit.
@@ -180,81 +107,148 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     pub fn new(limits: QueueLimits) -> Self {
         Self {
             limits,
+            counts_connecting: false,
             targets: HashMap::new(),
-            ready: Default::default(),
-            flying: Default::default(),
+            spaces: BTreeMap::new(),
+            ready: BTreeSet::new(),
+            quotas: None,
             idle: BTreeMap::new(),
             turns: 0,
             waiting: 0,
+            in_flight: 0,
+            places: 0,
             permits: HashMap::new(),
         }
     }
 
-    pub fn push(&mut self, target: K, item: T) {
+    /// For a node whose places are open files: each request takes two until [`Self::connected`] is called for it.
+    #[must_use]
+    pub fn counting_connects(self, counts_connecting: bool) -> Self {
+        Self {
+            counts_connecting,
+            ..self
+        }
+    }
+
+    /// The owner of a flow, if it is known. A named flow may call another host after a pause.
+    pub fn owner(&self, target: K) -> Option<FlowOwner<K>> {
+        let queue = self.targets.get(&target)?;
+        (queue.idle.is_none() || queue.owner.host == target).then(|| queue.owner.clone())
+    }
+
+    /// Adds an item. A flow keeps its owner until it is idle.
+    pub fn push(&mut self, target: K, owner: &FlowOwner<K>, item: T) {
         self.turns += 1;
-        self.targets.entry(target).or_insert_with(|| TargetQueue {
+        let queue = self.targets.entry(target).or_insert_with(|| FlowQueue {
+            owner: owner.clone(),
             waiting: VecDeque::new(),
             in_flight: 0,
-            allowed: self.limits.in_flight_per_target_max,
-            silences: 0,
-            hung: 0,
-            answered_began: None,
+            connecting: 0,
+            record: TrackRecord::new(self.limits.in_flight_per_target_max),
             turn: self.turns,
+            standing: Standing::default(),
             idle: None,
         });
-        self.waiting += 1;
+        if queue.idle.is_some() {
+            queue.owner = owner.clone();
+        }
         self.change(target, |queue| queue.waiting.push_back(item));
     }
 
-    /// The next item that may start. It is in flight until [`Self::finish`] is called for its target.
-    pub fn pop(&mut self) -> Option<(K, T)> {
-        let heads = Health::ALL.into_iter().filter_map(|health| {
-            let head = self.ready[health as usize].first()?;
-            // A target that has more places than are free leaves them to targets that have fewer.
-            (head.0 * health.free_factor() < self.free(health)).then_some(*head)
-        });
-        let (.., target) = heads.min()?;
+    /// The next item that may start at the monotonic time `now`. It is in flight until [`Self::finish`] is called for its flow.
+    pub fn pop(&mut self, now: Duration) -> Option<(K, T)> {
+        let free = self.limits.in_flight_max - self.places;
+        let extra = usize::from(self.counts_connecting);
+        if free <= extra {
+            return None;
+        }
+        let (name, target) = self.ready.iter().find_map(|(.., name)| {
+            let space = &self.spaces[name];
+            let is_allowed = space.allowance.next_at(space.used_until) <= now;
+            is_allowed.then(|| Some((name, space.share.next(free, 1 + extra)?)))?
+        })?;
+        let space = self.spaces.get_mut(name)?;
+        space.used_until = space.allowance.use_up(space.used_until, now);
         if let Some(permits) = self.permits.get_mut(&target) {
             *permits -= 1;
         }
         self.turns += 1;
-        self.waiting -= 1;
         let turn = self.turns;
         let item = self.change(target, |queue| {
             queue.in_flight += 1;
+            queue.connecting += extra;
+            queue.record.credit = queue.record.credit.saturating_sub(1);
             queue.turn = turn;
             queue.waiting.pop_front()
         });
         item.flatten().map(|item| (target, item))
     }
 
+    /// An item in flight gives back its second place. This must come before its end.
+    pub fn connected(&mut self, target: K) {
+        self.change(target, |queue| queue.connecting = queue.connecting.saturating_sub(1));
+    }
+
     pub fn finish(&mut self, target: K) {
         self.change(target, |queue| queue.in_flight = queue.in_flight.saturating_sub(1));
     }
 
-    /// Records the result of an attempt for the health of its target. `began` is the monotonic time of its start.
+    /// Records the result of an attempt for the health of its flow. `began` is the monotonic time of its start.
     pub fn record_reaction(&mut self, target: K, reaction: Reaction, began: Duration) {
-        let limits = self.limits;
-        self.change(target, |queue| queue.record_reaction(reaction, began, &limits));
+        let most = self.limits.in_flight_per_target_max;
+        self.change(target, |queue| queue.record.note(reaction, began, most));
     }
 
     /// Drops the waiting items for which `keep` returns false.
     pub fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
-        let targets: Vec<_> = self.targets.keys().copied().collect();
+        let mut targets: Vec<_> = self.targets.keys().copied().collect();
+        targets.sort_unstable();
         for target in targets {
-            let dropped = self.change(target, |queue| {
-                let before = queue.waiting.len();
-                queue.waiting.retain(&mut keep);
-                before - queue.waiting.len()
-            });
-            self.waiting -= dropped.unwrap_or(0);
+            self.change(target, |queue| queue.waiting.retain(&mut keep));
         }
     }
 
-    /// From now on the items of these targets, and no others, begin only with a permit.
+    /// Takes the waiting items of a flow back for which `is_meant` returns true.
+    pub fn withdraw(&mut self, target: K, is_meant: impl Fn(&T) -> bool) -> VecDeque<T> {
+        let withdrawn = self.change(target, |queue| {
+            let (meant, others) = queue.waiting.drain(..).partition(&is_meant);
+            queue.waiting = others;
+            meant
+        });
+        withdrawn.unwrap_or_default()
+    }
+
+    /// From now on these quotas hold. Namespaces with nothing to do or to remember at `now` are forgotten.
+    pub fn set_quotas(&mut self, quotas: Option<FireQuotas>, now: Duration) {
+        self.spaces
+            .retain(|_, space| space.in_flight + space.waiting > 0 || space.used_until > now);
+        self.ready.clear();
+        for (name, space) in &mut self.spaces {
+            space.allowance = allowance(quotas.as_ref(), name);
+            self.ready.extend(space.key(name));
+        }
+        self.quotas = quotas;
+    }
+
+    /// When the rate of a namespace lets its next item start, if that is after `now`.
+    pub fn next_turn(&self, now: Duration) -> Option<Duration> {
+        self.quotas.as_ref()?;
+        let spaces = self.ready.iter().map(|(.., name)| &self.spaces[name]);
+        let turns = spaces.map(|space| space.allowance.next_at(space.used_until));
+        turns.filter(|at| *at > now).min()
+    }
+
+    /// Whether each attempt of this flow must be counted by a limit, so that an item may make only one.
+    pub fn is_metered(&self, target: K) -> bool {
+        let space = || self.spaces.get(&self.targets.get(&target)?.owner.namespace);
+        let has_quota = || space().is_some_and(|space| space.allowance != Allowance::default());
+        self.counts_connecting || self.needs_permit(target) || has_quota()
+    }
+
+    /// From now on the items of these flows, and no others, begin only with a permit.
     pub fn limit(&mut self, targets: &BTreeSet<K>) {
         let freed = self.permits.keys().filter(|target| !targets.contains(target));
-        let changed: Vec<K> = freed.copied().chain(targets.iter().copied()).collect();
+        let changed: BTreeSet<K> = freed.copied().chain(targets.iter().copied()).collect();
         self.permits.retain(|target, _| targets.contains(target));
         for target in targets {
             self.permits.entry(*target).or_insert(0);
@@ -264,7 +258,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         }
     }
 
-    /// So many more items of the target may begin. Those that it does not need are dropped.
+    /// So many more items of the flow may begin. Those that it does not need are dropped.
     pub fn permit(&mut self, target: K, count: u32) {
         let Some(permits) = self
             .permits
@@ -277,12 +271,12 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         self.change(target, |_| ());
     }
 
-    /// Whether the items of the target begin only with a permit.
+    /// Whether the items of the flow begin only with a permit.
     pub fn needs_permit(&self, target: K) -> bool {
         !self.permits.is_empty() && self.permits.contains_key(&target)
     }
 
-    /// What a target with permits has.
+    /// What a flow with permits has.
     pub fn load(&self, target: K) -> TargetLoad {
         let permits = self.permits.get(&target).map_or(0, |permits| *permits as usize);
         let queue = self.targets.get(&target);
@@ -292,18 +286,19 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         }
     }
 
-    /// What a target has, for people. The queues know neither `attempts` nor `is_failing`.
+    /// What a flow has, for people. The queues know neither `attempts` nor `is_failing`.
     pub fn activity(&self, target: K) -> FlowActivity {
         let Some(queue) = self.targets.get(&target) else {
             return FlowActivity::default();
         };
-        let is_slowed = queue.allowed < self.limits.in_flight_per_target_max && queue.in_flight >= queue.allowed;
+        let allowed = queue.record.allowed;
+        let is_slowed = allowed < self.limits.in_flight_per_target_max && queue.in_flight >= allowed;
         FlowActivity {
             attempts: 0,
             is_failing: false,
             in_flight: queue.in_flight as u64,
             waiting: queue.waiting.len() as u64,
-            breaker: match queue.health() {
+            breaker: match queue.record.health() {
                 Health::Silent => Breaker::Open,
                 _ if is_slowed => Breaker::Slowed,
                 _ => Breaker::Closed,
@@ -311,20 +306,16 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         }
     }
 
-    /// Whether the target is known not to answer.
+    /// Whether the target of the flow is known not to answer.
     pub fn is_silent(&self, target: K) -> bool {
         let queue = self.targets.get(&target);
-        queue.is_some_and(|queue| queue.health() == Health::Silent)
+        queue.is_some_and(|queue| queue.record.health() == Health::Silent)
     }
 
-    /// Targets that do not answer, and have items.
+    /// Flows whose targets do not answer, and that have items.
     pub fn silent(&self) -> usize {
-        let silent = self
-            .targets
-            .values()
-            .filter(|queue| queue.health() == Health::Silent)
-            .count();
-        silent - self.idle.values().filter(|target| self.is_silent(**target)).count()
+        let busy = self.targets.values().filter(|queue| queue.idle.is_none());
+        busy.filter(|queue| queue.record.health() == Health::Silent).count()
     }
 
     pub fn waiting(&self) -> usize {
@@ -332,52 +323,60 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     }
 
     pub fn in_flight(&self) -> usize {
-        self.flying.iter().sum()
+        self.in_flight
     }
 
-    /// Number of free places for a target of this health.
-    fn free(&self, health: Health) -> usize {
-        // The places of one health are shared with all worse ones.
-        let used_from = |from: usize| self.flying[from..].iter().sum::<usize>();
-        let of = |health: Health| self.limits.places(health).saturating_sub(used_from(health as usize));
-        let above = Health::ALL.into_iter().take(health as usize + 1);
-        above.map(of).min().unwrap_or(0)
-    }
-
-    /// Changes the queue of one target, and keeps all indexes and counters up to date.
-    fn change<R>(&mut self, target: K, change: impl FnOnce(&mut TargetQueue<T>) -> R) -> Option<R> {
+    /// Changes the queue of one flow, and keeps all indexes and counters up to date.
+    fn change<R>(&mut self, target: K, change: impl FnOnce(&mut FlowQueue<K, T>) -> R) -> Option<R> {
         let queue = self.targets.get_mut(&target)?;
-        let before = queue.health() as usize;
-        self.ready[before].remove(&(queue.in_flight, queue.turn, target));
-        self.flying[before] -= queue.in_flight;
         if let Some(since) = queue.idle.take() {
             self.idle.remove(&since);
         }
+        let (before, waiting, in_flight) = (queue.standing, queue.waiting.len(), queue.in_flight);
         let result = change(queue);
-        let after = queue.health() as usize;
-        self.flying[after] += queue.in_flight;
         let mut is_permitted = true;
-        // Most nodes have no such target.
+        // Most nodes have no such flow.
         if !self.permits.is_empty()
             && let Some(permits) = self.permits.get_mut(&target)
         {
-            let waiting = u32::try_from(queue.waiting.len()).unwrap_or(u32::MAX);
-            *permits = waiting.min(*permits);
+            *permits = u32::try_from(queue.waiting.len()).unwrap_or(u32::MAX).min(*permits);
             is_permitted = *permits > 0;
         }
-        if queue.is_ready() && is_permitted {
-            self.ready[after].insert((queue.in_flight, queue.turn, target));
-        } else if queue.is_idle() {
+        let after = queue.stand(is_permitted);
+        let name = &queue.owner.namespace;
+        let space = self.spaces.entry(name.clone());
+        let space = space.or_insert_with(|| Space::new(allowance(self.quotas.as_ref(), name), after.turn));
+        let key = space.key(name);
+        if after != before {
+            space.share.update(queue.owner.host, target, before, after);
+        }
+        for count in [&mut space.waiting, &mut self.waiting] {
+            *count = *count + queue.waiting.len() - waiting;
+        }
+        for count in [&mut space.in_flight, &mut self.in_flight] {
+            *count = *count + queue.in_flight - in_flight;
+        }
+        self.places = self.places + after.places - before.places;
+        if queue.in_flight > in_flight {
+            space.turn = after.turn;
+        }
+        let new_key = space.key(name);
+        if new_key != key {
+            key.map(|key| self.ready.remove(&key));
+            self.ready.extend(new_key);
+        }
+        if queue.waiting.is_empty() && queue.in_flight == 0 {
             self.remember_idle(target);
         }
         Some(result)
     }
 
-    /// Remembers an idle target, if there is something to remember. At the limit the oldest one is forgotten.
+    /// Remembers an idle flow, if there is something to remember. At the limit the oldest one is forgotten.
     fn remember_idle(&mut self, target: K) {
         self.turns += 1;
         match self.targets.get_mut(&target) {
-            Some(queue) if !queue.has_no_history() => {
+            Some(queue) if !queue.record.is_blank() => {
+                queue.record.rest();
                 queue.idle = Some(self.turns);
                 self.idle.insert(self.turns, target);
             }
@@ -390,6 +389,45 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         {
             self.targets.remove(&oldest);
         }
+    }
+}
+
+fn allowance(quotas: Option<&FireQuotas>, namespace: &str) -> Allowance {
+    quotas.map_or_else(Allowance::default, |quotas| {
+        Allowance::of((quotas.of)(namespace), quotas.led)
+    })
+}
+
+impl<K, T> FlowQueue<K, T> {
+    /// Brings its standing up to date.
+    fn stand(&mut self, is_permitted: bool) -> Standing {
+        self.standing = Standing {
+            health: self.record.health(),
+            places: self.in_flight + self.connecting,
+            turn: self.turn,
+            wants_place: is_permitted && !self.waiting.is_empty() && self.in_flight < self.record.allowed,
+            has_priority: self.in_flight == 0 || self.record.credit > 0,
+        };
+        self.standing
+    }
+}
+
+impl<K: Copy + Ord + Hash> Space<K> {
+    fn new(allowance: Allowance, turn: u64) -> Self {
+        Self {
+            share: Share::default(),
+            allowance,
+            in_flight: 0,
+            waiting: 0,
+            used_until: Duration::ZERO,
+            turn,
+        }
+    }
+
+    /// Its key among those that want a place, if it does.
+    fn key(&self, name: &Arc<str>) -> Option<(usize, u64, Arc<str>)> {
+        let wants_place = self.share.wants_place() && self.allowance.has_place(self.in_flight);
+        wants_place.then(|| (self.share.places(), self.turn, name.clone()))
     }
 }
 

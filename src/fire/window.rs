@@ -3,10 +3,11 @@
 //!
 //! Pure; `fire/group.rs` calls it under a lock.
 //! The invariant: every entry of the due index before the window's end is in the window, belongs to a busy task, or is at or
-//! after the mark of its target's lane. The window holds nothing after its end, and a lane holds nothing after its mark. So
+//! after the mark of its target's lane or of its namespace. The window holds nothing after its end, and a lane holds nothing after its mark. So
 //! entries may be dropped only at the end or at a mark, because only those are scanned again. An entry that is no longer in the
 //! index does no harm: the task is read before anything is fired.
-//! `window/lanes.rs` holds the entries, `window/scan.rs` reads them from the index.
+//! `window/lanes.rs` holds the entries, `window/scan.rs` reads them from the index, and `window/crowds.rs` shares the lanes
+//! among namespaces.
 
 use std::collections::{BTreeMap, HashMap, hash_map};
 
@@ -16,6 +17,7 @@ use crate::id::TaskKey;
 
 use lanes::{Lanes, lane_of};
 
+mod crowds;
 mod lanes;
 mod scan;
 
@@ -105,6 +107,9 @@ pub struct Window {
     /// Number of entries in the `again` lists of all busy tasks.
     held: usize,
     scans: scan::Scans,
+    crowds: crowds::Crowds,
+    /// The latest instant for which an entry was taken.
+    taken_to_ms: u64,
     entries_max: usize,
 }
 
@@ -154,6 +159,8 @@ impl Window {
             next_number: 0,
             held: 0,
             scans: scan::Scans::default(),
+            crowds: crowds::Crowds::default(),
+            taken_to_ms: 0,
             entries_max,
         }
     }
@@ -242,9 +249,16 @@ impl Window {
     /// The task is not busy any more. Entries that became due since then are put back.
     fn forget(&mut self, work: Work) {
         let Some(busy) = self.busy.remove(&work) else { return };
-        self.lanes.give_back(busy.ticket.target);
+        self.give_back(busy.ticket.target);
         self.held -= busy.again.len();
         self.put_back(work.key, busy.again);
+    }
+
+    fn give_back(&mut self, lane: Target) {
+        self.lanes.give_back(lane);
+        if !self.lanes.has_taken(lane) {
+            self.crowds.leave(lane);
+        }
     }
 
     /// Puts entries of the index back into the window.
@@ -307,11 +321,12 @@ impl Window {
         let target = lane_of(entry);
         let work = Work::of(key, entry);
         let ticket = self.ticket(work, target);
+        self.taken_to_ms = self.taken_to_ms.max(at_ms);
         match self.busy.entry(work) {
             hash_map::Entry::Occupied(busy) => {
                 busy.into_mut().again.push((at_ms, entry));
                 self.held += 1;
-                self.lanes.give_back(target);
+                self.give_back(target);
                 None
             }
             hash_map::Entry::Vacant(place) => {
@@ -341,7 +356,7 @@ impl Window {
         if ticket.generation == self.generation
             && let Some(target) = self.stale.remove(&ticket.number)
         {
-            return self.lanes.give_back(target);
+            return self.give_back(target);
         }
         let work = ticket.work;
         let Some(busy) = self.busy.get_mut(&work) else { return };
@@ -406,7 +421,7 @@ impl Window {
     /// Whether the loop has work at `now_ms`: something is due, or there is a part of the index to read.
     pub fn has_work(&self, now_ms: u64) -> bool {
         let is_due = self.next_due_ms().is_some_and(|at_ms| at_ms <= now_ms);
-        is_due || (self.end.0 <= now_ms && self.has_room()) || self.can_read_lanes()
+        is_due || (self.end.0 <= now_ms && self.has_room()) || self.can_read_lanes() || self.can_read_dropped()
     }
 
     /// Number of entries that are due and not taken yet, without expired records.
@@ -418,10 +433,15 @@ impl Window {
     /// the first scan.
     pub fn finished_before_ms(&self) -> Option<u64> {
         let read_to_ms = self.read_to_ms?.min(self.end.0);
-        let first = self.lanes.oldest().map(|at| at.0);
+        let first = self
+            .lanes
+            .oldest()
+            .into_iter()
+            .chain(self.crowds.oldest())
+            .map(|at| at.0);
         let dispatched = self.busy.values().filter(|busy| busy.is_dispatched);
         let busy = dispatched.flat_map(|busy| busy.again.iter().map(|(at_ms, _)| *at_ms).chain([busy.at_ms]));
-        Some(first.into_iter().chain(busy).fold(read_to_ms, u64::min))
+        Some(first.chain(busy).fold(read_to_ms, u64::min))
     }
 }
 

@@ -353,6 +353,7 @@ fn dispatcher<P>(
             in_flight_max: config.fire.in_flight_max as usize,
             in_flight_per_target_max: config.fire.in_flight_per_target_max as usize,
         },
+        lacks_files: config.fire.in_flight_max > config.files.in_flight,
         deliver: world.deliver.clone(),
         retry: config.retry.into(),
         retention_ms: config.retention_secs * 1_000,

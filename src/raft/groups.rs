@@ -28,7 +28,7 @@ use crate::raft::parts::RaftParts;
 use crate::raft::replica::Replica;
 use crate::raft::slots::Slots;
 use crate::raft::{engine, promise};
-use crate::store::{GroupStore, Inbox, StoreError, install};
+use crate::store::{GroupStore, Inbox, StoreError, departure, install};
 
 /// Most tasks that start replicas for the leaders of other nodes.
 const HOSTING_MAX: usize = 16;
@@ -97,6 +97,10 @@ impl Groups {
         }));
         for id in count.with_directory() {
             promise::finish(groups.parts(), id).await?;
+            if founds_cluster {
+                // A recovered node has made its promises to another cluster. They would keep it from ever leading this group.
+                departure::forget(groups.parts().kv.as_ref(), id).await?;
+            }
         }
         let on_disk: BTreeSet<u16> = groups.parts().wal.groups().into_iter().collect();
         // No group runs before all have been read, so a directory that is refused stays as it is.

@@ -45,6 +45,19 @@ pub async fn keep(kv: &dyn Kv, group: GroupId, departure: &Departure) -> Result<
     Ok(kv.persist().await?)
 }
 
+/// Forgets the removal, if there was one. The change is on disk when this completes.
+pub async fn forget(kv: &dyn Kv, group: GroupId) -> Result<(), StoreError> {
+    if load(kv, group)?.is_some() {
+        kv.commit_fact(Write {
+            table: Table::State,
+            key: key::fact(Fact::Departed, group).to_vec(),
+            value: None,
+        })?;
+        kv.persist().await?;
+    }
+    Ok(())
+}
+
 /// Removes every row and fact of the group, except the record of its removal. The change is on disk when this
 /// completes. No other code may write these rows. Works in short steps, so that other users of the disk are not
 /// blocked.

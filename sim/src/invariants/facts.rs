@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use xcron::core::task::{Task as StoredTask, TaskState};
-use xcron::id::TaskId;
 
 use crate::history::{
-    Answered, Attempt, Call, CallResult, Fault, History, Op, START_WALL_MS, Task, Violation, true_us,
+    Answered, Attempt, Call, CallResult, Fault, History, Op, START_WALL_MS, Task, Violation, task_id, true_us,
 };
 use crate::invariants::view::{GroupView, NodeState};
 use crate::targets::LAST_STATUS;
@@ -192,7 +191,7 @@ impl<'a> Run<'a> {
 
     fn task(&mut self, id: &'a str) -> &mut Facts<'a> {
         self.tasks.entry(id).or_insert_with(|| {
-            let key = TaskId::parse(id).ok().map(|id| id.key().0);
+            let key = task_id(id).map(|id| id.key().0);
             Facts {
                 id,
                 ops: Vec::new(),

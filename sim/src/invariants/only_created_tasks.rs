@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use xcron::id::TaskId;
-
-use crate::history::Violation;
+use crate::history::{Violation, task_id};
 use crate::invariants::facts::{Facts, Run, broken, describe_attempt, ms};
 
 /// The invariant.
@@ -19,7 +17,7 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
     let keys: BTreeMap<[u8; 16], &Facts<'_>> = run
         .tasks
         .values()
-        .filter_map(|facts| Some((TaskId::parse(facts.id).ok()?.key().0, facts)))
+        .filter_map(|facts| Some((task_id(facts.id)?.key().0, facts)))
         .collect();
     let stored = run.stored.iter().filter_map(|(key, stored)| {
         let facts = keys.get(key);

@@ -248,15 +248,27 @@ fn request(call: &Call) -> (Method, String, String) {
         Call::Delete(id) => (
             Method::POST,
             "/xcron/deleteTask".into(),
-            json!({ "task_id": id }).to_string(),
+            json!({ "task_id": own_id(id) }).to_string(),
         ),
         Call::Query(id) => (Method::GET, format!("/xcron/queryTask?task_id={id}"), String::new()),
     }
 }
 
-/// A new task with its id, as `/v1` reads it.
+/// A new task with its id, as `/v1` reads it. A URL with `/flows/NAME` gives it that flow.
 fn with_id(task: &Task) -> String {
-    whole(task, &format!(r#""id":{},"#, json!(task.id)))
+    let flow = task
+        .url
+        .split_once("/flows/")
+        .and_then(|(_, rest)| rest.split('/').next());
+    whole(
+        task,
+        &format!(r#""id":{},"flow":{},"#, json!(own_id(&task.id)), json!(flow)),
+    )
+}
+
+/// The id without its namespace, which the client's token gives.
+fn own_id(id: &str) -> &str {
+    id.split_once('/').map_or(id, |(_, id)| id)
 }
 
 /// A task as `/v1` reads it. `first` has further members.

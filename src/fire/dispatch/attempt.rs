@@ -90,6 +90,9 @@ impl Dispatcher {
             if !self.report(group, fire, Some(&settle)).await {
                 return Err(Requeue);
             }
+            if attempt.skip.is_none() && self.0.queues.lock().is_metered(fire.target) {
+                break;
+            }
         }
         // Other tasks wait for their turn too. This one goes to the end of the queue, without a pause.
         Ok(Made::nothing(Then::Defer(0)))
@@ -165,6 +168,9 @@ impl Dispatcher {
     fn may_send(&self, group: &Group, fire: Queued, task: &Fired, attempt: DueAttempt) -> MaySend {
         let (dispatcher, group, is_once) = (self.clone(), group.clone(), task.is_once);
         Box::new(move || {
+            if dispatcher.note_connected(fire) {
+                dispatcher.start_allowed();
+            }
             // A claimed fire is attempted even while the node stops or transfers leadership: no other leadership may do it.
             let may_lead = || {
                 if is_once {

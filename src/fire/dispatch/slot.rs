@@ -9,7 +9,6 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use crate::core::apply::{DueEntry, TimerKind};
-use crate::core::target::Target;
 use crate::fire::dispatch::attempt::{Made, Requeue, Then};
 use crate::fire::dispatch::{Dispatcher, Queued, REQUEUE_MS};
 use crate::fire::window::Next;
@@ -17,7 +16,6 @@ use crate::raft::{FireGuard, Group};
 
 /// A fire that has its place among those in flight.
 struct Begun {
-    target: Target,
     fire: Queued,
     group: Group,
     _counted: FireGuard,
@@ -33,22 +31,39 @@ impl Dispatcher {
 
     fn begin(&self) -> Option<Begun> {
         while self.0.knows_limits.load(Ordering::SeqCst) && !self.0.is_held.load(Ordering::SeqCst) {
-            let (target, fire) = self.0.queues.lock().pop()?;
+            let fire = self.pop()?;
             let (window, ticket) = (self.0.parts.windows.of(fire.group), fire.ticket());
             if window.with(|window| window.begin(&ticket)) == Some(true)
                 && let Some(group) = self.0.parts.groups.get(fire.group)
             {
                 self.count_active(1);
                 return Some(Begun {
-                    target,
                     fire,
                     _counted: group.begin_fire(),
                     group,
                 });
             }
             // The task was deleted or updated, the leadership was lost, or the group has left this node.
-            self.finish(target);
+            self.finish(fire);
             window.released(&ticket, Next::Nothing, self.0.parts.trusted_clock.best_ms());
+        }
+        None
+    }
+
+    fn pop(&self) -> Option<Queued> {
+        let now = self.0.parts.clock.monotonic();
+        let mut queues = self.0.queues.lock();
+        if let Some((_, fire)) = queues.pop(now) {
+            if self.0.parts.lacks_files {
+                self.0.connecting.lock().insert(fire.id());
+            }
+            return Some(fire);
+        }
+        let turn = queues.next_turn(now)?;
+        let mut planned = self.0.next_turn.lock();
+        if planned.is_none_or(|planned| turn < planned) {
+            *planned = Some(turn);
+            self.0.wanted.notify_one();
         }
         None
     }
@@ -66,7 +81,7 @@ impl Dispatcher {
                     }
                 }
             };
-            self.finish(begun.target);
+            self.finish(begun.fire);
             reports.push(self.end(begun, made));
             next = self.begin();
             self.start_allowed();
@@ -78,7 +93,7 @@ impl Dispatcher {
 
     /// Records the last outcome, and gives the task back to its window.
     async fn end(&self, begun: Begun, made: Result<Made, Requeue>) {
-        let Begun { target, fire, .. } = begun;
+        let (fire, target) = (begun.fire, begun.fire.target);
         let then = match made {
             // The claim is held until then.
             Ok(made) if self.report(&begun.group, fire, made.settle.as_ref()).await => made.then,

@@ -1,16 +1,32 @@
-//! The rules of the queues, with many targets of which any number does not answer.
+//! The rules of the queues within one namespace, with many targets of which any number does not answer.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use proptest::prelude::*;
 
+use super::health::{ANSWERS_TRUSTED, HUNG_MAX, SILENCES};
 use super::*;
 
+mod shares;
+
+/// A namespace that is alone gets 16 of these places.
 const LIMITS: QueueLimits = QueueLimits {
-    in_flight_max: 16,
+    in_flight_max: 21,
     in_flight_per_target_max: 8,
 };
+
+impl<K: Copy + Ord + Hash, T> Queues<K, T> {
+    /// Adds an item without a named flow.
+    fn add(&mut self, host: K, item: T) {
+        let namespace = "shop".into();
+        self.push(host, &FlowOwner { namespace, host }, item);
+    }
+
+    fn start(&mut self) -> Option<(K, T)> {
+        self.pop(Duration::ZERO)
+    }
+}
 
 /// Attempts end in the order in which they began.
 fn end<K: Copy + Ord + Hash, T>(queues: &mut Queues<K, T>, target: K, reaction: Option<Reaction>) {
@@ -23,17 +39,26 @@ fn end<K: Copy + Ord + Hash, T>(queues: &mut Queues<K, T>, target: K, reaction: 
 }
 
 fn drain<K: Copy + Ord + Hash, T>(queues: &mut Queues<K, T>) -> Vec<(K, T)> {
-    std::iter::from_fn(|| queues.pop()).collect()
+    std::iter::from_fn(|| queues.start()).collect()
+}
+
+/// The target answers so many single requests.
+fn answer<K: Copy + Ord + Hash, T: Default>(queues: &mut Queues<K, T>, target: K, times: u32) {
+    for _ in 0..times {
+        queues.add(target, T::default());
+        assert!(queues.start().is_some_and(|(started, _)| started == target));
+        end(queues, target, Some(Reaction::Answer));
+    }
 }
 
 #[test]
 fn a_hanging_target_leaves_places_for_others() {
     let mut queues = Queues::new(LIMITS);
-    (0..100).for_each(|n| queues.push("hangs", n));
+    (0..100).for_each(|n| queues.add("hangs", n));
     assert_eq!(drain(&mut queues).len(), 2, "a ninth of the places for unknown targets");
     for other in ["a", "b", "c", "d"] {
-        queues.push(other, 0);
-        assert_eq!(queues.pop(), Some((other, 0)), "{other} has nothing in flight");
+        queues.add(other, 0);
+        assert_eq!(queues.start(), Some((other, 0)), "{other} has nothing in flight");
     }
 }
 
@@ -41,7 +66,7 @@ fn a_hanging_target_leaves_places_for_others() {
 fn a_timeout_counts_against_its_target_only_if_no_later_request_was_answered() {
     for (hung_at_secs, is_silent, places) in [(4, false, 4), (5, false, 4), (6, true, 2)] {
         let mut queues = Queues::new(LIMITS);
-        (0..100).for_each(|n| queues.push("shop", n));
+        (0..100).for_each(|n| queues.add("shop", n));
         // The answer that comes last is not that of the latest request.
         for began_secs in [5, 1] {
             queues.record_reaction("shop", Reaction::Answer, Duration::from_secs(began_secs));
@@ -60,7 +85,7 @@ fn a_timeout_counts_against_its_target_only_if_no_later_request_was_answered() {
 fn the_timeouts_of_retries_count_only_against_a_target_that_has_never_answered() {
     let mut queues = Queues::new(LIMITS);
     for target in ["answers", "new"] {
-        queues.push(target, 0);
+        queues.add(target, 0);
     }
     end(&mut queues, "answers", Some(Reaction::Answer));
     for target in ["answers", "new"] {
@@ -73,15 +98,15 @@ fn the_timeouts_of_retries_count_only_against_a_target_that_has_never_answered()
 fn targets_whose_requests_often_hang_share_half_of_the_places_until_they_answer_again() {
     let mut queues = Queues::new(LIMITS);
     for target in 0..20 {
-        (0..100).for_each(|n| queues.push(target, n));
+        (0..100).for_each(|n| queues.add(target, n));
         end(&mut queues, target, Some(Reaction::Answer));
         (0..100).for_each(|_| end(&mut queues, target, Some(Reaction::RetryTimeout)));
     }
-    assert_eq!(drain(&mut queues).len(), LIMITS.in_flight_max / 2);
-    queues.push(99, 0);
+    assert_eq!(drain(&mut queues).len(), 8);
+    queues.add(99, 0);
     assert_eq!(drain(&mut queues), [(99, 0)], "a new target");
     (0..HUNG_MAX).for_each(|_| end(&mut queues, 19, Some(Reaction::Answer)));
-    assert_eq!(queues.pop(), Some((19, 0)));
+    assert_eq!(queues.start(), Some((19, 0)));
 }
 
 #[test]
@@ -91,7 +116,7 @@ fn hanging_targets_leave_a_place_for_the_next_target() {
         in_flight_per_target_max: 64,
     });
     for target in 0..16 {
-        (0..100).for_each(|n| queues.push(target, n));
+        (0..100).for_each(|n| queues.add(target, n));
         assert!(!drain(&mut queues).is_empty(), "{target} has nothing in flight");
     }
 }
@@ -99,7 +124,7 @@ fn hanging_targets_leave_a_place_for_the_next_target() {
 #[test]
 fn the_first_answer_opens_half_of_the_places() {
     let mut queues = Queues::new(LIMITS);
-    (0..100).for_each(|n| queues.push("t", n));
+    (0..100).for_each(|n| queues.add("t", n));
     drain(&mut queues);
     end(&mut queues, "t", Some(Reaction::Answer));
     drain(&mut queues);
@@ -109,16 +134,16 @@ fn the_first_answer_opens_half_of_the_places() {
 #[test]
 fn the_items_of_a_limited_target_begin_with_permits_alone() {
     let mut queues = Queues::new(LIMITS);
-    queues.push("t", 0);
+    queues.add("t", 0);
     queues.limit(&["t", "u"].into());
-    (1..5).for_each(|n| queues.push("t", n));
-    queues.push("free", 9);
+    (1..5).for_each(|n| queues.add("t", n));
+    queues.add("free", 9);
     assert_eq!(drain(&mut queues), [("free", 9)], "others are not held back");
     assert_eq!(queues.load("t"), TargetLoad { wanting: 5, held: 0 });
     queues.permit("t", 2);
     queues.permit("u", 7);
     assert_eq!(drain(&mut queues), [("t", 0), ("t", 1)]);
-    queues.push("u", 0);
+    queues.add("u", 0);
     assert_eq!(
         queues.load("u"),
         TargetLoad { wanting: 1, held: 0 },
@@ -138,7 +163,7 @@ fn the_items_of_a_limited_target_begin_with_permits_alone() {
 #[test]
 fn a_target_that_gets_too_much_gets_less_and_then_more_again() {
     let mut queues = Queues::new(LIMITS);
-    (0..100).for_each(|n| queues.push("t", n));
+    (0..100).for_each(|n| queues.add("t", n));
     drain(&mut queues);
     end(&mut queues, "t", Some(Reaction::Answer));
     drain(&mut queues);
@@ -154,16 +179,14 @@ fn a_target_that_gets_too_much_gets_less_and_then_more_again() {
 #[test]
 fn many_hanging_targets_leave_a_place_for_one_that_answers() {
     let mut queues = Queues::new(LIMITS);
-    queues.push(0, 0);
-    queues.pop();
-    end(&mut queues, 0, Some(Reaction::Answer));
-    (1..1_000).for_each(|target| (0..10).for_each(|n| queues.push(target, n)));
+    answer(&mut queues, 0, ANSWERS_TRUSTED);
+    (1..1_000).for_each(|target| (0..10).for_each(|n| queues.add(target, n)));
     assert_eq!(
         drain(&mut queues).len(),
         14,
         "two places are reserved for targets that answer"
     );
-    (0..5).for_each(|n| queues.push(0, n));
+    (0..5).for_each(|n| queues.add(0, n));
     assert_eq!(drain(&mut queues), [(0, 0)]);
     end(&mut queues, 0, Some(Reaction::Answer));
     assert_eq!(drain(&mut queues), [(0, 1)]);
@@ -172,9 +195,9 @@ fn many_hanging_targets_leave_a_place_for_one_that_answers() {
 #[test]
 fn a_silent_target_gets_only_probes_until_it_answers() {
     let mut queues = Queues::new(LIMITS);
-    (0..500).for_each(|n| queues.push("t", n));
+    (0..500).for_each(|n| queues.add("t", n));
     for _ in 0..SILENCES {
-        queues.pop();
+        queues.start();
         end(&mut queues, "t", Some(Reaction::Silence));
     }
     assert!(queues.is_silent("t"));
@@ -199,118 +222,28 @@ fn a_silent_target_gets_only_probes_until_it_answers() {
 fn the_number_of_remembered_idle_targets_is_limited() {
     let mut queues = Queues::new(LIMITS);
     for target in 0..3 * REMEMBERED_MAX {
-        queues.push(target, ());
-        assert_eq!(queues.pop(), Some((target, ())));
+        queues.add(target, ());
+        assert_eq!(queues.start(), Some((target, ())));
         let reaction = [None, Some(Reaction::Answer), Some(Reaction::Silence)][target % 3];
         end(&mut queues, target, reaction);
     }
     assert_eq!(queues.targets.len(), REMEMBERED_MAX);
     assert_eq!(queues.idle.len(), queues.targets.len());
-    assert!(queues.ready.iter().all(BTreeSet::is_empty));
+    assert!(queues.ready.is_empty());
     assert_eq!((queues.waiting(), queues.in_flight()), (0, 0));
 }
 
 #[test]
 fn dropped_items_do_not_start() {
     let mut queues = Queues::new(LIMITS);
-    (0..6).for_each(|n| queues.push(n, n));
+    (0..6).for_each(|n| queues.add(n, n));
     queues.retain(|n| n % 2 == 0);
     assert_eq!(queues.waiting(), 3);
     assert_eq!(drain(&mut queues), [(0, 0), (2, 2), (4, 4)]);
     assert_eq!(queues.waiting(), 0);
 }
 
-/// The test's own view of a target.
-#[derive(Default)]
-struct Seen {
-    waiting: VecDeque<usize>,
-    flying: usize,
-    silences: u32,
-    hung: u32,
-    has_answered: bool,
-}
-
-impl Seen {
-    fn rank(&self) -> usize {
-        match (self.silences >= SILENCES, self.has_answered) {
-            (true, _) => 3,
-            (false, true) if self.hung >= HUNG_ERRATIC => 2,
-            (false, true) => 0,
-            (false, false) => 1,
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Step {
-    Push(u8),
-    Pop,
-    Finish(u8, Option<Reaction>),
-}
-
-fn step(targets: u8) -> impl Strategy<Value = Step> {
-    let reactions = proptest::sample::select(vec![Reaction::Answer, Reaction::Silence, Reaction::RetryTimeout]);
-    prop_oneof![
-        3 => (0..targets).prop_map(Step::Push),
-        4 => Just(Step::Pop),
-        2 => (0..targets, proptest::option::of(reactions)).prop_map(|(target, reaction)| Step::Finish(target, reaction)),
-    ]
-}
-
 proptest! {
-    /// The limits hold, no item is lost or doubled, and each target is served in order. A target waits only for its own limit or
-    /// for reserved places.
-    #[test]
-    fn laws_hold(steps in proptest::collection::vec(step(20), 1..600)) {
-        let mut queues = Queues::new(LIMITS);
-        let mut seen: BTreeMap<u8, Seen> = BTreeMap::new();
-        for (n, step) in steps.into_iter().enumerate() {
-            let flying = |seen: &BTreeMap<u8, Seen>, from: usize| -> usize {
-                seen.values().filter(|target| target.rank() >= from).map(|target| target.flying).sum()
-            };
-            match step {
-                Step::Push(target) => {
-                    queues.push(target, n);
-                    seen.entry(target).or_default().waiting.push_back(n);
-                }
-                Step::Pop => match queues.pop() {
-                    Some((target, item)) => {
-                        let free = 16 - flying(&seen, 0);
-                        let one = seen.get_mut(&target).expect("pushed");
-                        prop_assert_eq!(one.waiting.pop_front(), Some(item));
-                        let has = one.flying * if one.rank() == 1 { UNKNOWN_FREE_FACTOR } else { 1 };
-                        prop_assert!(has < free, "it has {} places, {} are free", one.flying, free);
-                        one.flying += 1;
-                    }
-                    None => for (name, target) in seen.iter().filter(|(_, target)| !target.waiting.is_empty()) {
-                        let free = [16, 14, 8, 4].into_iter().enumerate().take(target.rank() + 1);
-                        let free = free.map(|(rank, places): (usize, usize)| places.saturating_sub(flying(&seen, rank))).min();
-                        // A silent target gets fewer places, but never fewer than its probes.
-                        let has = target.flying * if target.rank() == 1 { UNKNOWN_FREE_FACTOR } else { 1 };
-                        let is_bounded = target.flying >= PROBES || Some(has) >= free;
-                        prop_assert!(is_bounded, "{name} could have started: {} of {free:?} free", target.flying);
-                        let was_never_silent = queues.targets[name].allowed == 8;
-                        prop_assert!(!was_never_silent || target.flying >= 8 || Some(has) >= free);
-                    }
-                },
-                Step::Finish(target, reaction) => {
-                    let Some(one) = seen.get_mut(&target).filter(|one| one.flying > 0) else { continue };
-                    one.flying -= 1;
-                    match reaction {
-                        Some(Reaction::Answer) => (one.silences, one.hung, one.has_answered) = (0, one.hung.saturating_sub(1), true),
-                        Some(Reaction::RetryTimeout) if one.has_answered => one.hung = (one.hung + HUNG_WEIGHT).min(HUNG_MAX),
-                        Some(Reaction::Silence | Reaction::RetryTimeout) => one.silences += 1,
-                        Some(Reaction::TooMuch) | None => {}
-                    }
-                    end(&mut queues, target, reaction);
-                }
-            }
-            prop_assert!(flying(&seen, 0) <= 16 && seen.values().all(|target| target.flying <= 8));
-            prop_assert_eq!(queues.in_flight(), flying(&seen, 0));
-            prop_assert_eq!(queues.waiting(), seen.values().map(|target| target.waiting.len()).sum::<usize>());
-        }
-    }
-
     /// Any number of targets hang, with any number of waiting items, and their attempts end at any time. A target that answers
     /// and has nothing in flight still starts immediately.
     #[test]
@@ -319,19 +252,17 @@ proptest! {
         steps in proptest::collection::vec((0..4_u8, 0..100_u16), 1..500),
     ) {
         let mut queues = Queues::new(LIMITS);
-        queues.push(0, ());
-        queues.pop();
-        end(&mut queues, 0, Some(Reaction::Answer));
+        answer(&mut queues, 0, ANSWERS_TRUSTED);
         let mut flying = BTreeMap::<u16, usize>::new();
         for (kind, other) in steps {
             let other = 1 + other % others;
             match kind {
-                0 | 1 => (0..4).for_each(|_| queues.push(other, ())),
+                0 | 1 => (0..4).for_each(|_| queues.add(other, ())),
                 2 => if let Some(count) = flying.get_mut(&other).filter(|count| **count > 0) {
                     *count -= 1;
                     end(&mut queues, other, Some(Reaction::Silence));
                 },
-                _ => queues.push(0, ()),
+                _ => queues.add(0, ()),
             }
             let mut healthy = 0;
             for (target, ()) in drain(&mut queues) {
@@ -360,7 +291,7 @@ proptest! {
     fn places_are_shared_fairly(others in 1..13_usize, each in 1..30_usize) {
         let mut queues = Queues::new(LIMITS);
         for target in 0..others {
-            (0..each).for_each(|_| queues.push(target, ()));
+            (0..each).for_each(|_| queues.add(target, ()));
         }
         let mut places = vec![0_usize; others];
         for (target, ()) in drain(&mut queues) {
@@ -368,8 +299,8 @@ proptest! {
         }
         let (least, most) = (places.iter().min().expect("some"), places.iter().max().expect("some"));
         prop_assert!(most - least <= 1, "{places:?}");
-        queues.push(usize::MAX, ());
-        prop_assert_eq!(queues.pop(), Some((usize::MAX, ())), "a new target starts immediately");
+        queues.add(usize::MAX, ());
+        prop_assert_eq!(queues.start(), Some((usize::MAX, ())), "a new target starts immediately");
     }
 
     /// A target with something waiting is served within one round of the others.
@@ -378,12 +309,12 @@ proptest! {
         let limits = QueueLimits { in_flight_max: 1, in_flight_per_target_max: 1 };
         let mut queues = Queues::new(limits);
         for target in 0..others {
-            (0..10).for_each(|_| queues.push(target, ()));
+            (0..10).for_each(|_| queues.add(target, ()));
         }
-        queues.push(usize::MAX, ());
+        queues.add(usize::MAX, ());
         let mut served = Vec::new();
         for _ in 0..=others {
-            let (target, ()) = queues.pop().expect("one place is free");
+            let (target, ()) = queues.start().expect("one place is free");
             end(&mut queues, target, None);
             served.push(target);
         }

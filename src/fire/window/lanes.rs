@@ -126,6 +126,10 @@ impl Lanes {
         self.change(target, |lane| lane.taken += 1);
     }
 
+    pub(super) fn has_taken(&self, target: Target) -> bool {
+        self.by_target.get(&target).is_some_and(|lane| lane.taken > 0)
+    }
+
     /// An entry that was taken is given back.
     pub(super) fn give_back(&mut self, target: Target) {
         self.change(target, |lane| lane.taken = lane.taken.saturating_sub(1));

@@ -10,7 +10,7 @@ use crate::fire::window::{DuePosition, LOWEST_KEY, Window};
 use crate::id::TaskKey;
 
 /// Most rows that are read at once. This takes about a millisecond.
-const ROWS_MAX: usize = 1_024;
+pub(super) const ROWS_MAX: usize = 1_024;
 
 /// A part of the index that is to be scanned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl Scans {
     }
 }
 
-fn after((at_ms, key): DuePosition) -> DuePosition {
+pub(super) fn after((at_ms, key): DuePosition) -> DuePosition {
     (
         at_ms,
         TaskKey((u128::from_be_bytes(key.0).saturating_add(1)).to_be_bytes()),

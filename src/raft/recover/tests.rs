@@ -46,3 +46,21 @@ async fn a_voter_without_a_majority_can_become_the_only_voter() {
 async fn a_learner_without_voters_can_become_the_only_voter() {
     recovers(1, 3).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_replica_was_removed_leads_the_group_in_its_new_cluster() {
+    let mut cluster = Cluster::start(2, 1).await;
+    cluster.join(1, 2).await;
+    assert!(create(&cluster.copy(1), "lost").await);
+    eventually("the learner has it", || has(&cluster.copy(2), "lost").then_some(())).await;
+    cluster.copy(1).remove_learners([2].into()).await.expect("it leads");
+    assert_eq!(cluster.groups[&2].remove_replica(GROUP, 1).await.ok(), Some(true));
+    for node in 1..=2 {
+        cluster.net.lose(node);
+        cluster.groups[&node].shutdown().await;
+    }
+    let groups = cluster.disks[&2].start(&cluster.net, 2, true).await;
+    cluster.groups.insert(2, groups);
+    eventually("it leads alone", || cluster.copy(2).leads()).await;
+    assert!(create(&cluster.copy(2), "after").await);
+}

@@ -199,3 +199,70 @@ proptest! {
         prop_assert_eq!((group.window.held_entries(), group.window.lanes.count()), (0, 0));
     }
 }
+
+/// Each task has a flow of its own.
+fn of_own_flow(n: usize) -> (DuePosition, DueEntry) {
+    let target = Target(numbered(n).0);
+    ((10, numbered(n)), DueEntry { target, ..ENTRY })
+}
+
+impl Loop {
+    /// One round with two namespaces, as in `fire/dispatch/enqueue.rs`. No fire of the first one can start while it `hangs`.
+    fn step_with_namespaces(&mut self, now_ms: u64, hangs: bool) {
+        if let Some(refill) = self.window.begin_refill(now_ms + 1) {
+            self.window.end_refill(refill, read(&self.index, refill).into_iter());
+        }
+        if let Some((namespace, refill)) = self.window.begin_dropped(now_ms) {
+            let found = read(&self.index, refill);
+            self.rows += found.len();
+            self.window.end_dropped(&namespace, refill, &found);
+        }
+        for (at_ms, entry, ticket) in self.window.take_due(now_ms, 256, |_| 8) {
+            let is_first = at_ms == 10;
+            let namespace = if is_first { "a" } else { "b" }.into();
+            let is_admitted = self.window.admit(ticket.target, &namespace);
+            if !(is_first && hangs) {
+                self.delivered.push((at_ms, ticket.work.key));
+                self.end(at_ms, entry, &ticket);
+            } else if is_admitted {
+                self.hung.push((at_ms, entry, ticket));
+            } else {
+                self.window.drop_waiting(&ticket, &namespace);
+                self.window.released(&ticket, Next::Nothing);
+            }
+        }
+        assert!(self.window.held_entries() <= MAX);
+    }
+}
+
+#[test]
+fn the_waiting_flows_of_one_namespace_leave_room_for_another_and_all_fire_later() {
+    let mut index: Index = (0..10 * MAX).map(of_own_flow).collect();
+    let others: Vec<DuePosition> = (0..100).map(|n| (20, numbered(100_000 + n))).collect();
+    index.extend(others.iter().map(|at| (*at, fire_of(200))));
+    let mut group = Loop::new(index);
+    (0..100).for_each(|_| group.step_with_namespaces(100, true));
+    assert!(
+        group.delivered == others,
+        "{} of the other namespace",
+        group.delivered.len()
+    );
+    assert_eq!(group.hung.len(), MAX / 8);
+    assert_eq!(group.window.finished_before_ms(), Some(10));
+    (1..=10).for_each(|second| group.step_with_namespaces(second * 1_000, true));
+    assert_eq!(group.rows, 10 * 16, "a few dropped fires are tried each second");
+    while !group.hung.is_empty() {
+        group.recover();
+    }
+    assert!(group.window.has_work(10_000));
+    assert_eq!(
+        group.window.finished_before_ms(),
+        Some(10),
+        "the dropped fires are still owed"
+    );
+    (0..200).for_each(|_| group.step_with_namespaces(10_000, false));
+    assert_eq!(
+        (group.index.len(), group.delivered.len()),
+        (0, 10 * MAX + 100 - MAX / 8)
+    );
+}

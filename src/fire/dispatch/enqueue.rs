@@ -1,0 +1,79 @@
+//! Brings the due fires of a group into the queues. The due index does not tell whose a flow is, so the first task of each is read.
+
+use std::collections::BTreeMap;
+
+use crate::core::target::{Target, target_in};
+use crate::fire::dispatch::{Dispatcher, Queued};
+use crate::fire::queues::FlowOwner;
+use crate::fire::window::Next;
+use crate::id::Namespace;
+use crate::raft::Group;
+use crate::store::StoreError;
+
+impl Dispatcher {
+    /// Queues fires, and starts as many as the limits allow.
+    pub fn queue(&self, group: &Group, mut fires: Vec<Queued>) -> Result<(), StoreError> {
+        let (window, now_ms) = (
+            self.0.parts.windows.of(group.id()),
+            self.0.parts.trusted_clock.best_ms(),
+        );
+        let mut owners = BTreeMap::new();
+        let mut gone = Vec::new();
+        for fire in &fires {
+            if !owners.contains_key(&fire.target) {
+                let known = self.0.queues.lock().owner(fire.target);
+                match known.map_or_else(|| read_owner(group, fire), |known| Ok(Some(known)))? {
+                    Some(owner) => drop(owners.insert(fire.target, owner)),
+                    None => gone.push(*fire),
+                }
+            }
+        }
+        for fire in &gone {
+            window.released(&fire.ticket(), Next::Nothing, now_ms);
+        }
+        fires.retain(|fire| !gone.contains(fire));
+        let crowded: Option<Vec<_>> = window.with(|window| {
+            let refused = |(target, owner): &(&Target, &FlowOwner<_>)| !window.admit(**target, &owner.namespace);
+            owners.iter().filter(refused).collect()
+        });
+        self.push(&fires, &owners);
+        self.start_allowed();
+        for (target, owner) in crowded.unwrap_or_default() {
+            let waiting = self.0.queues.lock().withdraw(*target, |fire| fire.group == group.id());
+            for fire in waiting {
+                window.with(|window| window.drop_waiting(&fire.ticket(), &owner.namespace));
+                window.released(&fire.ticket(), Next::Nothing, now_ms);
+            }
+        }
+        Ok(())
+    }
+
+    fn push(&self, fires: &[Queued], owners: &BTreeMap<Target, FlowOwner<Target>>) {
+        let mut queues = self.0.queues.lock();
+        let mut throttled = 0;
+        for &fire in fires {
+            let (target, owner) = (fire.target, &owners[&fire.target]);
+            queues.push(target, owner, fire);
+            throttled += u64::from(queues.needs_permit(target));
+        }
+        if throttled > 0 {
+            self.0.parts.metrics.throttled.add(throttled);
+            self.0.wanted.notify_one();
+        }
+    }
+}
+
+/// `None`: the task was deleted.
+fn read_owner(group: &Group, fire: &Queued) -> Result<Option<FlowOwner<Target>>, StoreError> {
+    Ok(group.store().task(fire.key)?.map(|task| {
+        let namespace = task.id.namespace();
+        let host = if task.definition.flow.is_some() && !fire.is_result {
+            let other = Some(namespace).filter(|name| *name != Namespace::default().as_str());
+            target_in(other, &task.definition.callback.url)
+        } else {
+            fire.target
+        };
+        let namespace = namespace.into();
+        FlowOwner { namespace, host }
+    }))
+}

@@ -1,0 +1,146 @@
+//! The places of one namespace, and which of its flows gets the next one: the host with the fewest places, then its flow with the
+//! fewest. The rules are in doc/decisions/018-targets.md.
+
+use std::collections::{BTreeSet, HashMap};
+use std::hash::Hash;
+
+use super::health::Health;
+
+/// A namespace, and a host within it, takes at most so many places for each one that it leaves free.
+const TAKEN_PER_FREE: usize = 3;
+/// A flow whose target may never answer takes a further place only while this many times more places are free than it has.
+pub(super) const UNKNOWN_FREE_FACTOR: usize = 8;
+
+/// Those who wait for a place: their places, their turn, and their key.
+type Line<K> = BTreeSet<(usize, u64, K)>;
+/// For each health: a line for flows without priority, and one for those with it.
+type Lines<K> = [[Line<K>; 2]; Health::ALL.len()];
+
+/// Where a flow stands.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Standing {
+    pub(super) health: Health,
+    pub(super) places: usize,
+    pub(super) turn: u64,
+    pub(super) wants_place: bool,
+    /// It has no place, or has just been answered. So it may take the places that are kept free.
+    pub(super) has_priority: bool,
+}
+
+#[derive(Debug)]
+struct Host<K> {
+    places: [usize; Health::ALL.len()],
+    turn: u64,
+    flows: Lines<K>,
+}
+
+#[derive(Debug)]
+pub(super) struct Share<K> {
+    places: [usize; Health::ALL.len()],
+    hosts: HashMap<K, Host<K>>,
+    lines: Lines<K>,
+}
+
+impl<K> Default for Share<K> {
+    fn default() -> Self {
+        Self {
+            places: Default::default(),
+            hosts: HashMap::new(),
+            lines: Default::default(),
+        }
+    }
+}
+
+impl<K: Copy + Ord + Hash> Share<K> {
+    pub(super) fn places(&self) -> usize {
+        self.places.iter().sum()
+    }
+
+    pub(super) fn wants_place(&self) -> bool {
+        self.lines.iter().flatten().any(|line| !line.is_empty())
+    }
+
+    /// A flow of this host has changed from `before` to `after`.
+    pub(super) fn update(&mut self, key: K, flow: K, before: Standing, after: Standing) {
+        let host = self.hosts.entry(key).or_insert_with(|| Host {
+            places: Default::default(),
+            turn: after.turn,
+            flows: Default::default(),
+        });
+        for (health, priority) in host.lines() {
+            self.lines[health][priority].remove(&(host.places[health], host.turn, key));
+        }
+        let (from, to) = (before.health as usize, after.health as usize);
+        if before.wants_place {
+            host.flows[from][usize::from(before.has_priority)].remove(&(before.places, before.turn, flow));
+        }
+        if after.wants_place {
+            host.flows[to][usize::from(after.has_priority)].insert((after.places, after.turn, flow));
+        }
+        for places in [&mut host.places, &mut self.places] {
+            places[from] -= before.places;
+            places[to] += after.places;
+        }
+        if after.places > before.places {
+            host.turn = after.turn;
+        }
+        for (health, priority) in host.lines() {
+            self.lines[health][priority].insert((host.places[health], host.turn, key));
+        }
+        if host.lines().next().is_none() && host.places == [0; Health::ALL.len()] {
+            self.hosts.remove(&key);
+        }
+    }
+
+    /// The flow that may take `cost` places now, while the node has `free` ones.
+    pub(super) fn next(&self, free: usize, cost: usize) -> Option<K> {
+        let all = ((self.places() + free) * TAKEN_PER_FREE).div_ceil(TAKEN_PER_FREE + 1);
+        let mut left = usize::MAX;
+        let mut best = None;
+        for health in Health::ALL {
+            // The places of one health are shared with all worse ones.
+            let used: usize = self.places[health as usize..].iter().sum();
+            left = left.min(open_to(health, all).max(cost).saturating_sub(used));
+            if left < cost {
+                break;
+            }
+            // Hosts that begin to hang one after the other must leave a place for each that follows.
+            let is_scarce = matches!(health, Health::Answers | Health::Unknown) && left <= all / 2;
+            let factor = if health == Health::Unknown {
+                UNKNOWN_FREE_FACTOR
+            } else {
+                1
+            };
+            for priority in usize::from(is_scarce)..2 {
+                let Some(&(of_host, turn, host)) = self.lines[health as usize][priority].first() else {
+                    continue;
+                };
+                let &(of_flow, flow_turn, flow) = self.hosts[&host].flows[health as usize][priority].first()?;
+                let may_take = of_flow * factor < left && of_host < left * TAKEN_PER_FREE;
+                let rank = (of_host, turn, of_flow, flow_turn, flow);
+                if may_take && best.is_none_or(|best| rank < best) {
+                    best = Some(rank);
+                }
+            }
+        }
+        best.map(|(.., flow)| flow)
+    }
+}
+
+impl<K> Host<K> {
+    /// The lines in which it has flows.
+    fn lines(&self) -> impl Iterator<Item = (usize, usize)> {
+        let all = (0..Health::ALL.len()).flat_map(|health| [(health, 0), (health, 1)]);
+        all.filter(|(health, priority)| !self.flows[*health][*priority].is_empty())
+    }
+}
+
+/// Of `all` places, those for flows of this health and all worse ones. The rest is reserved for better ones.
+fn open_to(health: Health, all: usize) -> usize {
+    match health {
+        Health::Answers => all,
+        Health::Unknown => all - all / 8,
+        Health::Erratic => all.div_ceil(2),
+        Health::Silent => all / 4,
+    }
+}

@@ -1,0 +1,149 @@
+//! The share of each namespace in the lanes of a window.
+//!
+//! A lane whose fires wait takes memory, so one namespace with very many hanging or paused flows could fill the window. Fires of its
+//! further lanes are dropped unless they start at once. They stay in the index, and are read again from the namespace's mark.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use crate::core::apply::DueEntry;
+use crate::core::target::Target;
+use crate::fire::window::scan::{Refill, after};
+use crate::fire::window::{DuePosition, Phase, Ticket, Window, Work};
+use crate::id::TaskKey;
+
+/// Lanes that a namespace may always have.
+const LANES_MIN: usize = 16;
+/// A waiting lane needs about three entries. The lanes of all namespaces leave a quarter of the window for its scans.
+const ENTRIES_PER_LANE: usize = 4;
+/// While a namespace has no room, a few of its dropped fires are read so often, in milliseconds: their targets may be healthy.
+const PROBE_MS: u64 = 1_000;
+const PROBE_ROWS: usize = 16;
+
+#[derive(Debug, Default)]
+pub(super) struct Crowds {
+    /// The namespaces of the lanes that are counted.
+    admitted: HashMap<Target, Arc<str>>,
+    lanes: HashMap<Arc<str>, usize>,
+    dropped: BTreeMap<Arc<str>, Dropped>,
+}
+
+/// Where the dropped fires of a namespace are.
+#[derive(Debug, Default)]
+struct Dropped {
+    /// The first one for the next pass.
+    mark: Option<DuePosition>,
+    /// The current pass: where it continues, and the first instant after it.
+    pass: Option<(DuePosition, u64)>,
+    read_ms: u64,
+}
+
+impl Crowds {
+    /// The lane has no fire with the dispatcher any more.
+    pub(super) fn leave(&mut self, lane: Target) {
+        let Some(namespace) = self.admitted.remove(&lane) else {
+            return;
+        };
+        match self.lanes.get_mut(&namespace) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(self.lanes.remove(&namespace)),
+        }
+    }
+
+    /// The lanes of a namespace, and how many it may have: half of what the others leave.
+    fn share(&self, namespace: &str, entries_max: usize) -> (usize, usize) {
+        let has = self.lanes.get(namespace).copied().unwrap_or(0);
+        let left = (entries_max / ENTRIES_PER_LANE).saturating_sub(self.admitted.len() - has);
+        (has, (left / 2).max(LANES_MIN))
+    }
+
+    /// For how many lanes of a namespace there is room, if that is worth a scan.
+    fn room(&self, namespace: &str, entries_max: usize) -> Option<usize> {
+        let (has, most) = self.share(namespace, entries_max);
+        Some(most.saturating_sub(has)).filter(|room| *room >= most / 4)
+    }
+
+    /// The first position at which a dropped fire may be.
+    pub(super) fn oldest(&self) -> Option<DuePosition> {
+        let of = |dropped: &Dropped| dropped.mark.into_iter().chain(dropped.pass.map(|(at, _)| at));
+        self.dropped.values().flat_map(of).min()
+    }
+}
+
+impl Window {
+    /// Whether the fires that were taken of this lane may wait with the dispatcher. If not, [`Self::drop_waiting`] those that do.
+    pub fn admit(&mut self, lane: Target, namespace: &Arc<str>) -> bool {
+        if self.crowds.admitted.contains_key(&lane) || !self.lanes.has_taken(lane) {
+            return true;
+        }
+        let (has, most) = self.crowds.share(namespace, self.entries_max);
+        if has < most {
+            self.crowds.admitted.insert(lane, namespace.clone());
+            *self.crowds.lanes.entry(namespace.clone()).or_default() += 1;
+        }
+        has < most
+    }
+
+    /// Leaves a queued fire to the index. Its ticket must still be released.
+    pub fn drop_waiting(&mut self, ticket: &Ticket, namespace: &Arc<str>) {
+        let Some(busy) = self.busy.get(&ticket.work) else {
+            return;
+        };
+        if busy.ticket == *ticket && busy.phase == Phase::Queued {
+            let at = (busy.at_ms, ticket.work.key);
+            let dropped = self.crowds.dropped.entry(namespace.clone()).or_default();
+            dropped.mark = Some(dropped.mark.map_or(at, |mark| mark.min(at)));
+        }
+    }
+
+    /// Whether a namespace has dropped fires, and room for them.
+    pub(super) fn can_read_dropped(&self) -> bool {
+        let has_room = |namespace: &Arc<str>| self.crowds.room(namespace, self.entries_max).is_some();
+        self.crowds.dropped.keys().any(has_room)
+    }
+
+    /// Begins to read the dropped fires of the namespace that has waited longest.
+    pub fn begin_dropped(&mut self, now_ms: u64) -> Option<(Arc<str>, Refill)> {
+        let due = self.crowds.dropped.iter().filter_map(|(namespace, dropped)| {
+            let room = self.crowds.room(namespace, self.entries_max);
+            let is_due = room.is_some() || now_ms.abs_diff(dropped.read_ms) >= PROBE_MS;
+            is_due.then(|| (dropped.read_ms, namespace.clone(), room))
+        });
+        let (_, namespace, room) = due.min()?;
+        let dropped = self.crowds.dropped.get_mut(&namespace)?;
+        dropped.read_ms = now_ms;
+        let (from, to_ms) = dropped
+            .pass
+            .or_else(|| Some((dropped.mark.take()?, self.taken_to_ms + 1)))?;
+        dropped.pass = Some((from, to_ms));
+        let refill = Refill {
+            from,
+            to_ms,
+            limit: room.unwrap_or(0).clamp(PROBE_ROWS, super::scan::ROWS_MAX),
+            stopped_at: None,
+        };
+        Some((namespace, refill))
+    }
+
+    /// Adds the entries that were read. The index does not tell their namespaces, so the window may have some of them already.
+    pub fn end_dropped(&mut self, namespace: &str, refill: Refill, entries: &[(u64, TaskKey, DueEntry)]) {
+        let Some(dropped) = self.crowds.dropped.get_mut(namespace) else {
+            return;
+        };
+        let last = entries.last().filter(|_| entries.len() >= refill.limit);
+        let rest = refill.stopped_at.or(last.map(|(at_ms, key, _)| after((*at_ms, *key))));
+        dropped.pass = rest.map(|at| (at, refill.to_ms));
+        if dropped.pass.is_none() && dropped.mark.is_none() {
+            self.crowds.dropped.remove(namespace);
+        }
+        for &(at_ms, key, entry) in entries {
+            let busy = self.busy.get(&Work::of(key, entry));
+            let is_taken = busy.is_some_and(|busy| {
+                busy.at_ms == at_ms && !busy.cancelled || busy.again.iter().any(|(again_ms, _)| *again_ms == at_ms)
+            });
+            if !is_taken {
+                self.hold((at_ms, key), entry);
+            }
+        }
+    }
+}
