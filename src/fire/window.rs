@@ -297,8 +297,9 @@ impl Window {
             }
         }
         while taken.len() < limit {
-            let most = self.taken_max();
-            let Some((at, entry)) = self.lanes.take(now_ms, |target| quota(target).min(most)) else {
+            let (most, crowds, entries_max) = (self.taken_max(), &self.crowds, self.entries_max);
+            let quota = |target| quota(target).min(most.max(crowds.taken_max(target, entries_max)));
+            let Some((at, entry)) = self.lanes.take(now_ms, quota) else {
                 break;
             };
             taken.extend(self.take(at, entry, Phase::Queued));

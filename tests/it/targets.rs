@@ -13,6 +13,7 @@ use serde_json::json;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 
+use crate::flows::call;
 use crate::harness::client::{CallResult, Client, one_shot};
 use crate::harness::node::{Node, Place};
 use crate::harness::sink::Sink;
@@ -93,6 +94,52 @@ async fn many_hung_targets_delay_no_other() {
     }
     let begun: usize = hung.iter().map(Sink::count).sum();
     assert!(begun <= 64, "{begun} calls hang, 64 are allowed");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_1024_open_files_a_hundred_hosts_that_answered_and_then_hang_delay_no_other() {
+    let (place, quick) = (Place::new(), Sink::start().await);
+    let hung = join_all((0..100).map(|_| Sink::start())).await;
+    let node = place
+        .node()
+        .before("ulimit -n 1024")
+        .set("fire.timeout_ms", FOR_EVER_MS);
+    let node = node.start().await;
+    let mut client = node.client();
+    for (path, each, arrived) in [("/ok", 1, 1), ("/hang", 5, 2)] {
+        let task = |sink: &Sink| json!({"schedule": {"after": "1s"}, "callback": {"url": sink.url(path)}});
+        let tasks: Vec<_> = (0..each).flat_map(|_| hung.iter().map(task)).collect();
+        call(&mut client, Method::POST, "/v1/tasks:batch", json!(tasks)).await;
+        for sink in &hung {
+            sink.wait_for_count(arrived).await;
+        }
+    }
+    create_all(&node, 1, tasks("quick", 50, &quick.url("/ok"))).await;
+    quick.wait_for_count(50).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn more_hanging_flows_than_places_and_windows_hold_delay_no_other_namespace_and_fire_later() {
+    let (place, hung, quick) = (Place::new(), Sink::start().await, Sink::start().await);
+    let node = place.node().set("groups", 2).set("fire.window_tasks_max", 512);
+    let node = node.set("fire.in_flight_max", 64).set("fire.timeout_ms", FOR_EVER_MS);
+    let node = node.start().await;
+    let task =
+        |n| json!({"schedule": {"after": "0s"}, "flow": format!("f{n}"), "callback": {"url": hung.url("/hang")}});
+    let flows: Vec<_> = (0..1_000).map(task).collect();
+    call(
+        &mut node.client(),
+        Method::POST,
+        "/v1/tasks:batch?namespace=a",
+        json!(flows),
+    )
+    .await;
+    hung.wait_for_count(1).await;
+    create_all(&node, 1, tasks("quick", 50, &quick.url("/ok"))).await;
+    quick.wait_for_count(50).await;
+    assert!(hung.count() <= 48, "{} calls hang", hung.count());
+    hung.release();
+    hung.wait_for_count(1_000).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::core::apply::View;
 use crate::core::target::{Target, target_in};
 use crate::fire::dispatch::{Dispatcher, Queued};
 use crate::fire::queues::FlowOwner;

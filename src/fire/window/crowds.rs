@@ -50,6 +50,13 @@ impl Crowds {
         }
     }
 
+    /// How many entries of a lane may be taken at the same time, whatever number of lanes other namespaces have. 0 if its namespace
+    /// is not known yet.
+    pub(super) fn taken_max(&self, lane: Target, entries_max: usize) -> usize {
+        let own = self.admitted.get(&lane).and_then(|namespace| self.lanes.get(namespace));
+        own.map_or(0, |own| entries_max / (8 * own * self.lanes.len()))
+    }
+
     /// The lanes of a namespace, and how many it may have: half of what the others leave.
     fn share(&self, namespace: &str, entries_max: usize) -> (usize, usize) {
         let has = self.lanes.get(namespace).copied().unwrap_or(0);
@@ -80,6 +87,7 @@ impl Window {
         if has < most {
             self.crowds.admitted.insert(lane, namespace.clone());
             *self.crowds.lanes.entry(namespace.clone()).or_default() += 1;
+            self.lanes.forget_quota(lane);
         }
         has < most
     }

@@ -126,6 +126,11 @@ impl Lanes {
         self.change(target, |lane| lane.taken += 1);
     }
 
+    /// The lane may take an entry again, and is then told its quota.
+    pub(super) fn forget_quota(&mut self, target: Target) {
+        self.change(target, |lane| lane.quota = 0);
+    }
+
     pub(super) fn has_taken(&self, target: Target) -> bool {
         self.by_target.get(&target).is_some_and(|lane| lane.taken > 0)
     }

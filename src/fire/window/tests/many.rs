@@ -241,7 +241,7 @@ fn the_waiting_flows_of_one_namespace_leave_room_for_another_and_all_fire_later(
     let others: Vec<DuePosition> = (0..100).map(|n| (20, numbered(100_000 + n))).collect();
     index.extend(others.iter().map(|at| (*at, fire_of(200))));
     let mut group = Loop::new(index);
-    (0..100).for_each(|_| group.step_with_namespaces(100, true));
+    (0..200).for_each(|_| group.step_with_namespaces(100, true));
     assert!(
         group.delivered == others,
         "{} of the other namespace",
@@ -265,4 +265,15 @@ fn the_waiting_flows_of_one_namespace_leave_room_for_another_and_all_fire_later(
         (group.index.len(), group.delivered.len()),
         (0, 10 * MAX + 100 - MAX / 8)
     );
+}
+
+#[test]
+fn the_many_flows_of_one_namespace_do_not_narrow_the_lane_of_another() {
+    let mut index: Index = (0..MAX / 2).map(of_own_flow).collect();
+    index.extend((0..100).map(|n| ((5, numbered(100_000 + n)), fire_of(200))));
+    let mut window = opened(1, &index, 11, MAX);
+    let first = window.take_due(5, usize::MAX, |_| usize::MAX);
+    assert_eq!(first.len(), 1, "its namespace is not known yet");
+    assert!(window.admit(first[0].2.target, &"b".into()));
+    assert_eq!(window.take_due(5, usize::MAX, |_| usize::MAX).len(), MAX / 8 - 1);
 }
