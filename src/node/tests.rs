@@ -8,6 +8,7 @@ mod once;
 mod overload;
 mod replays;
 mod results;
+mod searches;
 mod update;
 
 use std::sync::atomic::{AtomicBool, Ordering};
