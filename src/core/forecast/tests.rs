@@ -156,7 +156,16 @@ fn the_forecasts_of_groups_are_added() {
 #[test]
 fn a_task_has_no_more_fires_than_runs() {
     let timetable = every(20_000);
-    let minutes = |runs| later_minutes(&timetable, 0, 10 * MINUTE_MS, runs).map(|(_, fires)| fires);
+    let minutes = |runs| {
+        let mut task = Sampled {
+            key: LOWEST,
+            target: TARGET,
+            timetable: timetable.clone(),
+            last_ms: 0,
+            runs,
+        };
+        std::iter::from_fn(move || task.next_minute(10 * MINUTE_MS)).map(|(_, fires)| fires)
+    };
     assert_eq!(minutes(4).collect::<Vec<_>>(), [2.0, 2.0]);
     assert_eq!(minutes(u64::MAX).count(), 10);
 }
