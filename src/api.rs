@@ -19,10 +19,12 @@ use crate::pace::CreatePace;
 use crate::readiness::Readiness;
 use crate::router::{DirectoryCalls, Tasks};
 use crate::searches::Searches;
+use crate::secret::ClusterSecret;
 use reference::pages;
 use reference::routes::Routes;
 
 mod access;
+mod answers;
 mod audit;
 mod audited;
 mod backup;
@@ -45,6 +47,7 @@ mod metrics;
 mod monitoring;
 mod namespaces;
 mod operations;
+mod page_tokens;
 mod problem;
 mod rate;
 mod reference;
@@ -53,6 +56,7 @@ mod schedule;
 mod search;
 mod secrets;
 mod server;
+mod shares;
 mod sight;
 mod team;
 mod tls;
@@ -90,6 +94,8 @@ pub struct ApiState {
     pub clock: Arc<dyn Clock>,
     /// Source of the request ids and task ids.
     pub entropy: Arc<dyn Entropy>,
+    /// Seals the tokens of pages.
+    pub secret: ClusterSecret,
     /// The state that `/readyz` reports.
     pub readiness: watch::Receiver<Readiness>,
     pub metrics_text: Arc<dyn Fn() -> String + Send + Sync>,

@@ -71,8 +71,10 @@ pub const APPEND_BYTES_MAX: usize = 512 << 10;
 pub const ENTRY_OVERHEAD_BYTES_MAX: usize = 4 << 10;
 /// Maximum number of operations in one log entry.
 pub const ENTRY_OPS_MAX: usize = 512;
-/// Largest request or answer between nodes, in bytes. Larger data must be divided.
+/// Largest request or answer between nodes that is sent as one frame, in bytes. Release 0.1.0 takes no larger one.
 pub const PEER_MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// Most bytes of larger requests, or of larger answers, that wait on one connection between nodes. They are sent in parts.
+pub const PEER_PARTS_BYTES_MAX: usize = 128 << 20;
 /// Maximum number of proposals that wait in one group. Further ones are refused.
 pub const PROPOSALS_PER_GROUP_MAX: usize = 4_096;
 
@@ -257,6 +259,14 @@ pub const IMPORT_REQUEST_BYTES_MAX: usize = 1_000_000;
 /// Memory for the bodies of all requests together, in bytes. Each body counts from its first byte until the request is
 /// answered.
 pub const REQUEST_BODIES_BYTES_MAX: usize = 64 << 20;
+/// One namespace may use so many percent of what the others leave of it.
+pub const REQUEST_BODIES_SHARE_PERCENT: usize = 75;
+/// Memory for all answers together, in bytes. An answer counts until its client has read it.
+pub const ANSWERS_BYTES_MAX: usize = 256 << 20;
+/// One namespace may use so many percent of what the others leave of it.
+pub const ANSWERS_SHARE_PERCENT: usize = 25;
+/// An answer of at most this many bytes is not counted: a connection has one at a time, and larger buffers.
+pub const ANSWER_UNCOUNTED_BYTES_MAX: usize = 16 << 10;
 /// Largest configuration file, in bytes.
 pub const CONFIG_BYTES_MAX: usize = 1 << 20;
 
@@ -269,6 +279,12 @@ pub const TOUCH_BEFORE_MS: u64 = 100;
 /// Number of tasks in one answer of a list: the default, and the maximum.
 pub const LIST_TASKS_DEFAULT: usize = 50;
 pub const LIST_TASKS_MAX: usize = 1_000;
+/// A page of a list ends before its tasks have more bytes than this. It has at least one task.
+pub const LIST_PAGE_BYTES_MAX: usize = 4 << 20;
+/// What a page counts in [`ANSWERS_BYTES_MAX`] while it is collected: its tasks, the replies of groups, and its text.
+pub const LIST_COLLECTING_BYTES: usize = 4 * LIST_PAGE_BYTES_MAX;
+/// Up to this many tasks of a namespace in one group, a list needs no index that the namespace shares with others.
+pub const LIST_OWN_TASKS_MAX: usize = 2_048;
 
 /// Most tasks that are read for one page of a list in the order of creation.
 pub const SORTED_TASKS_MAX: usize = 10_000;

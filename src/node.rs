@@ -65,6 +65,7 @@ pub use restore::Restoring;
 pub use secret::check_files;
 pub use world::{Basics, LogWorld, PeerWorld, World};
 
+use crate::secret::ClusterSecret;
 use certificate::CertificateFiles;
 use front::Front;
 use judge::{Unserved, Watched};
@@ -111,10 +112,11 @@ pub async fn run<L: api::Listen, P: net::ListenPeers>(
         world = open => world?,
     };
     let memory = world.peers.as_ref().map(|peers| peers.memory.clone());
+    let secret = secret::in_use(&basics, &world);
     let node = Node::start(config, world).await?;
     node.identity_store.note_sound()?;
     let (readiness, readiness_seen) = watch::channel(Readiness::Starting);
-    front.show(node.api(readiness_seen, &basics), node.directory.clone());
+    front.show(node.api(readiness_seen, &basics, secret), node.directory.clone());
     let serving = node.watched().judge(&readiness, ready);
     let result = tokio::select! {
         biased;
@@ -305,10 +307,11 @@ impl Node {
     }
 
     /// The API of a node that serves.
-    fn api(&self, readiness: watch::Receiver<Readiness>, basics: &Basics) -> api::App {
-        let secret = basics.secret.clone();
-        let signing_secrets = move |namespace: &str, name: &str| Some(secret.get()?.signing_texts(namespace, name));
+    fn api(&self, readiness: watch::Receiver<Readiness>, basics: &Basics, secret: ClusterSecret) -> api::App {
+        let known = basics.secret.clone();
+        let signing_secrets = move |namespace: &str, name: &str| Some(known.get()?.signing_texts(namespace, name));
         api::app(api::ApiState {
+            secret,
             tasks: self.router.clone(),
             directory: self.directory.clone(),
             cluster: Arc::new(self.cluster.clone()),

@@ -10,19 +10,21 @@ mod dues;
 mod fires;
 mod flows;
 mod forecast;
+mod lists;
 mod pages;
 mod quotas;
 mod read;
 mod refusal;
 mod replica;
 mod scatter;
+mod selection;
 mod turns;
 mod wire;
 
 #[cfg(test)]
 mod tests;
 
-use crate::core::facet::FoundBy;
+use crate::core::facet::{Facet, FoundBy};
 use crate::core::intent::{Rejection, Request, Written};
 use crate::core::quota::Exceeded;
 use crate::core::task::TaskView;
@@ -36,7 +38,7 @@ pub use dues::{DueCursor, FailedFire, Failures, Missing, Upcoming};
 pub use fires::{EndedFire, Fires};
 pub use flows::{Asked, FlowLedgers};
 pub use forecast::Outlook;
-pub use pages::{Cursor, Page};
+pub use pages::{Cursor, Page, task_bytes};
 pub use quotas::Quotas;
 pub use replica::{ReplicaParts, Replicas};
 
@@ -121,6 +123,48 @@ pub trait Tasks: Send + Sync + 'static {
 
     /// Up to `limit` tasks in the order of their next dues, from `from` on and before `before_ms`. It may lack the latest changes.
     fn next_dues(&self, from: DueCursor, before_ms: u64, limit: usize) -> BoxFuture<'_, Upcoming>;
+
+    /// [`Self::page`] for the tasks of a namespace, with this facet if there is one. It spares the work for other tasks where it can, so
+    /// the caller still checks each task.
+    fn page_of<'r>(
+        &'r self,
+        namespace: &'r Namespace,
+        facet: Option<Facet>,
+        from: Cursor,
+        consistency: Consistency,
+    ) -> BoxFuture<'r, CallResult<Page>> {
+        match selection::shared_index(namespace.as_str(), facet, consistency) {
+            Some(facet) => self.find(FoundBy::Facet(facet), from),
+            None => self.page(from, consistency),
+        }
+    }
+
+    /// [`Self::failures`] for a namespace, likewise.
+    fn failures_of<'r>(
+        &'r self,
+        _namespace: &'r Namespace,
+        from: DueCursor,
+        before_ms: u64,
+        limit: usize,
+    ) -> BoxFuture<'r, Failures> {
+        self.failures(from, before_ms, limit)
+    }
+
+    /// [`Self::next_dues`] for a namespace, likewise.
+    fn next_dues_of<'r>(
+        &'r self,
+        _namespace: &'r Namespace,
+        from: DueCursor,
+        before_ms: u64,
+        limit: usize,
+    ) -> BoxFuture<'r, Upcoming> {
+        self.next_dues(from, before_ms, limit)
+    }
+
+    /// Whether a node of release 0.1.0 is in the cluster.
+    fn has_older_node(&self) -> bool {
+        false
+    }
 
     /// The first part of a group for a backup, or that of the cursor. `None`: there is no such group, or the cursor is lost.
     fn backup(&self, group: GroupId, cursor: Option<BackupCursor>) -> BoxFuture<'_, CallResult<Option<BackupPage>>>;

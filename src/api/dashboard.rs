@@ -94,7 +94,8 @@ where
 }
 
 async fn show<P: Future<Output = Page>>(visit: Arc<Visit>, page: fn(Arc<Visit>) -> P) -> Response {
-    page(visit.clone()).await.unwrap_or_else(|refused| {
+    let shown = async { visit.counted(page(visit.clone()).await?).await };
+    shown.await.unwrap_or_else(|refused| {
         visit.refuse(refused);
         visit.refused_page()
     })

@@ -41,6 +41,7 @@ use crate::router::{
 };
 
 mod access;
+mod answers;
 mod cluster;
 mod codes;
 mod corpus;
@@ -129,6 +130,8 @@ pub(super) struct FakeTasks {
     pub(super) view: Option<TaskView>,
     /// The tasks of each group.
     pub(super) pages: Vec<Vec<TaskView>>,
+    /// A node of 0.1.0 is in the cluster.
+    pub(super) has_older_node: bool,
     /// Never answer.
     pub(super) silent: bool,
     /// The pause for each item of a batch.
@@ -180,6 +183,10 @@ impl Tasks for FakeTasks {
 
     fn write_all<'r>(&'r self, requests: &'r [Write]) -> BoxFuture<'r, Vec<CallResult<Written>>> {
         Box::pin(join_all(requests.iter().map(|request| self.write(request.clone()))))
+    }
+
+    fn has_older_node(&self) -> bool {
+        self.has_older_node
     }
 
     fn pause_per_write(&self) -> Duration {
@@ -391,6 +398,7 @@ pub(super) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
         signing_secrets: Arc::new(|namespace, name| Some(vec![format!("whsec_{namespace}/{name}")])),
         clock: Arc::new(FixedClock),
         entropy: Arc::new(CountingEntropy::default()),
+        secret: crate::secret::ClusterSecret::parse("the secret of these tests").expect("long enough"),
         readiness: seen,
         metrics_text: Arc::new(|| "xcron_up 1\n# EOF\n".to_owned()),
         metrics,

@@ -28,7 +28,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many characters of an unexpected answer are shown.
 const SHOWN_CHARS_MAX: usize = 200;
 /// Largest answer in bytes: enough for thousands of nodes and groups.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+const ANSWER_BYTES_MAX: usize = crate::limits::PEER_PARTS_BYTES_MAX;
 
 /// A client for the API of one node.
 #[derive(Clone, Debug)]

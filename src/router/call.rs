@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::clock::Clock;
-use crate::core::facet::FoundBy;
+use crate::core::facet::{Facet, FoundBy};
 use crate::core::intent::{Rejection, Request, Written};
 use crate::core::release::SECOND;
 use crate::core::task::TaskView;
@@ -186,7 +186,7 @@ impl Router {
     }
 
     /// The tasks of one group, and where to go on: in the same group, or in the next one.
-    async fn page(&self, from: Cursor, consistency: Consistency) -> CallResult<Page> {
+    pub(super) async fn page(&self, from: Cursor, consistency: Consistency) -> CallResult<Page> {
         let groups = self.0.replicas.groups().count();
         if from.group.0 >= groups.get() {
             return Ok(Page::default());
@@ -209,7 +209,7 @@ impl Router {
     }
 
     /// The same for the tasks that an index finds, as any replica has them.
-    async fn find(&self, index: FoundBy, from: Cursor) -> CallResult<Page> {
+    pub(super) async fn find(&self, index: FoundBy, from: Cursor) -> CallResult<Page> {
         let groups = self.groups().count();
         if from.group.0 >= groups.get() {
             return Ok(Page::default());
@@ -344,11 +344,45 @@ impl Tasks for Router {
     }
 
     fn failures(&self, from: DueCursor, before_ms: u64, limit: usize) -> BoxFuture<'_, Failures> {
-        Box::pin(self.failures(from, before_ms, limit))
+        Box::pin(self.failures(None, from, before_ms, limit))
     }
 
     fn next_dues(&self, from: DueCursor, before_ms: u64, limit: usize) -> BoxFuture<'_, Upcoming> {
-        Box::pin(self.next_dues(from, before_ms, limit))
+        Box::pin(self.next_dues(None, from, before_ms, limit))
+    }
+
+    fn page_of<'r>(
+        &'r self,
+        namespace: &'r Namespace,
+        facet: Option<Facet>,
+        from: Cursor,
+        consistency: Consistency,
+    ) -> BoxFuture<'r, CallResult<Page>> {
+        Box::pin(self.page_of(namespace, facet, from, consistency))
+    }
+
+    fn failures_of<'r>(
+        &'r self,
+        namespace: &'r Namespace,
+        from: DueCursor,
+        before_ms: u64,
+        limit: usize,
+    ) -> BoxFuture<'r, Failures> {
+        Box::pin(self.failures(Some(namespace), from, before_ms, limit))
+    }
+
+    fn next_dues_of<'r>(
+        &'r self,
+        namespace: &'r Namespace,
+        from: DueCursor,
+        before_ms: u64,
+        limit: usize,
+    ) -> BoxFuture<'r, Upcoming> {
+        Box::pin(self.next_dues(Some(namespace), from, before_ms, limit))
+    }
+
+    fn has_older_node(&self) -> bool {
+        self.release() < crate::core::release::SECOND
     }
 
     fn backup(&self, group: GroupId, cursor: Option<BackupCursor>) -> BoxFuture<'_, CallResult<Option<BackupPage>>> {

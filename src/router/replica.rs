@@ -34,6 +34,7 @@ use crate::space::Space;
 mod batch;
 mod directory;
 mod search;
+mod lists;
 
 /// How often a waiting call checks whether this node still has its lease.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -121,6 +122,8 @@ impl Replicas {
             GroupCall::Find(group, facet, from) => {
                 Rows::find(&self.held(*group).await?, *facet, from).map(GroupReply::Page)
             }
+            GroupCall::PageOf(asked) => self.page_of(asked).await.map(GroupReply::Page),
+            GroupCall::PlacesOf(asked) => self.places_of(asked).await.map(GroupReply::Dues),
             GroupCall::FindIds(group, start, from) => {
                 Rows::with_ids(&self.held(*group).await?, start, from).map(GroupReply::Page)
             }

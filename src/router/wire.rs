@@ -25,6 +25,7 @@ use crate::router::flows::Asked;
 use crate::router::pages::Rows;
 use crate::router::quotas::Usage;
 use crate::router::refusal::Refusal;
+use crate::router::selection::{PageOf, PlacesOf};
 
 const MESSAGE_V1: u8 = 1;
 
@@ -96,6 +97,10 @@ pub(super) enum GroupCall<R = Request> {
     },
     /// Count as [`Self::Forecast`] does, for one namespace.
     ForecastOf(GroupId, String, u64),
+    /// Read tasks of one namespace.
+    PageOf(PageOf),
+    /// Read the next dues or the failures of one namespace, as the receiver's replica has them.
+    PlacesOf(PlacesOf),
 }
 
 /// The answer of the group.

@@ -117,6 +117,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "recent",
             "router",
             "searches",
+            "secret",
         ],
     ),
     ("config", &["core", "networks", "open_files", "target_rules"]),

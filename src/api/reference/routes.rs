@@ -19,7 +19,7 @@ use crate::api::audit::trail::{self, Trail};
 use crate::api::context::Context;
 use crate::api::error::{ApiError, Kind};
 use crate::api::reference::{Call, ignored};
-use crate::api::{ApiState, envelope, problem};
+use crate::api::{ApiState, answers, envelope, problem};
 use crate::core::access::Scope;
 use crate::id::{Namespace, TaskId};
 
@@ -207,7 +207,8 @@ async fn known_parameters(call: &'static Call, request: Request, next: Next) -> 
     if let Some(name) = unknown.first().filter(|_| !ignored::LENIENT_CALLS.contains(&call.id)) {
         return problem::of(&ApiError::new(Kind::Malformed, call.lacks(name)));
     }
-    let mut response = next.run(request).await;
+    let answer = answers::within_share(call, request, next).await;
+    let mut response = answer.unwrap_or_else(|(error, id)| refused(call, &error, id));
     ignored::name_in(&mut response, ignored::PARAMETERS, &unknown);
     response
 }

@@ -17,7 +17,7 @@ use crate::cli::client;
 use crate::cli::exit::{Complaint, Exit, usage};
 use crate::core::backup::{BackupPart, Inventory};
 use crate::identity::DataDirectory;
-use crate::limits::PEER_MESSAGE_BYTES_MAX;
+use crate::limits::{PEER_MESSAGE_BYTES_MAX, PEER_PARTS_BYTES_MAX};
 
 pub(super) const FORMAT: u32 = 1;
 const MANIFEST: &str = "manifest.json";
@@ -187,10 +187,10 @@ impl Location {
     pub(super) async fn part(&self, name: &str) -> anyhow::Result<BackupPart> {
         let file = self.read(&format!("parts/{name}")).await?.context("it is missing")?;
         ensure!(checksum(&file) == name, "its checksum is wrong");
-        Ok(BackupPart::decode(&lz4_flex::block::decompress(
-            &file,
-            PEER_MESSAGE_BYTES_MAX,
-        )?)?)
+        // The buffer is allocated whole, and only the part with the directory can need the large one.
+        let unpacked = |bytes_max| lz4_flex::block::decompress(&file, bytes_max);
+        let part = unpacked(PEER_MESSAGE_BYTES_MAX).or_else(|_| unpacked(PEER_PARTS_BYTES_MAX))?;
+        Ok(BackupPart::decode(&part)?)
     }
 
     /// The names of the directories in this location.
