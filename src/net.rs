@@ -6,6 +6,7 @@
 //! - `greeter.rs` answers the handshake of other nodes before this node serves, and asks them for their identity.
 //! - `wire.rs` carries frames (`frame.rs`) over an encrypted session (`session.rs`), which starts with a `hello.rs`,
 //!   over a stream (`transport.rs`).
+//! - `parts.rs` divides what is too large for one frame.
 //! - `offset.rs` estimates the offsets of the peers' clocks.
 //!
 //! The requests are opaque bytes: this module does not know Raft, tasks or the members of the cluster. Only this module
@@ -35,6 +36,7 @@ mod link;
 pub mod memory;
 mod metrics;
 mod offset;
+mod parts;
 mod peer_log;
 mod remember;
 mod requests;

@@ -1,7 +1,7 @@
 //! The calls on one outgoing connection: the queue of calls to send, and the calls that wait for an answer.
 //!
 //! Owns the difference between [`CallError::NotSent`] and [`CallError::Unknown`]: a call may have been executed only if
-//! its frame was taken for sending. `link.rs` adds calls, sends the frames from [`Calls::take`], and reports answers
+//! its last frame was taken for sending. `link.rs` adds calls, sends the frames from [`Calls::take`], and reports answers
 //! and the end of the connection. Does no I/O.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use crate::limits::PEER_MESSAGE_BYTES_MAX;
 use crate::net::frame::{HEADER_BYTES, Kind, PeerFrame, Stamp};
 use crate::net::offset::Moment;
+use crate::net::parts::{Outgoing, needs_parts};
 use crate::net::{CallError, Lane, Service};
 
 /// Maximum number of unanswered calls of one connection, sent or not.
@@ -47,6 +48,10 @@ struct Inner {
     small: VecDeque<u64>,
     large: VecDeque<u64>,
     queued_bytes: usize,
+    /// The calls that are too large for one frame. Each is also in `waiting`.
+    parts: Outgoing,
+    /// Number of parts that were sent or received.
+    parts_moved: u64,
     /// The notices of each [`Lane`], and their bytes.
     notices: [(VecDeque<PeerFrame>, usize); 2],
     waiting: BTreeMap<u64, Waiting>,
@@ -56,8 +61,10 @@ struct Inner {
 
 #[derive(Debug)]
 struct Waiting {
-    /// The frame to send. `None` after it was taken for sending.
+    /// The frame to send. `None` after it was taken for sending, or while it is in `Inner::parts`.
     frame: Option<PeerFrame>,
+    /// The request or its answer comes in parts.
+    is_in_parts: bool,
     asked: Moment,
     /// Receives the answer. `None` for a ping that the connection itself sends.
     answer: Option<oneshot::Sender<Answer>>,
@@ -111,8 +118,17 @@ impl Calls {
         let id = self.inner.lock().push(frame, asked, Some(answer))?;
         self.added.notify_one();
         let remove_on_drop = RemoveOnDrop { calls: self, id };
-        if let Ok(Ok(answer)) = timeout(deadline, &mut answered).await {
-            return answer;
+        let mut seen = None;
+        loop {
+            if let Ok(Ok(answer)) = timeout(deadline, &mut answered).await {
+                return answer;
+            }
+            // No deadline allows for every size and network. Other messages may be first, so their parts count too.
+            let moved = self.inner.lock().parts_moved_for(id);
+            if moved.is_none() || moved == seen {
+                break;
+            }
+            seen = moved;
         }
         let was_sent = self.inner.lock().remove(id).map(|waiting| waiting.frame.is_none());
         drop(remove_on_drop);
@@ -162,6 +178,26 @@ impl Calls {
             frames.push(frame.stamped(stamp));
         }
         inner.queued_bytes -= bytes;
+        inner.parts_moved += u64::from(inner.parts.take(stamp, frames).is_some());
+    }
+
+    /// The handshake has agreed on this version. Ends the calls that the peer cannot take.
+    pub(super) fn set_version(&self, version: u16) {
+        let mut inner = self.inner.lock();
+        for (id, why) in inner.parts.set_version(version) {
+            if let Some(waiter) = inner.waiting.remove(&id).and_then(|waiting| waiting.answer) {
+                drop(waiter.send(Err(CallError::NotSent(why.to_string()))));
+            }
+        }
+    }
+
+    /// A part of the answer to this call has arrived.
+    pub(super) fn note_part(&self, id: u64) {
+        let mut inner = self.inner.lock();
+        inner.parts_moved += 1;
+        if let Some(waiting) = inner.waiting.get_mut(&id) {
+            waiting.is_in_parts = true;
+        }
     }
 
     /// Completes the call that `frame` answers. Returns when the call was made, or `None` if no caller waits for it any more.
@@ -177,7 +213,7 @@ impl Calls {
             Kind::Failed => Err(CallError::Unknown(
                 "the peer accepted the request but has no answer".into(),
             )),
-            Kind::Response | Kind::Pong | Kind::Request | Kind::Ping | Kind::Notice => Ok(frame.body),
+            Kind::Response | Kind::Pong | Kind::Request | Kind::Ping | Kind::Notice | Kind::Part => Ok(frame.body),
         };
         if let Some(waiter) = waiting.answer {
             // The caller may have stopped waiting at this moment.
@@ -188,17 +224,17 @@ impl Calls {
 
     /// Ends all calls with an error, and refuses new ones.
     pub(super) fn close(&self, why: &str) {
-        let waiting = {
+        let (waiting, mut parts) = {
             let mut inner = self.inner.lock();
             inner.closed.get_or_insert_with(|| why.to_owned());
             inner.small.clear();
             inner.large.clear();
             inner.queued_bytes = 0;
             inner.notices = Default::default();
-            std::mem::take(&mut inner.waiting)
+            (std::mem::take(&mut inner.waiting), std::mem::take(&mut inner.parts))
         };
-        for waiting in waiting.into_values() {
-            let error = if waiting.frame.is_some() {
+        for (id, waiting) in waiting {
+            let error = if waiting.frame.is_some() || parts.remove(id).is_some() {
                 CallError::NotSent(why.to_owned())
             } else {
                 CallError::Unknown(why.to_owned())
@@ -220,40 +256,60 @@ impl Inner {
         if let Some(why) = &self.closed {
             return Err(CallError::NotSent(why.clone()));
         }
-        if frame.body.len() > PEER_MESSAGE_BYTES_MAX {
-            return Err(CallError::NotSent(format!(
-                "a request of {} bytes: at most {PEER_MESSAGE_BYTES_MAX} can be sent",
-                frame.body.len()
-            )));
-        }
         if self.waiting.len() >= CALLS_MAX {
             return Err(CallError::NotSent(format!(
                 "{CALLS_MAX} calls to the peer are already waiting"
             )));
         }
+        let (id, is_in_parts) = (self.last_id + 1, needs_parts(frame.body.len()));
+        let frame = PeerFrame { id, ..frame };
+        let frame = if is_in_parts {
+            let pushed = self.parts.push(frame);
+            pushed.map_err(|why| CallError::NotSent(why.to_string()))?;
+            None
+        } else {
+            self.queue(&frame)?;
+            Some(frame)
+        };
+        self.last_id = id;
+        let waiting = Waiting {
+            frame,
+            is_in_parts,
+            asked,
+            answer,
+        };
+        self.waiting.insert(id, waiting);
+        Ok(id)
+    }
+
+    fn queue(&mut self, frame: &PeerFrame) -> Result<(), CallError> {
         if self.queued_bytes + frame.bytes() > QUEUE_BYTES_MAX {
             return Err(CallError::NotSent(format!(
                 "{} bytes are already waiting to be sent to the peer",
                 self.queued_bytes
             )));
         }
-        self.last_id += 1;
-        let id = self.last_id;
         if frame.kind == Kind::Ping {
             // A ping goes first, because it shows whether the peer answers, and the queue may be long.
-            self.small.push_front(id);
+            self.small.push_front(frame.id);
         } else {
-            self.queue_of(frame.body.len()).push_back(id);
+            self.queue_of(frame.body.len()).push_back(frame.id);
         }
         self.queued_bytes += frame.bytes();
-        let frame = Some(PeerFrame { id, ..frame });
-        self.waiting.insert(id, Waiting { frame, asked, answer });
-        Ok(id)
+        Ok(())
+    }
+
+    /// The number of parts on the connection so far, if this call depends on them.
+    fn parts_moved_for(&self, id: u64) -> Option<u64> {
+        self.waiting.get(&id)?.is_in_parts.then_some(self.parts_moved)
     }
 
     /// Whether there is nothing to send.
     fn is_idle(&self) -> bool {
-        self.small.is_empty() && self.large.is_empty() && self.notices.iter().all(|(queue, _)| queue.is_empty())
+        self.small.is_empty()
+            && self.large.is_empty()
+            && self.parts.is_empty()
+            && self.notices.iter().all(|(queue, _)| queue.is_empty())
     }
 
     fn next_id(&mut self, small_first: bool) -> Option<u64> {
@@ -275,11 +331,13 @@ impl Inner {
 
     /// Removes a call, whether it was sent or not.
     fn remove(&mut self, id: u64) -> Option<Waiting> {
-        let waiting = self.waiting.remove(&id)?;
+        let mut waiting = self.waiting.remove(&id)?;
         if let Some(frame) = &waiting.frame {
             self.queued_bytes -= frame.bytes();
             let frame_bytes = frame.body.len();
             self.queue_of(frame_bytes).retain(|queued| *queued != id);
+        } else if waiting.is_in_parts {
+            waiting.frame = self.parts.remove(id);
         }
         Some(waiting)
     }

@@ -39,8 +39,8 @@ impl Peers {
     }
 
     /// Sends a request to `to`, and waits at most `deadline` for the answer. Connects if there is no connection. After
-    /// a failed attempt to connect there is a short pause, in which calls fail immediately. Dropping the future cancels
-    /// the call.
+    /// a failed attempt to connect there is a short pause, in which calls fail immediately. A request or an
+    /// answer that is sent in parts may take longer, while parts keep moving. Dropping the future cancels the call.
     pub async fn call(
         &self,
         to: NodeId,

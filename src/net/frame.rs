@@ -8,7 +8,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use crate::limits::PEER_MESSAGE_BYTES_MAX;
+use crate::limits::{PEER_MESSAGE_BYTES_MAX, PEER_PARTS_BYTES_MAX};
 
 const LENGTH_BYTES: usize = 4;
 /// Bytes before a frame's body.
@@ -34,12 +34,14 @@ pub(super) enum Kind {
     Pong = 7,
     /// A message that gets no answer.
     Notice = 8,
+    /// Some bytes of a request or an answer whose frame follows (`parts.rs`).
+    Part = 9,
 }
 
 impl Kind {
     fn from_byte(byte: u8) -> Option<Self> {
-        use Kind::{Busy, Failed, Notice, Ping, Pong, Request, Response, Unserved};
-        [Request, Response, Busy, Unserved, Failed, Ping, Pong, Notice]
+        use Kind::{Busy, Failed, Notice, Part, Ping, Pong, Request, Response, Unserved};
+        [Request, Response, Busy, Unserved, Failed, Ping, Pong, Notice, Part]
             .into_iter()
             .find(|kind| *kind as u8 == byte)
     }
@@ -118,6 +120,9 @@ pub enum Breach {
     /// The length of a frame is above the limit.
     #[error("a frame of {0} bytes: at most {PEER_MESSAGE_BYTES_MAX} are allowed")]
     Oversized(u32),
+    /// The parts of a message add up to more than the limit.
+    #[error("a message in parts of more than {PEER_PARTS_BYTES_MAX} bytes")]
+    TooManyParts,
     /// The bytes are not a frame.
     #[error("bytes that are not a frame")]
     Garbage,
@@ -133,7 +138,7 @@ impl Breach {
     /// A short name, used as a label in the metrics.
     pub fn name(self) -> &'static str {
         match self {
-            Self::Oversized(_) => "oversized",
+            Self::Oversized(_) | Self::TooManyParts => "oversized",
             Self::Garbage => "garbage",
             Self::Unsealed => "unsealed",
             Self::Cut => "cut",
@@ -243,12 +248,13 @@ mod tests {
             Kind::Ping,
             Kind::Pong,
             Kind::Notice,
+            Kind::Part,
         ];
         for (number, kind) in (1u8..).zip(kinds) {
             assert_eq!(Kind::from_byte(number), Some(kind));
         }
         assert_eq!(Kind::from_byte(0), None);
-        assert_eq!(Kind::from_byte(9), None);
+        assert_eq!(Kind::from_byte(10), None);
     }
 
     #[test]

@@ -13,7 +13,9 @@ use crate::id::{NodeHex, NodeId, Progress};
 /// Lowest protocol version that this build supports. Version 1 was spoken before the first release, by another engine.
 pub(super) const VERSION_MIN: u16 = 2;
 /// Highest protocol version that this build supports.
-pub(super) const VERSION_MAX: u16 = 2;
+pub(super) const VERSION_MAX: u16 = VERSION_PARTS;
+/// The first version in which a message can be sent in parts. Release 0.1.0 speaks the one before.
+pub(super) const VERSION_PARTS: u16 = 3;
 /// Timeout of a handshake, from the connection until both nodes have proved who they are.
 pub(super) const HANDSHAKE: Duration = Duration::from_secs(2);
 

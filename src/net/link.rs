@@ -21,6 +21,7 @@ use crate::net::dialing::LinkParts;
 use crate::net::frame::{Breach, Kind};
 use crate::net::hello::{HANDSHAKE, HelloRefusal};
 use crate::net::offset::{Offset, Offsets};
+use crate::net::parts::Incoming;
 use crate::net::peer_log::Who;
 use crate::net::session::{Session, initiate};
 use crate::net::wire::{End, FrameReader, FrameWriter, SILENCE};
@@ -227,8 +228,9 @@ async fn run_session(ending: &mut Ending, stream: Box<dyn PeerStream>, session: 
         sealer,
         mark,
         peer,
-        ..
+        version,
     } = session;
+    ending.calls.set_version(version);
     let reader = FrameReader::new(reading, opener);
     let writer = FrameWriter::new(writing, sealer);
     let (local, link, calls) = (&ending.link_parts.parts.local, &ending.link, &ending.calls);
@@ -258,6 +260,7 @@ async fn receive<R: AsyncRead + Unpin>(
     mark: &LogMark,
     is_heard: &mut bool,
 ) -> Endless {
+    let mut incoming = Incoming::default();
     loop {
         let frame = reader.next().await?;
         *is_heard = true;
@@ -266,6 +269,10 @@ async fn receive<R: AsyncRead + Unpin>(
         }
         let wall_ms = frame.wall_ms;
         mark.raise(frame.log);
+        if frame.kind == Kind::Part {
+            calls.note_part(frame.id);
+        }
+        let Some(frame) = incoming.take(frame)? else { continue };
         match calls.answer(frame) {
             Some(asked) => link.offsets.lock().add(asked, local.now(), wall_ms),
             None => local.metrics.refusals.inc("late_answer"),

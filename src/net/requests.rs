@@ -10,12 +10,13 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::limits::PEER_MESSAGE_BYTES_MAX;
+use crate::limits::{PEER_MESSAGE_BYTES_MAX, PEER_PARTS_BYTES_MAX};
 use crate::net::frame::{Kind, PeerFrame, Stamp};
+use crate::net::parts::{Outgoing, needs_parts};
 
 /// Maximum number of requests of one connection that are running or whose answer was not sent yet.
 const REQUESTS_MAX: usize = 2_048;
-/// Maximum total size of the running requests of one connection, in bytes.
+/// Maximum total size of the running requests of one connection, in bytes. Those that came in parts have a bound of their own.
 const REQUEST_BYTES_MAX: usize = 64 << 20;
 /// When more bytes of answers than this wait to be sent on a connection, no new request is started.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
@@ -23,6 +24,8 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 const ANSWERS_MAX: usize = 2 * REQUESTS_MAX;
 /// Number of bytes that are taken for sending at a time.
 const BATCH_BYTES: usize = 256 << 10;
+/// Answers of at most this many bytes are sent before larger ones, so that a write does not wait for the pages of lists.
+const SMALL_BYTES: usize = 4 << 10;
 
 // The largest allowed message must be accepted if no other request is running.
 const _: () = assert!(PEER_MESSAGE_BYTES_MAX <= REQUEST_BYTES_MAX);
@@ -40,17 +43,48 @@ pub(super) struct Requests {
 struct Inner {
     /// Number of requests whose answer was not taken for sending yet.
     open: usize,
-    running_bytes: usize,
-    answers: VecDeque<PeerFrame>,
+    /// Of the requests that came in one frame, and of those that came in parts.
+    running_bytes: [usize; 2],
+    small: VecDeque<PeerFrame>,
+    large: VecDeque<PeerFrame>,
     answer_bytes: usize,
+    /// The answers that are too large for one frame.
+    parts: Outgoing,
+}
+
+impl Inner {
+    fn queued(&self) -> usize {
+        self.small.len() + self.large.len()
+    }
+
+    fn is_idle(&self) -> bool {
+        self.queued() == 0 && self.parts.is_empty()
+    }
+
+    fn next(&mut self, small_first: bool) -> Option<PeerFrame> {
+        let [first, second] = if small_first {
+            [&mut self.small, &mut self.large]
+        } else {
+            [&mut self.large, &mut self.small]
+        };
+        first.pop_front().or_else(|| second.pop_front())
+    }
 }
 
 impl Requests {
+    /// For a connection with this version of the protocol.
+    pub(super) fn new(version: u16) -> Self {
+        let mut requests = Self::default();
+        requests.inner.get_mut().parts.set_version(version);
+        requests
+    }
+
     /// Starts a request of `bytes` bytes. If there are too many, answers `Busy` and returns `None`.
     pub(super) fn begin(self: &Arc<Self>, id: u64, bytes: usize) -> Option<Running> {
         let mut inner = self.inner.lock();
+        let kind = usize::from(needs_parts(bytes));
         if inner.open >= REQUESTS_MAX
-            || inner.running_bytes + bytes > REQUEST_BYTES_MAX
+            || inner.running_bytes[kind] + bytes > [REQUEST_BYTES_MAX, PEER_PARTS_BYTES_MAX][kind]
             || inner.answer_bytes > ANSWER_BYTES_MAX
         {
             drop(inner);
@@ -58,7 +92,7 @@ impl Requests {
             return None;
         }
         inner.open += 1;
-        inner.running_bytes += bytes;
+        inner.running_bytes[kind] += bytes;
         Some(Running {
             requests: self.clone(),
             id,
@@ -67,15 +101,28 @@ impl Requests {
         })
     }
 
-    /// Queues an answer that needs no work.
+    /// Queues an answer. If it is too large to be sent, the caller gets `Failed`.
     pub(super) fn answer(&self, frame: PeerFrame) {
         let mut inner = self.inner.lock();
-        inner.answer_bytes += frame.bytes();
-        if frame.kind == Kind::Pong {
-            // A pong goes first, so that the measured clock offset is accurate.
-            inner.answers.push_front(frame);
+        let id = frame.id;
+        let whole = if needs_parts(frame.body.len()) {
+            inner.parts.push(frame).err().map(|why| {
+                tracing::debug!(%why, "an answer to a peer was not sent");
+                PeerFrame::bare(Kind::Failed, id)
+            })
         } else {
-            inner.answers.push_back(frame);
+            Some(frame)
+        };
+        if let Some(frame) = whole {
+            inner.answer_bytes += frame.bytes();
+            if frame.kind == Kind::Pong {
+                // A pong goes first, so that the measured clock offset is accurate.
+                inner.small.push_front(frame);
+            } else if frame.body.len() <= SMALL_BYTES {
+                inner.small.push_back(frame);
+            } else {
+                inner.large.push_back(frame);
+            }
         }
         drop(inner);
         self.answered.notify_one();
@@ -83,14 +130,14 @@ impl Requests {
 
     /// Completes when there is room for more answers. Only one task may wait here.
     pub(super) async fn room(&self) {
-        while self.inner.lock().answers.len() >= ANSWERS_MAX {
+        while self.inner.lock().queued() >= ANSWERS_MAX {
             self.taken.notified().await;
         }
     }
 
     /// Completes when there is an answer to send. Only one task may wait here.
     pub(super) async fn ready(&self) {
-        while self.inner.lock().answers.is_empty() {
+        while self.inner.lock().is_idle() {
             self.answered.notified().await;
         }
     }
@@ -99,14 +146,16 @@ impl Requests {
     pub(super) fn take(&self, stamp: Stamp, frames: &mut Vec<PeerFrame>) {
         let mut inner = self.inner.lock();
         let mut bytes = 0;
+        // Half of each batch is reserved for large answers, so that small ones cannot block them forever.
         while bytes < BATCH_BYTES
-            && let Some(frame) = inner.answers.pop_front()
+            && let Some(frame) = inner.next(bytes < BATCH_BYTES / 2)
         {
             bytes += frame.bytes();
             inner.open -= usize::from(matches!(frame.kind, Kind::Response | Kind::Failed));
             frames.push(frame.stamped(stamp));
         }
         inner.answer_bytes -= bytes;
+        inner.open -= usize::from(inner.parts.take(stamp, frames) == Some(Kind::Response));
         drop(inner);
         self.taken.notify_one();
     }
@@ -122,20 +171,18 @@ pub(super) struct Running {
 }
 
 impl Running {
-    /// Ends the request with an answer. If the answer is too long, the caller gets `Failed`.
+    /// Ends the request with an answer.
     pub(super) fn end(mut self, body: Bytes) {
-        if body.len() <= PEER_MESSAGE_BYTES_MAX {
-            self.answer = PeerFrame {
-                body,
-                ..PeerFrame::bare(Kind::Response, self.id)
-            };
-        }
+        self.answer = PeerFrame {
+            body,
+            ..PeerFrame::bare(Kind::Response, self.id)
+        };
     }
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.requests.inner.lock().running_bytes -= self.bytes;
+        self.requests.inner.lock().running_bytes[usize::from(needs_parts(self.bytes))] -= self.bytes;
         let answer = PeerFrame::bare(Kind::Failed, self.id);
         self.requests.answer(std::mem::replace(&mut self.answer, answer));
     }

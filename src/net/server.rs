@@ -20,6 +20,7 @@ use crate::log_limit::LogLimit;
 use crate::net::connection_limits::{Admission, ConnectionLimits, ConnectionsMax};
 use crate::net::frame::{Breach, Kind, PeerFrame};
 use crate::net::hello::{HANDSHAKE, HelloRefusal};
+use crate::net::parts::Incoming;
 use crate::net::peer_log::{PeerLog, Who};
 use crate::net::requests::{Requests, Running};
 use crate::net::session::respond;
@@ -151,7 +152,7 @@ async fn welcome<S: PeerStream>(mut stream: S, local: &Local) -> Result<Welcome<
 
 /// Receives requests and sends answers until the connection ends.
 async fn run_session<S: PeerStream>(welcome: Welcome<S>, shared: &Shared) -> End {
-    let requests = Arc::new(Requests::default());
+    let requests = Arc::new(Requests::new(welcome.version));
     let Welcome {
         node,
         mark,
@@ -182,9 +183,11 @@ async fn receive<R: AsyncRead + Unpin>(
 ) -> Result<Infallible, End> {
     // These tasks are dropped with the connection, because their answers are no longer needed.
     let mut running = JoinSet::new();
+    let mut incoming = Incoming::default();
     loop {
         let frame = reader.next().await?;
         mark.raise(frame.log);
+        let Some(frame) = incoming.take(frame)? else { continue };
         match frame.kind {
             Kind::Ping => requests.answer(PeerFrame::bare(Kind::Pong, frame.id)),
             Kind::Notice => shared.handler.hear(from, &frame.body),

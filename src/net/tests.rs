@@ -19,13 +19,14 @@ use super::wire::{End, FrameReader, FrameWriter};
 use super::*;
 use crate::entropy::SystemEntropy;
 use crate::id::{Progress, PublicKey};
-use crate::limits::PEER_MESSAGE_BYTES_MAX;
+use crate::limits::{PEER_MESSAGE_BYTES_MAX, PEER_PARTS_BYTES_MAX};
 
 mod calling;
 mod failing;
 mod greeting;
 mod handshake;
 mod hostile;
+mod parts;
 mod remembering;
 
 const CLUSTER: u128 = 0x00c0_ffee;
@@ -112,7 +113,8 @@ impl Handle for Obedient {
                 b"never" => pending().await,
                 b"panic" => panic!("as asked"),
                 b"who" => Bytes::from(format!("{service:?} from {from}")),
-                b"too much" => Bytes::from(vec![0; PEER_MESSAGE_BYTES_MAX + 1]),
+                b"large" => Bytes::from(vec![0; PEER_MESSAGE_BYTES_MAX + 1]),
+                b"too much" => Bytes::from(vec![0; PEER_PARTS_BYTES_MAX + 1]),
                 _ => request,
             }
         })

@@ -14,9 +14,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::id::GroupId;
+use crate::limits::PEER_PARTS_BYTES_MAX;
 
-/// Largest piece, in bytes: one chunk of a snapshot.
-pub const PIECE_BYTES_MAX: usize = 1 << 20;
+/// Largest piece, in bytes: one chunk of a snapshot. The directory is a single row, so a chunk can be as large as any message.
+pub const PIECE_BYTES_MAX: usize = PEER_PARTS_BYTES_MAX;
 
 /// The pieces of a spool, in order.
 pub type Pieces = Box<dyn Iterator<Item = io::Result<Bytes>> + Send>;

@@ -156,11 +156,11 @@ async fn number_and_bytes_are_bounded() {
     while !take(&calls).is_empty() {}
     assert!(call(&calls, b"").now_or_never().is_some_and(|answer| not_sent(&answer)));
     drop(waiting);
-    let long = Bytes::from(vec![0; PEER_MESSAGE_BYTES_MAX + 1]);
+    let long = Bytes::from(vec![0; crate::limits::PEER_PARTS_BYTES_MAX + 1]);
     let long = calls.call(Service::Raft, long, moment(), DEADLINE).now_or_never();
     assert!(
         long.is_some_and(|answer| not_sent(&answer)),
-        "longer than a frame may be"
+        "longer than a message may be"
     );
     assert!(is_empty(&calls));
 }

@@ -78,17 +78,17 @@ async fn another_version_is_refused() {
     let refusal = Rogue::present(&net, later).await.err();
     let versions = HelloRefusal::Version {
         own: (7, 9),
-        theirs: (2, 2),
+        theirs: (2, 3),
     };
     assert_eq!(refusal, Some(versions));
     two.counters.wait("version", 1).await;
     // A node of the next release that still supports the old version.
     let next = Hello {
-        version_max: 3,
+        version_max: 4,
         ..hello(1, 2)
     };
     let welcome = Rogue::present(&net, next).await.expect("welcome");
-    assert_eq!(welcome.session.version, 2);
+    assert_eq!(welcome.session.version, 3);
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,7 +10,7 @@ use crate::store::commits::Commits;
 use crate::store::fjall_kv::FjallKv;
 use crate::store::inbox::Inbox;
 use crate::store::kv::ReadKv;
-use crate::store::spool::{DirSpools, PIECE_BYTES_MAX};
+use crate::store::spool::DirSpools;
 
 const GROUP: GroupId = GroupId(3);
 const SENDER: u64 = 7;
@@ -107,6 +107,16 @@ fn send(chunks: &[Bytes], to: &Node) -> Result<Snapshot, ChunkError> {
 }
 
 #[tokio::test]
+async fn a_row_as_large_as_a_full_directory_is_installed() {
+    let (from, to) = (Node::new(), Node::new());
+    let row = vec![7; crate::limits::PEER_MESSAGE_BYTES_MAX + 1];
+    from.put(&[(Table::State, key(Table::State, GROUP, b"directory"), row)], 9);
+    let snapshot = send(&chunks_of(&from, 9), &to).expect("complete");
+    to.store().install(&snapshot, &threads()).await.expect("installs");
+    assert!(to.rows() == from.rows());
+}
+
+#[tokio::test]
 async fn a_snapshot_replaces_only_the_rows_of_its_group() {
     let (from, to) = (source(), Node::new());
     let neighbour = (Table::State, key(Table::State, GroupId(4), b"n"), b"stays".to_vec());
@@ -114,7 +124,10 @@ async fn a_snapshot_replaces_only_the_rows_of_its_group() {
     to.put(&[neighbour.clone(), old.clone()], 1);
     let chunks = chunks_of(&from, 9);
     assert!(chunks.len() > 6, "several chunks a table");
-    assert!(chunks.iter().all(|chunk| chunk.len() < PIECE_BYTES_MAX));
+    assert!(
+        chunks.iter().all(|chunk| chunk.len() < 1 << 20),
+        "release 0.1.0 reads no larger one"
+    );
     let snapshot = send(&chunks, &to).expect("complete");
     to.store().install(&snapshot, &threads()).await.expect("installs");
     let mut expected = from.rows();
