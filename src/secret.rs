@@ -5,6 +5,7 @@
 //! every node, then make it the first line, then remove the old key. A running node reads its file again (`node/secret.rs`).
 
 mod checksum;
+mod page_tokens;
 
 use std::fmt;
 
@@ -28,6 +29,7 @@ const PEER: &[u8] = b"peer connections";
 const GOSSIP: &[u8] = b"gossip";
 const SIGNATURES: &[u8] = b"callback signatures";
 const OPERATOR: &[u8] = b"operator token";
+const PAGES: &[u8] = b"page tokens";
 
 /// A key for a cipher, derived from a line of the secret.
 pub type Key = [u8; 32];
@@ -86,6 +88,7 @@ struct Keys {
     peer: Vec<Key>,
     gossip: Vec<Key>,
     signing: Vec<Key>,
+    pages: Vec<Key>,
     /// The tokens of those who know the secret, and their digests.
     operators: Vec<(String, TokenDigest)>,
 }
@@ -105,6 +108,7 @@ impl ClusterSecret {
             peer: keys.iter().map(|key| derive(key, PEER)).collect(),
             gossip: keys.iter().map(|key| derive(key, GOSSIP)).collect(),
             signing: keys.iter().map(|key| derive(key, SIGNATURES)).collect(),
+            pages: keys.iter().map(|key| derive(key, PAGES)).collect(),
         });
         Ok(Self {
             keys,

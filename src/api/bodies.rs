@@ -1,8 +1,9 @@
 //! The memory that the bodies of all requests may use together. `server.rs` gives each request a handle. `body.rs` reserves
 //! memory as the bytes arrive. The memory is released when the request is answered.
 //!
-//! When the limit is reached, the upload that has stalled longest is aborted. If no upload has stalled, the request that asks
-//! for more memory is refused.
+//! Each namespace has a share (`shares.rs`). When that is used up, the upload that has stalled longest is aborted: one of the same
+//! namespace, or of one that uses more. If there is none, the request that asks for more memory is refused.
+//! `bodies/answers.rs` has the memory of answers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,25 +14,32 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::api::shares::{Shares, Tenant};
 use crate::clock::Clock;
-use crate::limits::REQUEST_BODIES_BYTES_MAX;
+use crate::limits::{REQUEST_BODIES_BYTES_MAX, REQUEST_BODIES_SHARE_PERCENT};
+use answers::Answers;
+
+mod answers;
 
 /// An upload has stalled when no byte of it has arrived for this long.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 
 /// A cheap handle to the shared limit.
 #[derive(Clone)]
-pub struct Bodies(Arc<Shared>);
+pub struct Bodies {
+    shared: Arc<Shared>,
+    /// Whose share this handle uses.
+    pub(super) tenant: Tenant,
+}
 
 struct Shared {
     inner: Mutex<Inner>,
     clock: Arc<dyn Clock>,
-    bytes_max: usize,
+    answers: Answers,
 }
 
-#[derive(Default)]
 struct Inner {
-    used_bytes: usize,
+    shares: Shares<Tenant>,
     last: u64,
     /// Uploads that wait for their next bytes, ordered by the arrival of their last bytes.
     uploads: BTreeMap<u64, Waiting>,
@@ -39,6 +47,7 @@ struct Inner {
 
 /// An upload that waits for its next bytes.
 struct Waiting {
+    tenant: Tenant,
     bytes: usize,
     since: Duration,
     aborted: Arc<Notify>,
@@ -48,6 +57,18 @@ struct Waiting {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Full;
 
+impl Inner {
+    /// Removes the upload that must make room for a request of `tenant`.
+    fn take_stalled(&mut self, tenant: Tenant, now: Duration) -> Option<Waiting> {
+        let own = self.shares.used_by(tenant);
+        let mut stalled =
+            (self.uploads.iter()).take_while(|(_, upload)| now.saturating_sub(upload.since) >= STALLED_AFTER);
+        let (&number, _) =
+            stalled.find(|(_, upload)| upload.tenant == tenant || self.shares.used_by(upload.tenant) > own)?;
+        self.uploads.remove(&number)
+    }
+}
+
 impl Bodies {
     /// With the limit [`REQUEST_BODIES_BYTES_MAX`].
     pub fn new(clock: Arc<dyn Clock>) -> Self {
@@ -55,17 +76,31 @@ impl Bodies {
     }
 
     pub(super) fn with_limit(clock: Arc<dyn Clock>, bytes_max: usize) -> Self {
-        Self(Arc::new(Shared {
-            inner: Mutex::default(),
+        let inner = Inner {
+            shares: Shares::new(bytes_max, REQUEST_BODIES_SHARE_PERCENT),
+            last: 0,
+            uploads: BTreeMap::new(),
+        };
+        let shared = Shared {
+            inner: Mutex::new(inner),
             clock,
-            bytes_max,
-        }))
+            answers: Answers::default(),
+        };
+        Self {
+            shared: Arc::new(shared),
+            tenant: Tenant::default(),
+        }
+    }
+
+    pub(super) fn answers(&self) -> Answers {
+        self.shared.answers.clone()
     }
 
     /// The reservation of a request that has not sent any of its body.
     pub(super) fn begin(&self) -> Reservation {
         Reservation {
-            shared: self.0.clone(),
+            shared: self.shared.clone(),
+            tenant: self.tenant,
             bytes: 0,
             waiting: None,
             aborted: None,
@@ -77,7 +112,7 @@ impl Bodies {
 impl fmt::Debug for Bodies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Bodies")
-            .field("bytes_max", &self.0.bytes_max)
+            .field("tenant", &self.tenant)
             .finish_non_exhaustive()
     }
 }
@@ -85,6 +120,7 @@ impl fmt::Debug for Bodies {
 /// The memory reserved for one request's body. Dropping it releases the memory.
 pub(super) struct Reservation {
     shared: Arc<Shared>,
+    tenant: Tenant,
     bytes: usize,
     /// Key in `Inner::uploads` while the upload waits for bytes.
     waiting: Option<u64>,
@@ -103,16 +139,13 @@ impl Reservation {
         if self.is_aborted {
             return Err(Full);
         }
-        while inner.used_bytes + bytes > shared.bytes_max {
-            let oldest = inner.uploads.first_entry();
-            let stalled = oldest.filter(|oldest| now.saturating_sub(oldest.get().since) >= STALLED_AFTER);
-            let Some(stalled) = stalled else { return Err(Full) };
-            let stalled = stalled.remove();
+        while !inner.shares.fits(self.tenant, self.bytes, bytes) {
+            let stalled = inner.take_stalled(self.tenant, now).ok_or(Full)?;
             // The task of the stalled request drops the bytes when it is notified.
-            inner.used_bytes -= stalled.bytes;
+            inner.shares.remove(stalled.tenant, stalled.bytes);
             stalled.aborted.notify_one();
         }
-        inner.used_bytes += bytes;
+        inner.shares.add(self.tenant, bytes);
         self.bytes += bytes;
         Ok(())
     }
@@ -125,6 +158,7 @@ impl Reservation {
         self.bytes -= bytes;
         Self {
             shared,
+            tenant: self.tenant,
             bytes,
             waiting: None,
             aborted: None,
@@ -144,8 +178,16 @@ impl Reservation {
         }
         inner.last += 1;
         self.waiting = Some(inner.last);
-        let (number, bytes) = (inner.last, self.bytes);
-        inner.uploads.insert(number, Waiting { bytes, since, aborted });
+        let (number, tenant, bytes) = (inner.last, self.tenant, self.bytes);
+        inner.uploads.insert(
+            number,
+            Waiting {
+                tenant,
+                bytes,
+                since,
+                aborted,
+            },
+        );
     }
 
     /// Completes when the upload is aborted.
@@ -185,7 +227,7 @@ impl Drop for Reservation {
         let shared = self.shared.clone();
         let mut inner = shared.inner.lock();
         self.stop_waiting(&mut inner);
-        inner.used_bytes -= self.bytes;
+        inner.shares.remove(self.tenant, self.bytes);
     }
 }
 
@@ -215,7 +257,7 @@ mod tests {
     }
 
     fn used_bytes(bodies: &Bodies) -> usize {
-        bodies.0.inner.lock().used_bytes
+        bodies.shared.inner.lock().shares.used_by(bodies.tenant)
     }
 
     #[test]
@@ -237,9 +279,43 @@ mod tests {
         assert_eq!(used_bytes(&bodies), 0);
     }
 
+    fn begin_for(bodies: &Bodies, namespace: &str) -> Reservation {
+        let tenant = Tenant::named(namespace);
+        Bodies {
+            tenant,
+            ..bodies.clone()
+        }
+        .begin()
+    }
+
+    #[test]
+    fn a_namespace_leaves_memory_for_others() {
+        let (bodies, _) = bodies(REQUEST_BODIES_BYTES_MAX);
+        let share = REQUEST_BODIES_BYTES_MAX * REQUEST_BODIES_SHARE_PERCENT / 100;
+        let [mut first, mut second, mut other] = ["a", "a", "b"].map(|name| begin_for(&bodies, name));
+        assert_eq!([first.grow(1), second.grow(share - 1)], [Ok(()); 2]);
+        assert_eq!([second.grow(1), second.grow(10 * share)], [Err(Full); 2]);
+        assert_eq!(other.grow(REQUEST_BODIES_BYTES_MAX - share), Ok(()));
+    }
+
+    #[test]
+    fn a_namespace_aborts_no_upload_of_one_that_uses_less() {
+        let (bodies, clock) = bodies(100);
+        let [mut small, mut large] = ["a", "b"].map(|name| begin_for(&bodies, name));
+        assert_eq!([small.grow(10), large.grow(90)], [Ok(()); 2]);
+        small.wait();
+        *clock.0.lock() = STALLED_AFTER;
+        assert_eq!(large.grow(1), Err(Full));
+        large.wait();
+        *clock.0.lock() = 2 * STALLED_AFTER;
+        assert_eq!(small.grow(1), Ok(()));
+        assert!(large.aborted().now_or_never().is_some());
+    }
+
     #[test]
     fn only_a_stalled_upload_is_aborted_to_free_memory() {
-        let (bodies, clock) = bodies(100);
+        // The share is 100 bytes.
+        let (bodies, clock) = bodies(134);
         let [mut stalled, mut slow, mut whole] = [bodies.begin(), bodies.begin(), bodies.begin()];
         for reservation in [&mut stalled, &mut slow, &mut whole] {
             assert_eq!(reservation.grow(30), Ok(()));
@@ -258,6 +334,6 @@ mod tests {
         assert_eq!(next.grow(50), Err(Full), "the others have not stalled, or are complete");
         drop((stalled, slow, whole, next));
         assert_eq!(used_bytes(&bodies), 0);
-        assert!(bodies.0.inner.lock().uploads.is_empty());
+        assert!(bodies.shared.inner.lock().uploads.is_empty());
     }
 }

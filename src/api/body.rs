@@ -25,7 +25,7 @@ pub(super) enum BodyError {
     TooLarge(usize),
     /// The bodies of all requests use all the memory that they may use.
     #[error(
-        "too many requests: request_bodies_bytes is reached; nothing was done, try again after {RETRY_AFTER_MS} ms"
+        "too many requests: request_bodies_bytes is reached, or this namespace's share of it; nothing was done, try again after {RETRY_AFTER_MS} ms"
     )]
     NoRoom,
     /// The same limit is reached, and this upload had stalled. It was aborted to free memory for others.

@@ -12,6 +12,7 @@ use crate::identity::{DataDirectory, SECRET_FILE};
 use crate::membership::Membership;
 use crate::node::certificate::CertificateFiles;
 use crate::node::error::BootstrapError;
+use crate::node::world::{Basics, World};
 use crate::secret::ClusterSecret;
 
 /// Why a new secret is not taken over.
@@ -19,6 +20,12 @@ const UNKNOWN_KEYS: &str = "it has none of the keys that this node uses, so the 
                             and remove the old one when every node has the new one";
 
 const READABLE_BY_ALL: u32 = 0o004;
+
+/// The secret of a node that has opened its world. A world with neither a secret nor peers gets one for this run.
+pub(super) fn in_use<P>(basics: &Basics, world: &World<P>) -> ClusterSecret {
+    let known = basics.secret.get().or(world.peers.as_ref().map(|peers| &peers.secret));
+    (known.cloned()).unwrap_or_else(|| ClusterSecret::generate(basics.entropy.as_ref()).1)
+}
 
 /// Reads the secret from its file. A node that does not join others creates a secret if there is none.
 pub(super) fn secret(

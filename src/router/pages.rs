@@ -7,18 +7,18 @@ use std::str::FromStr;
 
 use crate::core::apply::View;
 use crate::core::facet::{Facet, facets_of, id_text};
+use crate::core::stored;
 use crate::core::task::{Life, TaskState, TaskView};
 use crate::id::{GroupCount, GroupId, TaskId, TaskKey};
-use crate::limits::{
-    BODY_BYTES_MAX, ENTRY_OVERHEAD_BYTES_MAX, HEADER_BYTES_MAX, LIST_TASKS_MAX, PEER_MESSAGE_BYTES_MAX, URL_BYTES_MAX,
-};
+use crate::limits::{ENTRY_BYTES_MAX, LIST_TASKS_MAX, PEER_MESSAGE_BYTES_MAX};
 use crate::raft::Group;
-use crate::router::read::look_up;
+use crate::router::read::{look_up, look_up_in};
 use crate::router::refusal::Refusal;
-use crate::store::{Indexed, key};
+use crate::store::group::TaskRow;
+use crate::store::{GroupStore, Indexed, key};
 
 /// Most rows that are read for a page: this takes some milliseconds.
-const PAGE_ROWS_MAX: usize = 256;
+pub(super) const PAGE_ROWS_MAX: usize = 256;
 /// Most rows that are read for a page of which few may be wanted.
 const WALKED_ROWS_MAX: usize = 1_024;
 /// A page of at least this size gets no further task, in bytes.
@@ -26,10 +26,8 @@ const PAGE_BYTES: usize = 1 << 20;
 /// Longest row in a cursor, in bytes: an id with its namespace, and one further byte.
 const CURSOR_ROW_BYTES_MAX: usize = 128;
 
-const _: () = assert!(
-    PAGE_BYTES + BODY_BYTES_MAX + URL_BYTES_MAX + HEADER_BYTES_MAX + LIST_TASKS_MAX * 1_024 + ENTRY_OVERHEAD_BYTES_MAX
-        < PEER_MESSAGE_BYTES_MAX
-);
+// A node of release 0.1.0 takes only one frame. No task is larger than a log entry.
+const _: () = assert!(PAGE_BYTES + 2 * ENTRY_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
 const _: () = assert!(PAGE_ROWS_MAX < LIST_TASKS_MAX);
 
 /// Where a page begins. Its text form, as in URLs, is the group's number, a hyphen, and the row in hexadecimal digits.
@@ -115,6 +113,11 @@ fn after(row: &[u8]) -> Vec<u8> {
     [row, &[0]].concat()
 }
 
+/// About the memory that a task takes, and at least its size between nodes. Every field counts, whatever limits it had when it was stored.
+pub fn task_bytes(view: &TaskView) -> usize {
+    size_of::<TaskView>() + stored::encode_task(&view.task).len() + stored::encode_state(&view.state).len()
+}
+
 /// Reads these tasks until the answer is full. Returns the existing ones, and how many keys were read.
 pub(super) fn read_tasks(group: &Group, keys: &[TaskKey]) -> Result<(Vec<TaskView>, usize), Refusal> {
     let (mut tasks, mut bytes) = (Vec::new(), 0);
@@ -128,7 +131,7 @@ pub(super) fn read_tasks(group: &Group, keys: &[TaskKey]) -> Result<(Vec<TaskVie
         let Some(view) = look_up(group, &task.id)? else {
             continue;
         };
-        bytes += view.task.definition.callback.bytes();
+        bytes += task_bytes(&view);
         tasks.push(view);
     }
     Ok((tasks, keys.len()))
@@ -181,26 +184,29 @@ impl Rows {
         rows_max: usize,
         is_wanted: impl Fn(&TaskState) -> bool,
     ) -> Result<Self, Refusal> {
-        let (states, next) = group.store().states(from, rows_max)?;
+        let (mut states, next) = group.store().states(from, rows_max)?;
+        states.retain(|(_, _, state)| state.life != Life::Deleted && is_wanted(state));
+        Self::of_states(group.store(), states, next)
+    }
+
+    /// Reads the tasks of these states until the page is full. `next` is the row behind them.
+    pub(super) fn of_states(store: &GroupStore, states: Vec<TaskRow>, next: Option<Vec<u8>>) -> Result<Self, Refusal> {
         let (mut tasks, mut bytes) = (Vec::new(), 0);
         for (row, key, state) in states {
             if bytes >= PAGE_BYTES || tasks.len() >= PAGE_ROWS_MAX {
                 return Ok(Self { tasks, next: Some(row) });
             }
-            if state.life == Life::Deleted || !is_wanted(&state) {
-                continue;
-            }
-            let Some(task) = group.store().task(key)? else {
+            let Some(task) = store.task(key)? else {
                 continue;
             };
             // The task was updated between the two reads: both rows are read again.
             let view = if task.revision == state.revision {
                 Some(TaskView { task, state })
             } else {
-                look_up(group, &task.id)?
+                look_up_in(store, &task.id)?
             };
             let Some(view) = view else { continue };
-            bytes += view.task.definition.callback.bytes();
+            bytes += task_bytes(&view);
             tasks.push(view);
         }
         Ok(Self { tasks, next })

@@ -5,15 +5,20 @@ use crate::core::task::{Life, TaskView};
 use crate::id::TaskId;
 use crate::raft::Group;
 use crate::router::refusal::Refusal;
+use crate::store::GroupStore;
 
 /// How often the two rows are read until their revisions match.
 pub(super) const READS_MAX: u32 = 100;
 
 /// The task from the group's rows; `None` if it does not exist or was deleted.
 pub(super) fn look_up(group: &Group, id: &TaskId) -> Result<Option<TaskView>, Refusal> {
+    look_up_in(group.store(), id)
+}
+
+pub(super) fn look_up_in(store: &GroupStore, id: &TaskId) -> Result<Option<TaskView>, Refusal> {
     for _ in 0..READS_MAX {
-        let state = group.store().state(id.key())?;
-        let task = group.store().task(id.key())?;
+        let state = store.state(id.key())?;
+        let task = store.task(id.key())?;
         match (task, state) {
             // The key is a hash of the id, so the id itself is compared too.
             (Some(task), Some(state)) if task.id == *id && state.life != Life::Deleted => {

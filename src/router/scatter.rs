@@ -6,10 +6,14 @@ use futures_util::{StreamExt, stream};
 
 use crate::core::flow::flow_key_of;
 use crate::core::forecast::TargetForecast;
+use crate::core::release::SECOND;
 use crate::core::task::TaskView;
-use crate::id::{GroupId, TaskKey};
+use crate::id::{GroupId, Namespace, TaskKey};
+use crate::limits::LIST_PAGE_BYTES_MAX;
 use crate::router::call::Router;
 use crate::router::dues::{Dues, merge};
+use crate::router::pages::task_bytes;
+use crate::router::selection::{PlacesOf, Timeline};
 use crate::router::wire::{GroupCall, GroupReply};
 use crate::router::{DueCursor, Failed, FailedFire, Failures, Missing, NotDone, Outlook, Upcoming};
 
@@ -19,16 +23,35 @@ const GROUPS_AT_ONCE: usize = 64;
 /// How often all groups are asked for one page that would be empty.
 const ROUNDS_MAX: usize = 8;
 
+/// Tasks of a page that are read at the same time. Their sizes are not known before, so this bounds the memory for the replies.
+const TASKS_AT_ONCE: usize = 64;
+
+/// A group is asked for twice its part of a page, and for so many more. Hashes spread the tasks so evenly that this is nearly always enough.
+const PLACES_SPARE: usize = 16;
+
 /// Groups that count their fires at the same time.
 const COUNTS_AT_ONCE: usize = 8;
+
+// Every page has a task.
+const _: () = assert!(2 * crate::limits::ENTRY_BYTES_MAX < LIST_PAGE_BYTES_MAX);
 
 struct Gathered {
     replies: Vec<(GroupId, GroupReply)>,
     missing: Vec<Missing>,
 }
 
+/// What a list in the order of instants wants of every group.
+#[derive(Clone, Copy)]
+struct Span<'a> {
+    /// `None`: all namespaces.
+    namespace: Option<&'a Namespace>,
+    timeline: Timeline,
+    before_ms: u64,
+    limit: usize,
+}
+
 /// Tasks in the order of instants.
-struct Timeline {
+struct Listed {
     places: Vec<DueCursor>,
     /// The tasks that still exist.
     found: BTreeMap<TaskKey, TaskView>,
@@ -38,14 +61,20 @@ struct Timeline {
 
 impl Router {
     /// Up to `limit` tasks whose next due times are from `from` on and before `before_ms`.
-    pub(super) async fn next_dues(&self, from: DueCursor, before_ms: u64, limit: usize) -> Upcoming {
-        let call = |group, from| GroupCall::Dues {
-            group,
-            from,
+    pub(super) async fn next_dues(
+        &self,
+        namespace: Option<&Namespace>,
+        from: DueCursor,
+        before_ms: u64,
+        limit: usize,
+    ) -> Upcoming {
+        let span = Span {
+            namespace,
+            timeline: Timeline::Dues,
             before_ms,
             limit,
         };
-        let mut all = self.timeline(from, limit, call).await;
+        let mut all = self.listed(span, from).await;
         let is_due = |due: &DueCursor, view: &TaskView| view.state.next_start_ms() == Some(due.at_ms);
         let tasks = all
             .places
@@ -59,14 +88,20 @@ impl Router {
     }
 
     /// The fires that have failed from `from` on and before `before_ms`: those of the first `limit` instants.
-    pub(super) async fn failures(&self, from: DueCursor, before_ms: u64, limit: usize) -> Failures {
-        let call = |group, from| GroupCall::Failures {
-            group,
-            from,
+    pub(super) async fn failures(
+        &self,
+        namespace: Option<&Namespace>,
+        from: DueCursor,
+        before_ms: u64,
+        limit: usize,
+    ) -> Failures {
+        let span = Span {
+            namespace,
+            timeline: Timeline::Failures,
             before_ms,
             limit,
         };
-        let all = self.timeline(from, limit, call).await;
+        let all = self.listed(span, from).await;
         let mut fires = Vec::new();
         for place in &all.places {
             let Some(TaskView { task, state }) = all.found.get(&place.key) else {
@@ -87,21 +122,45 @@ impl Router {
         }
     }
 
-    /// Merges what all groups answer to `call`. Asks again while they have only stepped over removed entries.
-    async fn places(
-        &self,
-        mut from: DueCursor,
-        limit: usize,
-        call: impl Fn(GroupId, DueCursor) -> GroupCall,
-    ) -> (Vec<DueCursor>, Option<DueCursor>, Vec<Missing>) {
+    /// The call for one group. A node of release 0.1.0 can only be asked for all namespaces.
+    fn places_call(&self, span: Span<'_>, group: GroupId, from: DueCursor) -> GroupCall {
+        let part = span.limit / usize::from(self.groups().count().get());
+        let (before_ms, limit) = (span.before_ms, span.limit.min(2 * part + PLACES_SPARE));
+        match (span.namespace.filter(|_| self.release() >= SECOND), span.timeline) {
+            (Some(namespace), timeline) => GroupCall::PlacesOf(PlacesOf {
+                group,
+                namespace: namespace.to_string(),
+                timeline,
+                from,
+                before_ms,
+                limit,
+            }),
+            (None, Timeline::Dues) => GroupCall::Dues {
+                group,
+                from,
+                before_ms,
+                limit,
+            },
+            (None, Timeline::Failures) => GroupCall::Failures {
+                group,
+                from,
+                before_ms,
+                limit,
+            },
+        }
+    }
+
+    /// Merges the places of all groups. Asks again while they have only stepped over other entries.
+    async fn places(&self, span: Span<'_>, mut from: DueCursor) -> (Vec<DueCursor>, Option<DueCursor>, Vec<Missing>) {
         for _ in 0..ROUNDS_MAX {
-            let of_all = self.groups().count().iter().map(|group| (group, call(group, from)));
+            let groups = self.groups().count().iter();
+            let of_all = groups.map(|group| (group, self.places_call(span, group, from)));
             let Gathered { replies, missing } = self.scatter(of_all.collect()).await;
             let dues = replies.into_iter().filter_map(|(_, reply)| match reply {
                 GroupReply::Dues(dues) => Some(dues),
                 _ => None,
             });
-            match merge(dues.collect::<Vec<Dues>>(), limit) {
+            match merge(dues.collect::<Vec<Dues>>(), span.limit) {
                 (places, Some(next)) if places.is_empty() && missing.is_empty() => from = next,
                 (places, next) => return (places, next, missing),
             }
@@ -110,27 +169,54 @@ impl Router {
         (Vec::new(), Some(from), Vec::new())
     }
 
-    /// Finds the places, and reads their tasks.
-    async fn timeline(
+    /// Finds the places, and reads their tasks until the page is full.
+    async fn listed(&self, span: Span<'_>, from: DueCursor) -> Listed {
+        let (places, next, missing) = self.places(span, from).await;
+        let mut listed = Listed {
+            places: Vec::new(),
+            found: BTreeMap::new(),
+            next,
+            missing,
+        };
+        let mut bytes = 0;
+        for places in places.chunks(TASKS_AT_ONCE) {
+            let (mut tasks, unread) = self.tasks_at(places, &mut listed).await;
+            for place in places {
+                let task = tasks.remove(&place.key);
+                bytes += task.as_ref().map_or(0, task_bytes);
+                // The next page begins with the task that did not fit into this one, or into the answer of its group.
+                if unread.contains(&place.key) || bytes > LIST_PAGE_BYTES_MAX {
+                    listed.next = Some(*place);
+                    return listed;
+                }
+                listed.places.push(*place);
+                listed.found.extend(task.map(|task| (place.key, task)));
+            }
+        }
+        listed
+    }
+
+    /// The tasks at these places that `listed` lacks, and the keys of those that did not fit into the answers. A group that does not
+    /// answer is noted there, and not asked again.
+    async fn tasks_at(
         &self,
-        from: DueCursor,
-        limit: usize,
-        call: impl Fn(GroupId, DueCursor) -> GroupCall,
-    ) -> Timeline {
-        let (mut places, next, mut missing) = self.places(from, limit, call).await;
+        places: &[DueCursor],
+        listed: &mut Listed,
+    ) -> (BTreeMap<TaskKey, TaskView>, BTreeSet<TaskKey>) {
         let mut wanted: BTreeMap<GroupId, Vec<TaskKey>> = BTreeMap::new();
-        for place in &places {
+        // A task may have several failed fires.
+        for place in places.iter().filter(|place| !listed.found.contains_key(&place.key)) {
             let keys = wanted.entry(self.groups().group_of(place.key)).or_default();
-            // A task may have several failed fires.
             if !keys.contains(&place.key) {
                 keys.push(place.key);
             }
         }
+        wanted.retain(|group, _| listed.missing.iter().all(|missing| missing.group != *group));
         let calls = wanted
             .iter()
             .map(|(group, keys)| (*group, GroupCall::Tasks(*group, keys.clone())));
         let gathered = self.scatter(calls.collect()).await;
-        missing.extend(gathered.missing);
+        listed.missing.extend(gathered.missing);
         let (mut found, mut unread): (BTreeMap<TaskKey, TaskView>, BTreeSet<TaskKey>) = Default::default();
         for (group, reply) in gathered.replies {
             let GroupReply::Tasks { tasks, read } = reply else {
@@ -139,16 +225,7 @@ impl Router {
             unread.extend(wanted[&group].iter().skip(read));
             found.extend(tasks.into_iter().map(|view| (view.task.id.key(), view)));
         }
-        // A task that did not fit into an answer ends the list. The next list begins with it.
-        let cut = places.iter().position(|place| unread.contains(&place.key));
-        let next = cut.map(|cut| places[cut]).or(next);
-        places.truncate(cut.unwrap_or(places.len()));
-        Timeline {
-            places,
-            found,
-            next,
-            missing,
-        }
+        (found, unread)
     }
 
     pub(super) async fn forecast(&self, call_for: impl Fn(GroupId) -> GroupCall) -> Outlook {

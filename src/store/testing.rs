@@ -1,4 +1,4 @@
-//! A store whose work in the background a test controls. Used by the tests of `node/` and `raft/`.
+//! A store whose work in the background a test controls. Used by the tests of `node/`, `raft/` and `router/`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -21,6 +21,8 @@ pub struct Failing {
     pub stall: Mutex<()>,
     /// Number of commits that had to wait.
     pub stalled: AtomicUsize,
+    /// Number of rows that were asked for, or found by a bounded scan.
+    pub rows_read: AtomicUsize,
 }
 
 impl Failing {
@@ -32,12 +34,14 @@ impl Failing {
             backlog: AtomicUsize::new(0),
             stall: Mutex::default(),
             stalled: AtomicUsize::new(0),
+            rows_read: AtomicUsize::new(0),
         })
     }
 }
 
 impl ReadKv for Failing {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KvError> {
+        self.rows_read.fetch_add(1, Ordering::SeqCst);
         self.kv.get(table, key)
     }
 
@@ -46,7 +50,9 @@ impl ReadKv for Failing {
     }
 
     fn scan_bounded(&self, table: Table, from: &[u8], to: &[u8], limit: usize) -> Result<Scanned<Row, Bytes>, KvError> {
-        self.kv.scan_bounded(table, from, to, limit)
+        let scanned = self.kv.scan_bounded(table, from, to, limit)?;
+        self.rows_read.fetch_add(scanned.found.len(), Ordering::SeqCst);
+        Ok(scanned)
     }
 }
 

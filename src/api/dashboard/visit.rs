@@ -16,6 +16,7 @@ use crate::api::context::Context;
 use crate::api::dashboard::ask::{Ask, Refused};
 use crate::api::dashboard::fields::{Fields, encoded, flag};
 use crate::api::dashboard::frame::{html, language_of, see};
+use crate::api::shares::Tenant;
 use crate::cluster::activity::Activity;
 use crate::core::access::Scope;
 use crate::core::language::{Language, Phrase};
@@ -68,7 +69,9 @@ struct Frame<'a> {
 
 impl Visit {
     pub(super) async fn of(api: Router, mut request: Request) -> Arc<Self> {
-        let api = Ask::new(api, &request, Context::of(&request, &SystemEntropy::default()));
+        let mut context = Context::of(&request, &SystemEntropy::default());
+        context.bodies.tenant = Tenant::of(&request);
+        let api = Ask::new(api, &request, context);
         let id = request.extract_parts::<Path<String>>().await;
         let who = api.get("/v1/whoami").await;
         let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
@@ -212,6 +215,16 @@ impl Visit {
             main,
         };
         html(self.refusal().map_or(StatusCode::OK, Refused::code), &page)
+    }
+
+    /// Counts the memory of a page until the browser has read it.
+    pub(super) async fn counted(&self, page: Response) -> Page {
+        let bodies = &self.api.context.bodies;
+        let counted = bodies.answers().read(bodies.tenant, page).await;
+        counted.map_err(|error| Refused {
+            detail: error.message,
+            status: StatusCode::TOO_MANY_REQUESTS.as_u16(),
+        })
     }
 
     /// Sends the browser to another page of this namespace.

@@ -13,12 +13,12 @@ use crate::api::call::{namespace, timed_out, within};
 use crate::api::context::Context;
 use crate::api::envelope::respond;
 use crate::api::error::ApiError;
+use crate::api::page_tokens::PageTokens;
 use crate::api::reference::{
     Answer, Call, LABEL, NAMESPACE, NEXT_PAGE, PAGE_SIZE, PAGE_TOKEN, Parameter, READS, TARGET,
 };
 use crate::api::v1::paging::{
-    Incomplete, due_text, foreign_token, instant, label, link_next, malformed, page_size, parameters, read_due, target,
-    unknown,
+    Incomplete, due_text, instant, label, link_next, malformed, page_size, parameters, read_due, target, unknown,
 };
 use crate::api::v1::{Shared, answer};
 use crate::core::facet::label as label_hash;
@@ -56,7 +56,7 @@ pub(super) static FAILED: Call = Call {
     ..Call::get("/v1/fires")
 };
 
-/// Which failed fires are wanted. It is the same for all pages.
+/// Which failed fires are wanted. It is the same for all pages. Page tokens depend on its `Debug` form, so that is frozen.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Wanted {
     pub(super) namespace: Namespace,
@@ -98,9 +98,8 @@ impl Wanted {
             && self.target.is_none_or(|target| target == fire.target)
     }
 
-    /// Identifies the cluster and the filter. A page token is valid only for the list that it came from.
-    pub(super) fn check(&self, api: &ApiState) -> u32 {
-        crc32fast::hash(format!("fires {:x} {self:?}", api.cluster.id()).as_bytes())
+    pub(super) fn tokens<'a>(&self, api: &'a ApiState) -> PageTokens<'a> {
+        PageTokens::new(api, format!("fires {:x} {self:?}", api.cluster.id()))
     }
 }
 
@@ -131,15 +130,15 @@ async fn page(api: &ApiState, limit: Option<Duration>, query: &str) -> Result<Re
             other => return Err(unknown(other, &FAILED)),
         }
     }
-    let check = wanted.check(api);
+    let tokens = wanted.tokens(api);
     let from = if token.is_empty() {
         DueCursor::at(wanted.since_ms)
     } else {
-        read_token(&token, check).ok_or_else(foreign_token)?
+        tokens.read(&token, read_due)?
     };
-    let found = within(limit, api.tasks.failures(from, u64::MAX, size)).await;
+    let found = within(limit, api.tasks.failures_of(&wanted.namespace, from, u64::MAX, size)).await;
     let found = found.ok_or_else(|| timed_out(limit, "the fires were not read", "try again"))?;
-    let next = found.next.map(|next| format!("{check:08x}.{}", due_text(next)));
+    let next = found.next.map(|next| tokens.token(&due_text(next)));
     let fires = found.fires.iter().filter(|fire| wanted.includes(fire));
     let page = Page {
         fires: fires.map(fields).collect(),
@@ -152,11 +151,6 @@ async fn page(api: &ApiState, limit: Option<Duration>, query: &str) -> Result<Re
         link_next(&mut response, "/v1/fires", query, next);
     }
     Ok(response)
-}
-
-fn read_token(token: &str, check: u32) -> Option<DueCursor> {
-    let (told, place) = token.split_once('.')?;
-    read_due(place).filter(|_| told == format!("{check:08x}"))
 }
 
 fn fields(fire: &FailedFire) -> FailedFields<'_> {

@@ -13,14 +13,15 @@ use crate::api::call::{timed_out, within};
 use crate::api::context::Context;
 use crate::api::envelope::respond;
 use crate::api::error::{ApiError, read_error};
+use crate::api::page_tokens::PageTokens;
 use crate::api::problem::codes;
 use crate::api::reference::{Answer, Call, NAMESPACE, NEXT_PAGE, PAGE_SIZE, PAGE_TOKEN, READS, TASK_ID};
-use crate::api::v1::paging::{foreign_token, link_next, page_size, parameters, unknown};
+use crate::api::v1::paging::{link_next, page_size, parameters, unknown};
 use crate::api::v1::{Shared, TaskInPath, answer};
 use crate::core::form::OutcomeForm;
 use crate::core::instant::rfc3339_ms;
 use crate::core::task::AttemptRecord;
-use crate::id::{NodeHex, TaskId, TaskKey};
+use crate::id::{NodeHex, TaskKey};
 use crate::limits::LIST_TASKS_DEFAULT;
 use crate::router::EndedFire;
 
@@ -80,6 +81,7 @@ pub(super) async fn fires(State(api): Shared, id: TaskInPath, request: Request) 
 
 async fn page(api: &ApiState, limit: Option<Duration>, id: TaskInPath, query: &str) -> Result<Response, ApiError> {
     let id = id.0?;
+    let tokens = PageTokens::new(api, format!("{:x} {id}", api.cluster.id()));
     let (mut size, mut before) = (LIST_TASKS_DEFAULT, u64::MAX);
     for (name, value) in parameters(query, &FIRES)? {
         match name.as_str() {
@@ -87,14 +89,14 @@ async fn page(api: &ApiState, limit: Option<Duration>, id: TaskInPath, query: &s
             "namespace" => {}
             "page_size" => size = page_size(&value)?,
             "page_token" if value.is_empty() => {}
-            "page_token" => before = read_token(&value, check(api, &id)).ok_or_else(foreign_token)?,
+            "page_token" => before = tokens.read(&value, |before| before.parse().ok())?,
             other => return Err(unknown(other, &FIRES)),
         }
     }
     let found = within(limit, api.tasks.fires(id.clone(), before, size)).await;
     let found = found.ok_or_else(|| timed_out(limit, "the history was not read", "try again"))?;
     let found = found.map_err(|failed| read_error(failed, "id"))?;
-    let token = found.next.map(|before| format!("{:08x}.{before}", check(api, &id)));
+    let token = found.next.map(|before| tokens.token(&before.to_string()));
     let page = Page {
         fires: found.fires.iter().map(|fire| fields(fire, id.key())).collect(),
         next_page_token: token.as_deref(),
@@ -105,16 +107,6 @@ async fn page(api: &ApiState, limit: Option<Duration>, id: TaskInPath, query: &s
         link_next(&mut response, &format!("/v1/tasks/{}/fires", id.id()), query, token);
     }
     Ok(response)
-}
-
-/// Identifies the cluster and the task. A page token is valid only for them.
-fn check(api: &ApiState, id: &TaskId) -> u32 {
-    crc32fast::hash(format!("{:x} {id}", api.cluster.id()).as_bytes())
-}
-
-fn read_token(token: &str, check: u32) -> Option<u64> {
-    let (told, before) = token.split_once('.')?;
-    before.parse().ok().filter(|_| told == format!("{check:08x}"))
 }
 
 fn fields(fire: &EndedFire, task: TaskKey) -> FireFields {

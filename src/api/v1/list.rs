@@ -16,13 +16,13 @@ use crate::api::call::{namespace, timed_out, within};
 use crate::api::context::Context;
 use crate::api::envelope::respond;
 use crate::api::error::{ApiError, Kind, read_error};
+use crate::api::page_tokens::PageTokens;
 use crate::api::reference::{
     Answer, Call, LABEL, NAMESPACE, NEXT_PAGE, PAGE_SIZE, PAGE_TOKEN, Parameter, READS, TARGET,
 };
 use crate::api::sight::Sight;
 use crate::api::v1::paging::{
-    Incomplete, due_text, foreign_token, instant, label, link_next, malformed, page_size, parameters, read_due, target,
-    unknown,
+    Incomplete, due_text, instant, label, link_next, malformed, page_size, parameters, read_due, target, unknown,
 };
 use crate::api::v1::{answer, task};
 use crate::core::facet::{self, Facet, FoundBy, label as label_hash};
@@ -31,8 +31,8 @@ use crate::core::form::task::ID;
 use crate::core::target::Target;
 use crate::core::task::{Definition, Life, TaskView};
 use crate::id::{GroupId, Namespace, TaskId};
-use crate::limits::{LIST_TASKS_DEFAULT, TASK_ID_BYTES_MAX};
-use crate::router::{CallResult, Consistency, Cursor, DueCursor, Failed, Missing, NotDone, Page};
+use crate::limits::{LIST_PAGE_BYTES_MAX, LIST_TASKS_DEFAULT, TASK_ID_BYTES_MAX};
+use crate::router::{CallResult, Consistency, Cursor, DueCursor, Failed, Missing, NotDone, Page, task_bytes};
 
 mod created;
 
@@ -100,7 +100,7 @@ pub(super) static LIST: Call = Call {
     ..Call::get("/v1/tasks")
 };
 
-/// Tasks that work on all matching ones reads at once. Each may have the largest body.
+/// Most tasks that work on all matching ones reads at once.
 const MATCHING_PAGE: usize = 250;
 
 /// The parameters of the query string.
@@ -111,7 +111,7 @@ struct Parameters {
     page_token: Option<String>,
 }
 
-/// The filter and the order of a list. They are the same for all its pages.
+/// The filter and the order of a list. They are the same for all its pages. Page tokens depend on its `Debug` form, so that is frozen.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Filter {
     namespace: Namespace,
@@ -158,7 +158,8 @@ enum Position {
 /// One page.
 #[derive(Default)]
 struct TaskPage {
-    tasks: Vec<TaskView>,
+    /// Each with the position of a page that begins with it.
+    tasks: Vec<(Position, TaskView)>,
     next: Option<Position>,
     missing: Vec<Missing>,
 }
@@ -192,16 +193,16 @@ pub(super) async fn tasks(State(api): State<Arc<ApiState>>, request: Request) ->
 
 async fn page(api: &ApiState, limit: Option<Duration>, query: &str, sight: Sight) -> Result<Response, ApiError> {
     let parameters = Parameters::read(query)?;
-    let check = parameters.filter.check(api.cluster.id());
+    let tokens = PageTokens::new(api, format!("{:x} {:?}", api.cluster.id(), parameters.filter));
     let from = match &parameters.page_token {
-        Some(token) => Position::read(token, check).ok_or_else(foreign_token)?,
+        Some(token) => tokens.read(token, Position::read)?,
         None => parameters.filter.first(),
     };
     let page_size = parameters.page_size.unwrap_or(LIST_TASKS_DEFAULT);
     let page = within(limit, find(api, &parameters.filter, from, page_size)).await;
     let page = page.unwrap_or_else(|| Err(timed_out(limit, "the tasks were not read", "try again")))?;
-    let token = page.next.as_ref().map(|next| next.token(check));
-    let mut response = respond(StatusCode::OK, json(&page, token.as_deref(), sight)?);
+    let (json, token) = json(page, &tokens, sight)?;
+    let mut response = respond(StatusCode::OK, json);
     if let Some(token) = &token {
         link_next(&mut response, "/v1/tasks", query, token);
     }
@@ -214,10 +215,16 @@ async fn find(api: &ApiState, filter: &Filter, from: Position, page_size: usize)
         Position::Created(from) => created::created(api, filter, from, page_size).await,
         Position::Due(from) => {
             let before_ms = filter.due_before_ms.unwrap_or(u64::MAX);
-            let found = api.tasks.next_dues(from, before_ms, page_size).await;
+            let found = (api.tasks)
+                .next_dues_of(&filter.namespace, from, before_ms, page_size)
+                .await;
             let matching = found.tasks.into_iter().filter(|task| filter.matches(task));
+            let placed = |view: TaskView| {
+                let (at_ms, key) = (view.state.next_start_ms()?, view.task.id.key());
+                Some((Position::Due(DueCursor { at_ms, key }), view))
+            };
             Ok(TaskPage {
-                tasks: matching.collect(),
+                tasks: matching.filter_map(placed).collect(),
                 next: found.next.map(Position::Due),
                 missing: found.missing,
             })
@@ -228,7 +235,7 @@ async fn find(api: &ApiState, filter: &Filter, from: Position, page_size: usize)
 /// Reads group after group until the page is full.
 async fn stored(api: &ApiState, filter: &Filter, mut from: Cursor, page_size: usize) -> Result<TaskPage, ApiError> {
     let began = api.clock.monotonic();
-    let mut listed = TaskPage::default();
+    let (mut listed, mut bytes) = (TaskPage::default(), 0);
     loop {
         let group = from.group;
         let next = match filter.read(api, from.clone()).await {
@@ -236,11 +243,12 @@ async fn stored(api: &ApiState, filter: &Filter, mut from: Cursor, page_size: us
                 for task in page.tasks {
                     let behind = filter.behind(group, &task.task.id);
                     if filter.matches(&task) {
-                        if listed.tasks.len() == page_size {
+                        bytes += task_bytes(&task);
+                        if listed.tasks.len() == page_size || bytes > LIST_PAGE_BYTES_MAX {
                             listed.next = Some(Position::Stored(from));
                             return Ok(listed);
                         }
-                        listed.tasks.push(task);
+                        listed.tasks.push((Position::Stored(from), task));
                     }
                     from = behind;
                 }
@@ -259,31 +267,36 @@ async fn stored(api: &ApiState, filter: &Filter, mut from: Cursor, page_size: us
             listed.next = Some(Position::Stored(next));
             return Ok(listed);
         }
-        if next.group == group {
-            // A group on this node answers without a wait.
-            tokio::task::yield_now().await;
-        }
+        // A group on this node answers without a wait.
+        tokio::task::yield_now().await;
         from = next;
     }
 }
 
-/// `{"tasks": [...], "next_page_token": ..., "incomplete": [...]}`.
-fn json(page: &TaskPage, token: Option<&str>, sight: Sight) -> Result<Vec<u8>, ApiError> {
-    let mut json = br#"{"tasks":["#.to_vec();
-    for (at, view) in page.tasks.iter().enumerate() {
-        if at > 0 {
-            json.push(b',');
+/// `{"tasks": [...], "next_page_token": ..., "incomplete": [...]}`, and that token. Escapes can make the text of a task six times as large
+/// as the task, so the page may end earlier here.
+fn json(mut page: TaskPage, tokens: &PageTokens<'_>, sight: Sight) -> Result<(Vec<u8>, Option<String>), ApiError> {
+    let mut texts = Vec::new();
+    let mut bytes = 0;
+    for (position, view) in page.tasks {
+        let text = task::json(&view, sight)?;
+        bytes += text.len() + 1;
+        if bytes > LIST_PAGE_BYTES_MAX && !texts.is_empty() {
+            page.next = Some(position);
+            break;
         }
-        json.extend(task::json(view, sight)?);
+        texts.push(text);
     }
+    let token = page.next.map(|next| tokens.token(&next.text()));
     let rest = Rest {
-        next_page_token: token,
+        next_page_token: token.as_deref(),
         incomplete: page.missing.iter().map(Incomplete::from).collect(),
     };
-    json.extend(b"],");
-    // The fields of `Rest`, without the opening brace.
-    json.extend(&serde_json::to_vec(&rest).expect("plain structs always encode")[1..]);
-    Ok(json)
+    let rest = serde_json::to_vec(&rest).expect("plain structs always encode");
+    let tasks = texts.join(&b',');
+    drop(texts);
+    // The fields of `Rest` come without their opening brace. The buffer has no spare room, which nobody would count.
+    Ok(([&br#"{"tasks":["#[..], &tasks, b"],", &rest[1..]].concat(), token))
 }
 
 impl Parameters {
@@ -393,7 +406,7 @@ impl Filter {
             && self.labels.iter().all(|wanted| labels.contains(wanted))
     }
 
-    /// What is read instead of all tasks. `None`: nothing finds the matching tasks. Of several filters the one with the fewest tasks is
+    /// What is read instead of all tasks. `None`: all tasks of the namespace. Of several filters the one with the fewest tasks is
     /// best. That is not known, so the order is: what few tasks of a healthy cluster have, then ids, then what many tasks may share.
     fn index(&self) -> Option<FoundBy> {
         let label = self
@@ -412,7 +425,6 @@ impl Filter {
         rare.or(label)
             .or(flow)
             .or(self.target.map(Facet::target))
-            .or(namespace.map(|name| Facet::Label(facet::namespace(name))))
             .or(periodic)
             .map(FoundBy::Facet)
     }
@@ -427,10 +439,14 @@ impl Filter {
 
     /// Reads some tasks of one group: those in the index, or all. Not all of them match.
     async fn read(&self, api: &ApiState, from: Cursor) -> CallResult<Page> {
-        match self.index() {
-            Some(index) => api.tasks.find(index, from).await,
-            None => api.tasks.page(from, Consistency::Stale).await,
-        }
+        let facet = match self.index() {
+            Some(ids @ FoundBy::Ids(_)) => return api.tasks.find(ids, from).await,
+            Some(FoundBy::Facet(facet)) => Some(facet),
+            None => None,
+        };
+        (api.tasks)
+            .page_of(&self.namespace, facet, from, Consistency::Stale)
+            .await
     }
 
     fn first(&self) -> Position {
@@ -440,28 +456,19 @@ impl Filter {
             Order::Created => Position::Created(DueCursor::at(0)),
         }
     }
-
-    /// Identifies the cluster and the filter. A page token is valid only for the list that it came from.
-    fn check(&self, cluster: u128) -> u32 {
-        crc32fast::hash(format!("{cluster:x} {self:?}").as_bytes())
-    }
 }
 
 impl Position {
-    fn token(&self, check: u32) -> String {
+    fn text(&self) -> String {
         match self {
-            Self::Stored(cursor) => format!("{check:08x}.i.{cursor}"),
-            Self::Due(due) => format!("{check:08x}.d.{}", due_text(*due)),
-            Self::Created(place) => format!("{check:08x}.c.{}", due_text(*place)),
+            Self::Stored(cursor) => format!("i.{cursor}"),
+            Self::Due(due) => format!("d.{}", due_text(*due)),
+            Self::Created(place) => format!("c.{}", due_text(*place)),
         }
     }
 
-    fn read(token: &str, check: u32) -> Option<Self> {
-        let (told, place) = token.split_once('.')?;
-        if told != format!("{check:08x}") {
-            return None;
-        }
-        match place.split_once('.')? {
+    fn read(text: &str) -> Option<Self> {
+        match text.split_once('.')? {
             ("i", cursor) => Some(Self::Stored(cursor.parse().ok()?)),
             ("d", due) => read_due(due).map(Self::Due),
             ("c", place) => read_due(place).map(Self::Created),
@@ -504,6 +511,6 @@ impl Matching {
             return Err(ApiError::new(Kind::Unavailable, message));
         }
         self.next = page.next;
-        Ok(Some(page.tasks))
+        Ok(Some(page.tasks.into_iter().map(|(_, view)| view).collect()))
     }
 }

@@ -95,7 +95,7 @@ pub(super) fn due_text(DueCursor { at_ms, key }: DueCursor) -> String {
 /// The reverse of [`due_text`].
 pub(super) fn read_due(text: &str) -> Option<DueCursor> {
     let (at_ms, key) = text.split_once('-')?;
-    let key = u128::from_str_radix(key, 16).ok()?;
+    let key = u128::from_str_radix(key, 16).ok().filter(|_| key.len() == 32)?;
     Some(DueCursor {
         at_ms: at_ms.parse().ok()?,
         key: TaskKey(key.to_be_bytes()),
@@ -105,11 +105,6 @@ pub(super) fn read_due(text: &str) -> Option<DueCursor> {
 /// The error for a parameter that the call does not have.
 pub(super) fn unknown(name: &str, call: &Call) -> ApiError {
     malformed(call.lacks(name))
-}
-
-/// The error for a page token of another list.
-pub(super) fn foreign_token() -> ApiError {
-    malformed("`page_token` does not belong to this query: leave it out to start with the first page")
 }
 
 /// Adds the header `Link` with the path of the next page.

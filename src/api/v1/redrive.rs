@@ -19,7 +19,7 @@ use crate::api::error::ApiError;
 use crate::api::problem::codes;
 use crate::api::reference::{Answer, BODIES, Body, Call, IDEMPOTENCY_KEY, NAMESPACE};
 use crate::api::v1::failed::Wanted;
-use crate::api::v1::paging::{Incomplete, due_text, foreign_token, malformed, read_due, target};
+use crate::api::v1::paging::{Incomplete, due_text, malformed, read_due, target};
 use crate::api::v1::{answer, headers, words};
 use crate::api::{ApiState, problem, request};
 use crate::core::form::fields::Fields;
@@ -293,10 +293,10 @@ async fn find(api: &ApiState, fires: Fires) -> Result<Found, ApiError> {
             page_token,
         } => (wanted, limit, page_token),
     };
-    let check = wanted.check(api);
+    let tokens = wanted.tokens(api);
     // What fails from now on is left out. Otherwise the pages would never end while the target is down.
     let (from, before_ms) = match token {
-        Some(token) => read_token(&token, check).ok_or_else(foreign_token)?,
+        Some(token) => tokens.read(&token, read_position)?,
         None => (DueCursor::at(wanted.since_ms), api.clock.wall_ms()),
     };
     let id = |fire: &FailedFire| {
@@ -309,7 +309,8 @@ async fn find(api: &ApiState, fires: Fires) -> Result<Found, ApiError> {
         && found.fires.len() < limit
         && api.clock.monotonic().saturating_sub(began) < SEARCH_TIME
     {
-        let page = api.tasks.failures(from, before_ms, limit - found.fires.len()).await;
+        let left = limit - found.fires.len();
+        let page = api.tasks.failures_of(&wanted.namespace, from, before_ms, left).await;
         let wanted = page.fires.iter().filter(|fire| wanted.includes(fire));
         found.fires.extend(wanted.map(id));
         found.missing = page.missing;
@@ -318,13 +319,11 @@ async fn find(api: &ApiState, fires: Fires) -> Result<Found, ApiError> {
             break;
         }
     }
-    found.next = next.map(|next| format!("{check:08x}.{before_ms}.{}", due_text(next)));
+    found.next = next.map(|next| tokens.token(&format!("{before_ms}.{}", due_text(next))));
     Ok(found)
 }
 
-fn read_token(token: &str, check: u32) -> Option<(DueCursor, u64)> {
-    let (told, rest) = token.split_once('.')?;
-    let (before_ms, place) = rest.split_once('.')?;
-    let place = read_due(place).filter(|_| told == format!("{check:08x}"))?;
-    Some((place, before_ms.parse().ok()?))
+fn read_position(text: &str) -> Option<(DueCursor, u64)> {
+    let (before_ms, place) = text.split_once('.')?;
+    Some((read_due(place)?, before_ms.parse().ok()?))
 }

@@ -34,6 +34,7 @@ fn api_of(node: &Node) -> api::ApiState {
         signing_secrets: Arc::new(|_, _| None),
         clock: node.clock.clone(),
         entropy: node.entropy.clone(),
+        secret: ClusterSecret::generate(node.entropy.as_ref()).1,
         readiness: watch::channel(Readiness::Ready).1,
         metrics_text: node.metrics_text(),
         metrics: node.metrics.api.clone(),

@@ -10,8 +10,8 @@ use crate::api::error::{ApiError, read_error};
 use crate::api::v1::list::{Filter, Position, TaskPage};
 use crate::api::v1::paging::malformed;
 use crate::core::task::TaskView;
-use crate::limits::SORTED_TASKS_MAX;
-use crate::router::{Cursor, DueCursor};
+use crate::limits::{LIST_PAGE_BYTES_MAX, SORTED_TASKS_MAX};
+use crate::router::{Cursor, DueCursor, task_bytes};
 
 /// The page from `from` on, which is a time of creation and a task.
 pub(super) async fn created(
@@ -20,8 +20,10 @@ pub(super) async fn created(
     from: DueCursor,
     page_size: usize,
 ) -> Result<TaskPage, ApiError> {
-    let (mut first, mut read): (BTreeMap<DueCursor, TaskView>, usize) = Default::default();
-    let (mut listed, mut at) = (TaskPage::default(), Some(Cursor::default()));
+    let mut first: BTreeMap<DueCursor, TaskView> = BTreeMap::new();
+    // `next` is the first place that has not fitted.
+    let (mut read, mut bytes, mut next) = (0, 0, None);
+    let mut at = Some(Cursor::default());
     while let Some(cursor) = at {
         // Without one group the order would be wrong on all pages.
         let page = filter
@@ -29,18 +31,22 @@ pub(super) async fn created(
             .await
             .map_err(|failed| read_error(failed, "id"))?;
         at = page.next;
-        read += page.tasks.len();
+        let is_own = |view: &&TaskView| view.task.id.namespace() == filter.namespace.as_str();
+        read += page.tasks.iter().filter(is_own).count();
         for task in page.tasks.into_iter().filter(|task| filter.matches(task)) {
             let place = DueCursor {
                 at_ms: task.task.created_ms,
                 key: task.task.id.key(),
             };
-            if place >= from {
+            if place >= from && next.is_none_or(|next| place < next) {
+                bytes += task_bytes(&task);
                 first.insert(place, task);
             }
-            // One more than the page has, because the next page begins with it.
-            if first.len() > page_size + 1 {
-                first.pop_last();
+            while (first.len() > page_size || bytes > LIST_PAGE_BYTES_MAX)
+                && let Some((place, last)) = first.pop_last()
+            {
+                bytes -= task_bytes(&last);
+                next = Some(place);
             }
         }
         if read > SORTED_TASKS_MAX {
@@ -48,10 +54,13 @@ pub(super) async fn created(
                 "`order=created` sorts at most {SORTED_TASKS_MAX} tasks: name a `label`, a `target` or `failed=true` that fewer have"
             )));
         }
+        // A group on this node answers without a wait.
+        tokio::task::yield_now().await;
     }
-    if first.len() > page_size {
-        listed.next = first.pop_last().map(|(place, _)| Position::Created(place));
-    }
-    listed.tasks = first.into_values().collect();
-    Ok(listed)
+    let placed = |(place, view)| (Position::Created(place), view);
+    Ok(TaskPage {
+        tasks: first.into_iter().map(placed).collect(),
+        next: next.map(Position::Created),
+        missing: Vec::new(),
+    })
 }

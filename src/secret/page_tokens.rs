@@ -1,0 +1,83 @@
+//! Seals the position in a list, so that a client can neither read nor change it, and every node of the cluster can open it.
+//!
+//! A sealed text is `tag 16 | ciphertext | Poly1305 tag 16`. The first tag is an HMAC of the list and the position, and gives the key of
+//! this text alone. So no random number is needed, and one position always has the same text.
+
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::hmac::{self, HMAC_SHA256};
+
+use crate::secret::{ClusterSecret, Key};
+
+const TAG_BYTES: usize = 16;
+/// The first byte of what is signed, for each use of the key.
+const FOR_TAG: &[u8] = &[1];
+const FOR_CIPHER: &[u8] = &[2];
+
+impl ClusterSecret {
+    /// Seals `position` with the first key. It opens only for the same `list`.
+    pub fn seal_position(&self, list: &[u8], position: &[u8]) -> Vec<u8> {
+        let key = self.keys.borrow().pages[0];
+        let tag = sign(&key, &[FOR_TAG, &(list.len() as u64).to_be_bytes(), list, position]);
+        let (tag, mut sealed) = (&tag.as_ref()[..TAG_BYTES], position.to_vec());
+        (cipher(&key, tag).seal_in_place_append_tag(nonce(), Aad::from(list), &mut sealed))
+            .expect("a position is short");
+        [tag, &sealed].concat()
+    }
+
+    /// The reverse, with any of the keys. `None` for anything that was not sealed for this list.
+    pub fn open_position(&self, list: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+        let (tag, sealed) = sealed.split_at_checked(TAG_BYTES)?;
+        self.keys.borrow().pages.iter().find_map(|key| {
+            let mut bytes = sealed.to_vec();
+            let position = cipher(key, tag).open_in_place(nonce(), Aad::from(list), &mut bytes);
+            position.ok().map(|position| position.to_vec())
+        })
+    }
+}
+
+fn sign(key: &Key, parts: &[&[u8]]) -> hmac::Tag {
+    hmac::sign(&hmac::Key::new(HMAC_SHA256, key), &parts.concat())
+}
+
+fn cipher(key: &Key, tag: &[u8]) -> LessSafeKey {
+    let key = UnboundKey::new(&CHACHA20_POLY1305, sign(key, &[FOR_CIPHER, tag]).as_ref());
+    LessSafeKey::new(key.expect("HMAC-SHA256 gives a key's 32 bytes"))
+}
+
+/// Each key encrypts one text.
+fn nonce() -> Nonce {
+    Nonce::assume_unique_for_key([0; NONCE_LEN])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OLD: &str = "the old key of this cluster";
+    const NEW: &str = "the new key of this cluster";
+
+    fn secret(keys: &[&str]) -> ClusterSecret {
+        ClusterSecret::parse(&keys.join("\n")).expect("valid")
+    }
+
+    #[test]
+    fn a_position_opens_with_any_key_of_the_cluster_and_no_other() {
+        let sealed = secret(&[OLD]).seal_position(b"list", b"position");
+        let open = |keys| secret(keys).open_position(b"list", &sealed);
+        assert_eq!(open(&[NEW, OLD]), Some(b"position".to_vec()));
+        assert_eq!(open(&[NEW]), None);
+    }
+
+    /// Nodes of two releases open each other's tokens. Computed with an independent implementation.
+    #[test]
+    fn the_bytes_are_frozen() {
+        let sealed = secret(&[OLD]).seal_position(b"list", b"position");
+        assert_eq!(
+            sealed,
+            [
+                233, 239, 225, 234, 75, 243, 31, 142, 212, 200, 6, 86, 123, 137, 234, 240, 225, 212, 225, 96, 23, 4,
+                96, 12, 125, 131, 127, 73, 109, 22, 97, 228, 117, 75, 127, 99, 83, 83, 206, 156
+            ]
+        );
+    }
+}
