@@ -297,8 +297,8 @@ fn the_calls_for_one_namespace_are_frozen() {
         ..places_of("a", Timeline::Failures)
     });
     for (call, bytes) in [
-        (page, vec![1, 21, 0, 1, b'a', 1, 0, 7, 1, b'r', 1]),
-        (places, [&[1, 22, 0, 1, b'a', 1, 0][..], &[0; 16], &[9, 50]].concat()),
+        (page, vec![1, 23, 0, 1, b'a', 1, 0, 7, 1, b'r', 1]),
+        (places, [&[1, 24, 0, 1, b'a', 1, 0][..], &[0; 16], &[9, 50]].concat()),
     ] {
         assert_eq!(call.encode(), bytes);
         assert_eq!(GroupCall::decode(&bytes), Ok(call));
