@@ -1,6 +1,7 @@
 //! Requests that a trusted proxy has forwarded.
 
 use super::*;
+use crate::limits::BATCH_REQUEST_BYTES_MAX;
 
 async fn query_for(server: &Server, headers: &str) -> String {
     let request = last("GET /xcron/queryTask?task_id=t", headers, "");
@@ -54,5 +55,27 @@ async fn only_a_streamed_answer_asks_not_to_be_buffered() {
         stream.write_all(last(line, "", "").as_bytes()).await.expect("sent");
         let head = read_until(&mut stream, "\r\n\r\n").await;
         assert_eq!(head.contains("x-accel-buffering: no\r\n"), is_streamed, "{head}");
+    }
+}
+
+#[tokio::test]
+async fn the_answer_to_forwarded_lines_begins_only_when_all_have_come() {
+    let limits = ServeLimits {
+        request_timeout: Duration::from_millis(100),
+        ..LIMITS
+    };
+    let server = start(limits, FakeTasks::default()).await;
+    for (rest, length, wanted) in [
+        ("1.1\r\nvia: 1.1 proxy", BATCH_REQUEST_BYTES_MAX, "408"),
+        ("1.0", BATCH_REQUEST_BYTES_MAX, "408"),
+        ("1.1\r\nvia: 1.1 proxy", BATCH_REQUEST_BYTES_MAX + 1, "200"),
+        ("1.1", BATCH_REQUEST_BYTES_MAX, "200"),
+    ] {
+        let head = format!(
+            "POST /v1/tasks:batch HTTP/{rest}\r\nhost: x\r\ncontent-type: application/x-ndjson\r\ncontent-length: {length}\r\n\r\n"
+        );
+        let mut stream = server.connect().await;
+        stream.write_all(head.as_bytes()).await.expect("sent");
+        assert_eq!(status(&read_until(&mut stream, "\r\n").await), wanted, "{head}");
     }
 }
