@@ -39,6 +39,9 @@ const WITH_NAMESPACE: [&str; 8] = [
     "/v1/export",
     "/v1/secrets",
 ];
+/// Reads and deletions below these paths are about the whole cluster, unless the flag names a namespace. The variable does not narrow
+/// them: it is often set once, for the commands on tasks.
+const WITH_FLAGGED_NAMESPACE: [&str; 2] = ["/v1/tokens", "/v1/namespaces"];
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The flags that say which node is asked, and how.
@@ -74,6 +77,8 @@ pub(super) struct Api {
     namespace: Namespace,
     /// Whether a flag or the environment names it.
     is_namespace_told: bool,
+    /// What the flag alone names.
+    flagged_namespace: Option<Namespace>,
     is_only_printed: bool,
     key: Option<String>,
     /// Certificates that the commands of `--curl` trust too.
@@ -120,6 +125,7 @@ impl Online {
             client: Client::new(&base, &credentials)?,
             base,
             is_namespace_told: told.is_some(),
+            flagged_namespace: self.namespace.clone(),
             namespace: told.unwrap_or_default(),
             ca_file: credentials.ca_file,
             is_only_printed: self.curl,
@@ -156,6 +162,7 @@ impl Api {
             base: base.to_owned(),
             namespace: Namespace::default(),
             is_namespace_told: false,
+            flagged_namespace: None,
             is_only_printed: false,
             key: None,
             ca_file: None,
@@ -176,12 +183,20 @@ impl Api {
     /// would take that of the token.
     pub(super) fn url(&self, path: &str) -> String {
         let Self { base, namespace, .. } = self;
-        let is_there = path.contains("?namespace=") || path.contains("&namespace=");
-        if !self.is_namespace_told || is_there || !WITH_NAMESPACE.iter().any(|start| path.starts_with(start)) {
-            return format!("{base}{path}");
+        if self.is_namespace_told && WITH_NAMESPACE.iter().any(|start| path.starts_with(start)) {
+            return format!("{base}{}", with_namespace(path, namespace));
         }
-        let separator = if path.contains('?') { '&' } else { '?' };
-        format!("{base}{path}{separator}namespace={namespace}")
+        format!("{base}{path}")
+    }
+
+    /// As [`Self::url`], also for the calls whose namespace depends on the method.
+    fn url_for(&self, method: &Method, path: &str) -> String {
+        let is_narrowed = [Method::GET, Method::DELETE].contains(method)
+            && WITH_FLAGGED_NAMESPACE.iter().any(|start| path.starts_with(start));
+        match self.flagged_namespace.as_ref().filter(|_| is_narrowed) {
+            Some(namespace) => self.url(&with_namespace(path, namespace)),
+            None => self.url(path),
+        }
     }
 
     /// Whether requests are printed instead of sent.
@@ -215,7 +230,7 @@ impl Api {
     /// As [`Self::get`], with the path of the next page from the header `Link`.
     pub(super) async fn page(&self, path: &str) -> anyhow::Result<(Bytes, Option<String>)> {
         self.instead(&Method::GET, path, "")?;
-        let url = self.url(path);
+        let url = self.url_for(&Method::GET, path);
         let (status, headers, body) = self
             .client
             .ask(&url, Method::GET, HeaderMap::new(), Bytes::new())
@@ -237,7 +252,7 @@ impl Api {
         let key = self.key.clone().unwrap_or_else(random_key);
         let value = HeaderValue::try_from(&key)
             .map_err(|_| usage("--idempotency-key has a character that no header may have"))?;
-        let url = self.url(path);
+        let url = self.url_for(&method, path);
         let headers = HeaderMap::from_iter([(IDEMPOTENCY_KEY, value)]);
         let (error, is_unknown) = match self.client.ask(&url, method, headers, body.into()).await {
             Ok((status, headers, body)) => match client::success(&url, status, &headers, body) {
@@ -276,7 +291,7 @@ impl Api {
         if *method != (if body.is_empty() { Method::GET } else { Method::POST }) {
             line = format!("{line} -X {method}");
         }
-        line = format!("{line} {}", shell_word(&self.url(path)));
+        line = format!("{line} {}", shell_word(&self.url_for(method, path)));
         if self.client.has_token() {
             line = format!("{line} -H \"authorization: Bearer ${TOKEN_VARIABLE}\"");
         }
@@ -291,6 +306,15 @@ impl Api {
         }
         line
     }
+}
+
+/// The path with this namespace in its query string, unless it has one.
+fn with_namespace(path: &str, namespace: &Namespace) -> String {
+    if path.contains("?namespace=") || path.contains("&namespace=") {
+        return path.to_owned();
+    }
+    let separator = if path.contains('?') { '&' } else { '?' };
+    format!("{path}{separator}namespace={namespace}")
 }
 
 fn random_key() -> String {
@@ -361,6 +385,23 @@ mod tests {
         };
         assert_eq!(url(true), "http://h:1/v1/tasks/a?namespace=default");
         assert_eq!(url(false), "http://h:1/v1/tasks/a");
+    }
+
+    #[test]
+    fn the_flag_narrows_what_is_listed_and_revoked() {
+        let api = Api {
+            flagged_namespace: Some(Namespace::default()),
+            ..api(None)
+        };
+        for (method, path, query) in [
+            (Method::GET, "/v1/tokens", "?namespace=default"),
+            (Method::DELETE, "/v1/tokens/t", "?namespace=default"),
+            (Method::GET, "/v1/namespaces", "?namespace=default"),
+            (Method::PUT, "/v1/namespaces/a", ""),
+            (Method::GET, "/v1/cluster", ""),
+        ] {
+            assert_eq!(api.url_for(&method, path), format!("http://h:1{path}{query}"));
+        }
     }
 
     #[tokio::test]

@@ -329,6 +329,19 @@ mod tests {
     }
 
     #[test]
+    fn a_secret_header_is_given_and_marked_or_only_marked() {
+        let flags = [
+            "--after=5s",
+            "--secret-header=x-a: b:c",
+            "--header=x-d: e",
+            "--secret-header=x-d",
+        ];
+        let callback = &body(&flags).expect("right")["callback"];
+        assert_eq!(callback["headers"], json!({"x-a": "b:c", "x-d": "e"}));
+        assert_eq!(callback["secret_headers"], json!(["x-a", "x-d"]));
+    }
+
+    #[test]
     fn policies_and_results_have_flags() {
         let flags = [
             "--every",

@@ -155,6 +155,8 @@ async fn an_import_restores_control_characters_marks_and_what_exceeds_a_limit() 
     put(&mut from, "large", large.to_string()).await;
     let create = "task create --id marked --cron @yearly --to http://127.0.0.1:9/ --secret-header x-pin:hush";
     ends(&format!("{create} --api {}", old.address()), 0, "created");
+    let update = "task update marked --secret-header x-b:1 --header x-pin:hush-again";
+    ends(&format!("{update} --api {}", old.address()), 0, "updated");
     let export = ends(&format!("export --api {}", old.address()), 0, "hush");
     assert_plain(&export);
 
