@@ -357,7 +357,15 @@ async fn put(State(api): Shared, id: TaskInPath, request: Request) -> Response {
         }
         let intent = Intent::Put(definition, condition);
         if is_dry_run {
-            return dry_run::answer(&api, limit, id.namespace(), Some(id.clone()), intent, &words("changed")).await;
+            return Box::pin(dry_run::answer(
+                &api,
+                limit,
+                id.namespace(),
+                Some(id.clone()),
+                intent,
+                &words("changed"),
+            ))
+            .await;
         }
         let written = write(&api, limit, key, id.clone(), intent, &words("changed")).await?;
         Ok(Success::written(&id, written).into())
@@ -382,7 +390,15 @@ async fn patch(State(api): Shared, id: TaskInPath, request: Request) -> Response
         let intent = Intent::Patch(form::check_patch(&bytes, id.namespace())?, condition);
         drop(bytes);
         if is_dry_run {
-            return dry_run::answer(&api, limit, id.namespace(), Some(id.clone()), intent, &words("changed")).await;
+            return Box::pin(dry_run::answer(
+                &api,
+                limit,
+                id.namespace(),
+                Some(id.clone()),
+                intent,
+                &words("changed"),
+            ))
+            .await;
         }
         let written = write(&api, limit, key, id.clone(), intent, &words("changed")).await?;
         Ok(Success::written(&id, written).into())
