@@ -207,9 +207,13 @@ pub const LOOKUP_PROMPT_MS: u64 = 300;
 pub const LOOKUP_REPEAT_MS_MIN: u64 = 300;
 /// Maximum of the same pause.
 pub const LOOKUP_REPEAT_MS_MAX: u64 = 1_200;
+/// How long a name server that was passed over has to answer before the next one is asked, in milliseconds.
+pub const LOOKUP_HEAD_START_MS: u64 = 100;
+/// How long a name server has to answer under `options use-vc` before the next one is asked, in milliseconds.
+pub const LOOKUP_TCP_MS: u64 = 3_000;
 /// How long the addresses of one IP version wait for those of the other, in milliseconds.
 pub const OTHER_KIND_MS: u64 = 100;
-/// Maximum number of names whose addresses are cached.
+/// Maximum number of names whose addresses are cached, besides those that are being looked up.
 pub const NAMES_MAX: usize = 4_096;
 /// Minimum time for which an address is used before its name is looked up again, in milliseconds. It applies even if
 /// the name server gives a shorter one.
@@ -218,6 +222,12 @@ pub const NAME_FRESH_MS_MIN: u64 = 1_000;
 pub const NAME_FRESH_MS_MAX: u64 = 60_000;
 /// How long an address is still used after that if no name server answers, in milliseconds.
 pub const NAME_STALE_MS: u64 = 3_600_000;
+/// How long a lookup must have been without an answer before an expired address is used, in milliseconds (RFC 8767).
+pub const NAME_STALE_AFTER_MS: u64 = 1_800;
+/// For so long after a failed lookup, an expired address waits only [`LOOKUP_PROMPT_MS`], in milliseconds.
+pub const NAME_RECHECK_MS: u64 = 30_000;
+/// Longest time for which `/etc/hosts` and `/etc/resolv.conf` are used without a check for changes, in milliseconds.
+pub const NAME_FILES_CHECK_MS: u64 = 1_000;
 /// Pause before a name is looked up again after a failed lookup, in milliseconds.
 pub const NAME_FAILED_MS: u64 = 1_000;
 /// How much longer a failed lookup is remembered for an attempt that was postponed because of it, in milliseconds.

@@ -147,6 +147,11 @@ pub trait Deliver: Debug + Send + Sync {
         Box::pin(std::future::ready(true))
     }
 
+    /// The same, and a lookup counts for the namespace of this task.
+    fn is_ready_for(&self, _task: &TaskId, url: &Arc<str>) -> Ready {
+        self.is_ready(url)
+    }
+
     /// Makes at most one attempt, and none if `may_send` refuses at the last moment. Dropping the future ends the attempt; the
     /// target may have received the request already.
     fn deliver(&self, attempt: Attempt, may_send: MaySend) -> Delivering;

@@ -291,7 +291,8 @@ pub const ONLY: &[Only] = &[
     },
     Only {
         path: "std::env",
-        within: &["src/cli/", "src/main.rs"],
+        // The resolver reads the two variables that glibc's reads.
+        within: &["src/cli/", "src/fire/deliver/names/system.rs", "src/main.rs"],
     },
     Only {
         path: "std::fs",

@@ -190,7 +190,7 @@ impl Clients {
     }
 
     /// Whether the host of this URL has an address, or is known to have none.
-    pub(super) async fn is_ready(&self, url: &str) -> bool {
+    pub(super) async fn is_ready(&self, url: &str, namespace: &str) -> bool {
         match name_in(url) {
             Some(name) => self.names().is_settled(&name).await,
             None => true,

@@ -187,7 +187,7 @@ impl Dispatcher {
     async fn attempt(&self, group: &Group, fire: Queued, task: &Fired, attempt: DueAttempt) -> Result<Settle, Then> {
         // This comes before the claim. While a name server has not answered, the task leaves its place to others and comes back
         // later.
-        if !self.0.parts.deliver.is_ready(&task.url).await {
+        if !self.0.parts.deliver.is_ready_for(&task.id, &task.url).await {
             return Err(Then::Requeue);
         }
         let mut now_ms = self.admit(group, fire, task, attempt).await?;
