@@ -175,14 +175,14 @@ async fn a_task_that_is_updated_leaves_the_queue_of_its_old_target() {
 }
 
 /// A name server in this network namespace. Names that begin with `quick` resolve to loopback, and other queries get no
-/// answer. The receiver shows the number of the other names.
-async fn name_server() -> watch::Receiver<usize> {
+/// answer. The receiver shows the other names.
+async fn name_server() -> watch::Receiver<HashSet<Vec<u8>>> {
     let socket = UdpSocket::bind("127.0.0.1:53")
         .await
         .expect("the port is free in a namespace");
-    let (sender, receiver) = watch::channel(0);
+    let (sender, receiver) = watch::channel(HashSet::new());
     tokio::spawn(async move {
-        let (mut question, mut dead) = ([0; 512], HashSet::new());
+        let mut question = [0; 512];
         while let Ok((length, client)) = socket.recv_from(&mut question).await {
             // One question: a name that ends with a zero byte, its type and its class.
             let end = 12
@@ -192,8 +192,7 @@ async fn name_server() -> watch::Receiver<usize> {
                     .expect("a name ends")
                 + 5;
             if !question[13..].starts_with(b"quick") {
-                dead.insert(question[12..end - 4].to_vec());
-                sender.send_replace(dead.len());
+                sender.send_if_modified(|dead| dead.insert(question[12..end - 4].to_vec()));
                 continue;
             }
             let count = u8::from(question[end - 3] == 1);
@@ -248,7 +247,10 @@ async fn unresolved_target_names_delay_no_other_target() {
     create_all(&node, 1, dead).await;
     let mut client = node.client();
     // More than the limit of requests in flight. Fires that wait for a name do not count for it.
-    dead_names.wait_for(|names| *names >= 200).await.expect("it runs on");
+    dead_names
+        .wait_for(|names| names.len() >= 200)
+        .await
+        .expect("it runs on");
     let names = (0..40).map(|n| (format!("quick{n}"), quick.url_at(&format!("quick{n}.test"), "/ok")));
     create_all(&node, 1, names.collect()).await;
     quick.wait_for_count(40).await;
@@ -262,6 +264,25 @@ async fn unresolved_target_names_delay_no_other_target() {
         (result["retrying"][0]["reason"] == "dns").then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_follows_the_variables_of_the_resolver() {
+    if !has_own_name_server("targets::a_node_follows_the_variables_of_the_resolver") {
+        return;
+    }
+    let mut dead_names = name_server().await;
+    let place = Place::new();
+    // Without `ndots`, the name is first asked for as it is, and that question is never answered.
+    let variables = "export LOCALDOMAIN=own.test RES_OPTIONS=ndots:2";
+    let node = place.node().set("groups", 1).before(variables).start().await;
+    create_all(&node, 1, tasks("short", 1, "http://api.shop/")).await;
+    let asked = dead_names
+        .wait_for(|names| !names.is_empty())
+        .await
+        .expect("it runs on")
+        .clone();
+    assert_eq!(asked, HashSet::from([b"\x03api\x04shop\x03own\x04test\0".to_vec()]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

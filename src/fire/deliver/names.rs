@@ -1,12 +1,11 @@
 //! Resolves the host names of targets. There is at most one lookup for a name at a time. Its answer is kept as long as the name
 //! server allows, and longer while no name server answers.
 //!
-//! Owns the cache and its limits; `names/system.rs` asks the name servers. Used by the HTTP clients of `deliver.rs`, and through
+//! Owns the times of an answer; `names/system.rs` asks the name servers. Used by the HTTP clients of `deliver.rs`, and through
 //! [`PeerNames`] for the names of other nodes.
-//! A name without an answer does not delay others: a lookup needs no thread, and a slow one ends when another name needs its
-//! place.
+//! A name without an answer does not delay others: a lookup needs no thread, and namespaces share the running lookups
+//! (`names/places.rs`) and the cache (`names/cache.rs`).
 
-use std::collections::HashMap;
 use std::fmt::Debug;
 use std::future::Future;
 use std::io;
@@ -17,17 +16,20 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use tokio::sync::{Semaphore, watch};
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
 
+use self::cache::Cache;
+use self::places::Places;
 use crate::clock::Clock;
 use crate::limits::{
     LOOKUP_MS_MAX, LOOKUP_PATIENCE_MS, LOOKUP_PROMPT_MS, NAME_AWAITED_MS, NAME_FAILED_MS, NAME_FRESH_MS_MAX,
-    NAME_FRESH_MS_MIN, NAME_STALE_MS, NAMES_MAX,
+    NAME_FRESH_MS_MIN, NAME_RECHECK_MS, NAME_STALE_AFTER_MS, NAME_STALE_MS,
 };
-
 use crate::target_rules::TargetRules;
 
+mod cache;
+mod places;
 mod system;
 
 pub(super) use self::system::SystemLookup;
@@ -52,6 +54,9 @@ pub(super) enum LookupError {
     /// A name server reported an error, or its answer cannot be read.
     #[error("the name servers failed: {0}")]
     Failed(String),
+    /// The name servers do not take the question.
+    #[error("the name servers refused the question: {0}")]
+    Refused(String),
     /// No name server could be asked: this node lacks a file, a port or a route. Carries the number of the system's error.
     #[error("no name server could be asked: {}", std::io::Error::from_raw_os_error(*.0))]
     Local(i32),
@@ -76,7 +81,13 @@ pub(super) type Asked = Pin<Box<dyn Future<Output = Result<Found, LookupError>> 
 pub(super) trait Lookup: Debug + Send + Sync {
     /// `name` is the host as written in a URL. Dropping the future ends the lookup.
     fn lookup(&self, name: &str) -> Asked;
+
+    /// Changes with the settings of the resolver. Answers from before have expired then.
+    fn version(&self) -> u64;
 }
+
+/// The owner of names that no namespace has asked for. No namespace has this name.
+const NOBODY: &str = "";
 
 /// Cheap handle to the cache of names.
 #[derive(Clone, Debug)]
@@ -86,11 +97,8 @@ pub(super) struct Names(Arc<Inner>);
 struct Inner {
     lookup: Arc<dyn Lookup>,
     clock: Arc<dyn Clock>,
-    names: Mutex<HashMap<Box<str>, Known>>,
-    /// One permit for each lookup that may run.
-    places: Semaphore,
-    /// One permit for each lookup that waits for a place. A running lookup that takes the permit must end and make room.
-    wanted: Semaphore,
+    names: Mutex<Cache<Known>>,
+    places: Places,
     /// Longest wait for a lookup. It is shorter than the time for a connection, so that a failure is reported as one of the name.
     patience: Duration,
 }
@@ -103,6 +111,8 @@ struct Known {
     found: Option<Kept>,
     /// The error of the last lookup, and until when it is not repeated.
     failed: Option<(LookupError, Duration)>,
+    /// Until then the name servers count as failing for this name, and an old address waits only briefly for a new one.
+    failing_until: Duration,
     /// The current lookup.
     running: Option<Running>,
     /// An attempt was postponed until the lookup ends, and will ask for the result.
@@ -113,6 +123,8 @@ struct Known {
 struct Running {
     outcome: watch::Receiver<Option<Outcome>>,
     began: Duration,
+    /// Tells the lookup that its name counts for another namespace now.
+    adopted: Arc<Notify>,
 }
 
 impl Running {
@@ -130,6 +142,8 @@ struct Kept {
     since: Duration,
     /// Until then there is no further lookup.
     fresh_until: Duration,
+    /// The [version](Lookup::version) of the settings when the lookup began.
+    version: u64,
 }
 
 impl Kept {
@@ -141,9 +155,16 @@ impl Kept {
 
 enum Next {
     Done(Outcome),
-    /// A lookup is running. The fields are the lookup, the time for which it is still worth waiting, and the old addresses to use
-    /// after that.
-    Wait(Running, Duration, Option<Arc<[IpAddr]>>),
+    Wait(Waiting),
+}
+
+/// A lookup is running.
+struct Waiting {
+    running: Running,
+    /// How much longer it is new enough to hold a place in flight for it.
+    prompt: Duration,
+    /// The expired addresses, and how much longer they must not be used.
+    old: Option<(Arc<[IpAddr]>, Duration)>,
 }
 
 impl Names {
@@ -158,32 +179,37 @@ impl Names {
             lookup,
             clock,
             names: Mutex::default(),
-            places: Semaphore::new(lookups_max.clamp(1, Semaphore::MAX_PERMITS)),
-            wanted: Semaphore::new(0),
+            places: Places::new(lookups_max),
             patience: (connect_time * 4 / 5).min(Duration::from_millis(LOOKUP_PATIENCE_MS)),
         }))
     }
 
     /// The addresses of a name. If the caller stops waiting, the lookup continues for the next caller.
     pub(super) async fn addresses(&self, name: &str) -> Outcome {
-        let (mut running, prompt, old) = match self.next(name, false) {
+        let Waiting { mut running, old, .. } = match self.next(name, None) {
             Next::Done(outcome) => return outcome,
-            Next::Wait(running, prompt, old) => (running, prompt, old),
+            Next::Wait(waiting) => waiting,
         };
-        let patience = if old.is_some() { prompt } else { self.0.patience };
-        let outcome = running.ends_within(patience).await;
+        let patience = old.as_ref().map_or(Duration::MAX, |(_, left)| *left);
+        let outcome = running.ends_within(patience.min(self.0.patience)).await;
         match (outcome.unwrap_or(Err(LookupError::NoAnswer)), old) {
-            (Err(error), Some(old)) if !error.is_final() => Ok(old),
+            (Err(error), Some((old, _))) if !error.is_final() => Ok(old),
             (outcome, _) => outcome,
         }
     }
 
-    /// Whether the name has an address, or is known to have none. Waits only for a lookup that has just begun.
-    pub(super) async fn is_settled(&self, name: &str) -> bool {
-        match self.next(name, true) {
-            Next::Done(_) | Next::Wait(_, _, Some(_)) => true,
-            Next::Wait(mut running, prompt, None) => running.ends_within(prompt).await.is_some(),
-        }
+    /// Whether the name has an address that may be used, or is known to have none. Waits only for a lookup that has just begun.
+    /// The lookup and its answer count for `namespace`.
+    pub(super) async fn is_settled(&self, name: &str, namespace: &str) -> bool {
+        let Next::Wait(Waiting {
+            mut running,
+            prompt,
+            old,
+        }) = self.next(name, Some(namespace))
+        else {
+            return true;
+        };
+        running.ends_within(prompt).await.is_some() || old.is_some_and(|(_, left)| left <= prompt)
     }
 
     /// No server was reachable at the addresses of this name: the next caller starts a new lookup, but at most once in
@@ -196,17 +222,17 @@ impl Names {
         }
     }
 
-    /// `comes_back`: the caller will ask again before it uses the result.
-    fn next(&self, name: &str, comes_back: bool) -> Next {
-        let now = self.0.clock.monotonic();
+    /// `namespace` is given by a caller that will ask again before it uses the result.
+    fn next(&self, name: &str, namespace: Option<&str>) -> Next {
+        let (version, now) = (self.0.lookup.version(), self.0.clock.monotonic());
+        let comes_back = namespace.is_some();
         let mut names = self.0.names.lock();
-        if !names.contains_key(name) && names.len() >= NAMES_MAX {
-            make_room(&mut names, now);
-        }
-        let known = names.entry(name.into()).or_default();
+        let is_adopted = namespace.is_some_and(|namespace| names.adopt(name, namespace));
+        let known = names.entry(name, namespace.unwrap_or(NOBODY));
         let found = known.found.as_ref().filter(|found| found.is_usable(now));
         if let Some(found) = found
             && now < found.fresh_until
+            && version == found.version
         {
             return Next::Done(Ok(found.addresses.clone()));
         }
@@ -228,62 +254,74 @@ impl Names {
             .running
             .take()
             .filter(|running| running.outcome.has_changed().is_ok());
-        let running = known.running.get_or_insert_with(|| Running {
-            outcome: self.begin(name.into()),
-            began: now,
-        });
-        let prompt_until = running.began + Duration::from_millis(LOOKUP_PROMPT_MS);
-        Next::Wait(running.clone(), prompt_until.saturating_sub(now), old)
+        let is_new = known.running.is_none();
+        let begin = || self.begin(name.into(), version, now, old.is_some());
+        let running = known.running.get_or_insert_with(begin).clone();
+        let is_failing = now < known.failing_until;
+        if is_new {
+            names.pin(name);
+        } else if is_adopted {
+            running.adopted.notify_one();
+        }
+        let left = |ms| (running.began + Duration::from_millis(ms)).saturating_sub(now);
+        let stale_after_ms = if is_failing {
+            LOOKUP_PROMPT_MS
+        } else {
+            NAME_STALE_AFTER_MS
+        };
+        Next::Wait(Waiting {
+            prompt: left(LOOKUP_PROMPT_MS),
+            old: old.map(|old| (old, left(stale_after_ms))),
+            running,
+        })
     }
 
     /// Runs in a separate task: the caller may stop waiting, and others may wait for the same lookup.
-    fn begin(&self, name: Box<str>) -> watch::Receiver<Option<Outcome>> {
-        let (sender, receiver) = watch::channel(None);
-        let names = self.clone();
+    fn begin(&self, name: Box<str>, version: u64, began: Duration, has_old: bool) -> Running {
+        let (sender, outcome) = watch::channel(None);
+        let (names, adopted) = (self.clone(), Arc::new(Notify::new()));
+        let running = Running {
+            outcome,
+            began,
+            adopted: adopted.clone(),
+        };
+        // A lookup that ended sooner for want of a place would let the old address be used too early.
+        let insists_until = began + Duration::from_millis(if has_old { NAME_STALE_AFTER_MS } else { 0 });
         tokio::spawn(async move {
-            let answer = names.ask(&name).await;
-            let outcome = names.learn(&name, answer);
+            let time = Duration::from_millis(LOOKUP_MS_MAX);
+            let answer = timeout(time, names.ask(&name, &adopted, insists_until)).await;
+            let outcome = names.learn(&name, version, answer.unwrap_or(Err(LookupError::NoAnswer)));
             sender.send_replace(Some(outcome));
         });
-        receiver
+        running
     }
 
-    async fn ask(&self, name: &str) -> Result<Found, LookupError> {
-        let Inner { places, wanted, .. } = self.0.as_ref();
-        let _place = if let Ok(place) = places.try_acquire() {
-            place
-        } else {
-            wanted.add_permits(1);
-            places.acquire().await.expect("the semaphore is never closed")
-        };
-        let time = Duration::from_millis(LOOKUP_MS_MAX);
-        let lookup = timeout(time, self.0.lookup.lookup(name));
-        // The waiting lookups are served in order, so the oldest one ends first.
-        let give_way = async {
-            sleep(Duration::from_millis(LOOKUP_PROMPT_MS)).await;
-            wanted.acquire().await.expect("the semaphore is never closed").forget();
-        };
-        tokio::select! {
-            biased;
-            answer = lookup => {
-                // This lookup ends anyway: its place goes to a waiting one, so no other lookup needs to end for that.
-                if let Ok(one) = wanted.try_acquire() {
-                    one.forget();
-                }
-                answer.unwrap_or(Err(LookupError::NoAnswer))
+    /// Asks in a place of the namespace for which the name counts.
+    async fn ask(&self, name: &str, adopted: &Notify, insists_until: Duration) -> Result<Found, LookupError> {
+        loop {
+            let owner = self.0.names.lock().owner(name).unwrap_or_else(|| NOBODY.into());
+            let lookup = async { self.0.lookup.lookup(name).await };
+            tokio::select! {
+                biased;
+                answer = self.0.places.run(owner, lookup) => match answer {
+                    Some(answer) => return answer,
+                    None if self.0.clock.monotonic() < insists_until => {}
+                    None => return Err(LookupError::NoAnswer),
+                },
+                () = adopted.notified() => {}
             }
-            () = give_way => Err(LookupError::NoAnswer),
         }
     }
 
     /// Stores the answer of a lookup.
-    fn learn(&self, name: &str, answer: Result<Found, LookupError>) -> Outcome {
+    fn learn(&self, name: &str, version: u64, answer: Result<Found, LookupError>) -> Outcome {
         let now = self.0.clock.monotonic();
         let mut names = self.0.names.lock();
         // A name is never removed while its lookup runs.
-        let known = names.entry(name.into()).or_default();
+        let known = names.entry(name, NOBODY);
         known.running = None;
-        match answer {
+        known.failing_until = Duration::ZERO;
+        let outcome = match answer {
             Ok(found) => {
                 let fresh = found.ttl.clamp(
                     Duration::from_millis(NAME_FRESH_MS_MIN),
@@ -295,18 +333,23 @@ impl Names {
                     addresses: found.addresses.clone(),
                     since: now,
                     fresh_until: now + fresh,
+                    version,
                 });
                 Ok(found.addresses)
             }
             Err(error) => {
                 if error.is_final() {
                     known.found = None;
+                } else if error.is_remembered() {
+                    known.failing_until = now + Duration::from_millis(NAME_RECHECK_MS);
                 }
                 let until = now + Duration::from_millis(NAME_FAILED_MS);
                 known.failed = error.is_remembered().then(|| (error.clone(), until));
                 Err(error)
             }
-        }
+        };
+        names.release(name);
+        outcome
     }
 }
 
@@ -330,21 +373,6 @@ impl PeerNames {
         let (host, port) = parts.ok_or(io::ErrorKind::InvalidInput)?;
         let found = self.0.addresses(host).await.map_err(io::Error::other)?;
         Ok(found.iter().map(|address| SocketAddr::new(*address, port)).collect())
-    }
-}
-
-/// Removes names that are not needed now. If there are none, removes the one with the oldest answer.
-fn make_room(names: &mut HashMap<Box<str>, Known>, now: Duration) {
-    names.retain(|_, known| {
-        known.running.is_some() || known.found.as_ref().is_some_and(|found| now < found.fresh_until)
-    });
-    if names.len() < NAMES_MAX {
-        return;
-    }
-    let idle = names.iter().filter(|(_, known)| known.running.is_none());
-    let oldest = idle.min_by_key(|(_, known)| known.found.as_ref().map(|found| found.fresh_until));
-    if let Some(name) = oldest.map(|(name, _)| name.clone()) {
-        names.remove(&name);
     }
 }
 

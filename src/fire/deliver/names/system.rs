@@ -1,229 +1,258 @@
 //! Resolves names as `/etc/hosts` and `/etc/resolv.conf` of the machine say. Reads both files again when they change.
 //!
-//! Owns the meaning of the files: names of this machine, search domains, and name servers. It has no cache. Used only by
-//! `names.rs`; `system/servers.rs` talks to the name servers.
+//! Owns the order in which a name is tried, which is that of glibc. It has no cache. Used only by `names.rs`; `system/conf.rs`
+//! parses the files, and `system/servers.rs` talks to the name servers.
 
+use std::collections::HashMap;
 use std::fs::Metadata;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hickory_resolver::Hosts;
-use hickory_resolver::config::{NameServerConfig, ResolverConfig, ResolverOpts};
-use hickory_resolver::proto::op::Query;
-use hickory_resolver::proto::rr::{Name, RecordType};
-use hickory_resolver::system_conf::parse_resolv_conf;
+use hickory_resolver::proto::rr::Name;
 use parking_lot::Mutex;
+use rustix::io::Errno;
+use tokio::sync::OnceCell;
 
+use self::conf::{Conf, Environment};
 use self::servers::Servers;
+use crate::blocking;
 use crate::clock::Clock;
 use crate::fire::deliver::names::{Asked, Found, Lookup, LookupError};
-use crate::limits::NAME_FRESH_MS_MIN;
+use crate::limits::{NAME_FILES_CHECK_MS, NAME_FRESH_MS_MIN};
 
+mod conf;
 mod servers;
 
-const HOSTS: &str = "/etc/hosts";
-const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// The port of name servers.
 const PORT: u16 = 53;
-
-/// How often the files are checked for changes.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The resolver of this machine.
 #[derive(Debug)]
 pub(in crate::fire::deliver) struct SystemLookup {
     clock: Arc<dyn Clock>,
-    current: Arc<Mutex<Current>>,
+    sources: Arc<Sources>,
+    current: Mutex<Current>,
+}
+
+/// Where the settings come from.
+#[derive(Debug)]
+struct Sources {
+    hosts: PathBuf,
+    resolv_conf: PathBuf,
+    environment: Environment,
 }
 
 #[derive(Debug)]
 struct Current {
-    resolver: Arc<Resolver>,
-    /// The versions of the files that were read, and when they were last checked.
+    /// The first lookup after a change reads the files, and the others wait for it.
+    resolver: Arc<OnceCell<Resolver>>,
+    /// The number of changes so far.
+    version: u64,
+    /// The state of the files, and when it was last checked.
     seen: [Option<Seen>; 2],
     looked: Duration,
 }
 
-/// Identifies a version of a file: inode, time of change, and size.
-type Seen = (u64, i64, i64, u64);
+/// Identifies a version of a file: inode, size, and the time of its last change, which `cp -p` cannot set back.
+type Seen = (u64, u64, i64, i64);
 
 /// The content of both files.
 #[derive(Debug)]
 struct Resolver {
-    hosts: Hosts,
+    hosts: HashMap<Box<str>, Vec<IpAddr>>,
+    conf: Conf,
     servers: Servers,
-    /// The domains in which a short name is looked up, in order.
-    search: Vec<Name>,
-    /// A name with at least this number of dots is first tried without a search domain.
-    dots: usize,
 }
 
 impl SystemLookup {
-    /// Reads both files. If one is missing or damaged, a warning is logged. Without name servers, the one on this machine is
-    /// asked.
     pub(in crate::fire::deliver) fn new(clock: Arc<dyn Clock>) -> Self {
-        let current = Current {
-            seen: seen(),
-            looked: clock.monotonic(),
-            resolver: Arc::new(read()),
+        let variable = |name| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned());
+        let environment = Environment {
+            domains: variable("LOCALDOMAIN"),
+            options: variable("RES_OPTIONS"),
         };
-        let current = Arc::new(Mutex::new(current));
-        Self { clock, current }
+        Self::of(Sources::of_machine(environment), clock)
     }
 
-    /// The current settings. If it is time to check the files, this happens on a thread for blocking work, because a hosts file
-    /// with many blocked names takes long to read. This lookup still uses the old settings.
-    fn resolver(&self) -> Arc<Resolver> {
-        let now = self.clock.monotonic();
-        let mut current = self.current.lock();
-        if now.saturating_sub(current.looked) >= POLL_INTERVAL {
-            current.looked = now;
-            let current = self.current.clone();
-            tokio::task::spawn_blocking(move || refresh(&current));
+    fn of(sources: Sources, clock: Arc<dyn Clock>) -> Self {
+        let current = Mutex::new(Current {
+            resolver: Arc::default(),
+            version: 0,
+            seen: sources.seen(),
+            looked: clock.monotonic(),
+        });
+        let sources = Arc::new(sources);
+        Self {
+            clock,
+            sources,
+            current,
         }
-        current.resolver.clone()
     }
-}
-
-fn refresh(current: &Mutex<Current>) {
-    let seen = seen();
-    if seen == current.lock().seen {
-        return;
-    }
-    let resolver = Arc::new(read());
-    let mut current = current.lock();
-    (current.seen, current.resolver) = (seen, resolver);
-    tracing::info!("{HOSTS} or {RESOLV_CONF} has changed: host names are resolved by the new content");
 }
 
 impl Lookup for SystemLookup {
+    /// The check comes before the name is used, not after it: on a quiet node the next use may be the first for hours.
+    fn version(&self) -> u64 {
+        let now = self.clock.monotonic();
+        let mut current = self.current.lock();
+        if now.saturating_sub(current.looked) >= Duration::from_millis(NAME_FILES_CHECK_MS) {
+            current.looked = now;
+            let seen = self.sources.seen();
+            if seen != current.seen {
+                (current.seen, current.resolver) = (seen, Arc::default());
+                current.version += 1;
+                tracing::info!(
+                    "/etc/hosts or /etc/resolv.conf has changed: host names are resolved by the new content"
+                );
+            }
+        }
+        current.version
+    }
+
     fn lookup(&self, name: &str) -> Asked {
-        let resolver = self.resolver();
+        let (resolver, sources) = (self.current.lock().resolver.clone(), self.sources.clone());
         let name = name.to_owned();
-        Box::pin(async move { resolver.lookup(&name).await })
+        Box::pin(async move {
+            // A hosts file with many blocked names takes long to read.
+            let read = || blocking::on_runtime(move || sources.read());
+            resolver.get_or_try_init(read).await?.lookup(&name).await
+        })
     }
 }
 
-fn seen() -> [Option<Seen>; 2] {
-    let version = |meta: Metadata| (meta.ino(), meta.mtime(), meta.mtime_nsec(), meta.size());
-    [HOSTS, RESOLV_CONF].map(|file| Path::new(file).metadata().ok().map(version))
-}
-
-fn read() -> Resolver {
-    let hosts = std::fs::read(HOSTS).unwrap_or_else(|error| {
-        tracing::warn!(%error, "{HOSTS} cannot be read: host names are resolved by name servers only");
-        Vec::new()
-    });
-    // Without the file, as without a name server in it, the name server on this machine is asked.
-    Resolver::new(&hosts, &std::fs::read(RESOLV_CONF).unwrap_or_default(), PORT)
-}
-
-/// The addresses of the hosts file. Invalid bytes affect only the word that contains them.
-fn hosts(file: &[u8]) -> Hosts {
-    let mut hosts = Hosts::default();
-    let text = String::from_utf8_lossy(file);
-    hosts
-        .read_hosts_conf(text.as_bytes())
-        .expect("text in memory can be read");
-    hosts
-}
-
-/// The name servers and options. Timeouts and attempts of the file are ignored: they are for a resolver that asks one server
-/// after the other.
-fn settings(file: &[u8]) -> (ResolverConfig, ResolverOpts) {
-    let text = String::from_utf8_lossy(file);
-    let without_domains = || {
-        let is_other =
-            |line: &&str| !line.trim_start().starts_with("search") && !line.trim_start().starts_with("domain");
-        text.lines().filter(is_other).collect::<Vec<_>>().join("\n")
-    };
-    // An invalid search domain must not make the name servers unusable.
-    let read = parse_resolv_conf(text.as_bytes()).or_else(|_| parse_resolv_conf(without_domains()));
-    read.unwrap_or_else(|error| {
-        tracing::warn!(%error, "{RESOLV_CONF} has no name server: the one at 127.0.0.1 is asked");
-        let own = NameServerConfig::udp_and_tcp(Ipv4Addr::LOCALHOST.into());
-        (ResolverConfig::from_name_servers(vec![own]), ResolverOpts::default())
-    })
-}
-
-impl Resolver {
-    /// Reads both files. `port`: the port of the name servers.
-    fn new(hosts_file: &[u8], resolv_conf: &[u8], port: u16) -> Self {
-        let (config, options) = settings(resolv_conf);
-        let servers = config.name_servers().iter();
-        let mut search: Vec<_> = config.domain().into_iter().chain(config.search()).cloned().collect();
-        search.dedup();
+impl Sources {
+    fn of_machine(environment: Environment) -> Self {
         Self {
-            hosts: hosts(hosts_file),
-            servers: Servers::new(servers.map(|server| SocketAddr::new(server.ip, port)).collect()),
-            search,
-            dots: options.ndots,
+            hosts: "/etc/hosts".into(),
+            resolv_conf: "/etc/resolv.conf".into(),
+            environment,
         }
     }
 
-    /// Does not end without an answer.
+    fn seen(&self) -> [Option<Seen>; 2] {
+        let version = |meta: Metadata| (meta.ino(), meta.size(), meta.ctime(), meta.ctime_nsec());
+        [&self.hosts, &self.resolv_conf].map(|file| file.metadata().ok().map(version))
+    }
+
+    fn read(&self) -> Result<Resolver, LookupError> {
+        let read = |file: &PathBuf| {
+            std::fs::read(file).or_else(|error| {
+                if is_passing(&error) {
+                    return Err(of_io(&error));
+                }
+                tracing::warn!(%error, "{} cannot be read: host names are resolved without it", file.display());
+                Ok(Vec::new())
+            })
+        };
+        let own_domain = resolv_conf::Config::new().get_system_domain();
+        let conf = Conf::new(&read(&self.resolv_conf)?, &self.environment, own_domain);
+        Ok(Resolver::new(&read(&self.hosts)?, conf, PORT))
+    }
+}
+
+/// Whether a file may be readable a moment later. To go on without it would lead to other hosts until it changes.
+fn is_passing(error: &io::Error) -> bool {
+    matches!(
+        Errno::from_io_error(error),
+        Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM | Errno::IO)
+    )
+}
+
+/// A link-local address needs the number of its interface.
+fn socket_address(address: IpAddr, interface: Option<&str>, port: u16) -> SocketAddr {
+    let (IpAddr::V6(address), Some(interface)) = (address, interface) else {
+        return SocketAddr::new(address, port);
+    };
+    let by_name = || {
+        let all = if_addrs::get_if_addrs().ok()?;
+        all.into_iter().find(|found| found.name == interface)?.index
+    };
+    let scope = interface.parse().ok().or_else(by_name);
+    SocketAddrV6::new(address, port, 0, scope.unwrap_or(0)).into()
+}
+
+/// The full name of `name` in a search domain, if there can be one. Labels may have any bytes: names inside clusters often
+/// contain underscores.
+fn full_name(name: &str, domain: &str) -> Option<Name> {
+    let whole = if domain.is_empty() {
+        name.to_owned()
+    } else {
+        format!("{name}.{domain}")
+    };
+    let labels = whole.strip_suffix('.').unwrap_or(&whole).split('.');
+    Name::from_labels(labels.map(str::as_bytes)).ok()
+}
+
+impl Resolver {
+    /// `port`: the port of the name servers.
+    fn new(hosts_file: &[u8], conf: Conf, port: u16) -> Self {
+        let servers = conf.servers.iter();
+        let mut servers: Vec<_> = servers
+            .map(|(address, interface)| socket_address(*address, interface.as_deref(), port))
+            .collect();
+        if servers.is_empty() {
+            tracing::warn!("/etc/resolv.conf has no name server: the one at 127.0.0.1 is asked");
+            servers.push((Ipv4Addr::LOCALHOST, port).into());
+        }
+        Self {
+            hosts: conf::hosts(hosts_file),
+            servers: Servers::new(servers, &conf),
+            conf,
+        }
+    }
+
+    /// Does not end without an answer: the next domain must not be tried only because a server is silent.
     async fn lookup(&self, name: &str) -> Result<Found, LookupError> {
         // The hosts file takes precedence over name servers.
         if let Some(addresses) = self.of_this_machine(name) {
             let ttl = Duration::from_millis(NAME_FRESH_MS_MIN);
             return Ok(Found { addresses, ttl });
         }
-        // The rules of host names are too strict here: names inside clusters often contain underscores.
-        let name = Name::from_ascii(name).map_err(|_| LookupError::NoAddress)?;
-        let mut error = LookupError::NoAddress;
-        for name in self.full_names(&name) {
-            match self.servers.find(&name).await {
+        let dots = name.matches('.').count();
+        let search = if name.ends_with('.') {
+            &[][..]
+        } else {
+            &self.conf.search
+        };
+        let is_long = dots >= self.conf.dots;
+        let is_tried_last = !is_long && (dots > 0 || search.is_empty() || !self.conf.needs_domain);
+        // Each domain, and whether it is one of the search list.
+        let domains = (is_long.then_some(("", false)).into_iter())
+            .chain(search.iter().map(|domain| (domain.as_str(), true)))
+            .chain(is_tried_last.then_some(("", false)));
+        let domains: Vec<_> = domains.collect();
+        let (mut error, mut is_search_over) = (LookupError::NoAddress, false);
+        for (domain, is_searched) in domains {
+            if is_searched && is_search_over {
+                continue;
+            }
+            let Some(full) = full_name(name, domain) else {
+                is_search_over |= is_searched;
+                continue;
+            };
+            match self.servers.find(&full).await {
                 Err(LookupError::NoAddress) => {}
-                Err(LookupError::Failed(reason)) => error = LookupError::Failed(reason),
+                Err(failed @ LookupError::Failed(_)) => error = failed,
+                Err(refused @ LookupError::Refused(_)) => (error, is_search_over) = (refused, is_searched),
                 other => return other,
             }
         }
         Err(error)
     }
 
-    /// The full names that a name may stand for, in the order in which to try them.
-    fn full_names(&self, name: &Name) -> Vec<Name> {
-        let mut itself = name.clone();
-        itself.set_fqdn(true);
-        if name.is_fqdn() {
-            return vec![itself];
-        }
-        // A name that becomes too long is left out.
-        let in_domains = self
-            .search
-            .iter()
-            .filter_map(|domain| name.clone().append_domain(domain).ok());
-        let mut names: Vec<_> = in_domains.collect();
-        let is_long = usize::from(name.num_labels()) > self.dots;
-        names.insert(if is_long { 0 } else { names.len() }, itself);
-        names
-    }
-
     fn of_this_machine(&self, name: &str) -> Option<Arc<[IpAddr]>> {
-        let bare = name.strip_suffix('.').unwrap_or(name);
-        let parsed = Name::from_ascii(bare).ok()?;
-        let of_kind = |kind| {
-            let lookup = self.hosts.lookup_static_host(&Query::query(parsed.clone(), kind))?;
-            let addresses: Vec<_> = lookup
-                .answers()
-                .iter()
-                .filter_map(|record| record.data.ip_addr())
-                .collect();
-            Some(addresses)
-        };
-        let found: Arc<[IpAddr]> = [RecordType::A, RecordType::AAAA]
-            .into_iter()
-            .filter_map(of_kind)
-            .flatten()
-            .collect();
-        if !found.is_empty() {
-            return Some(found);
+        let name = name.to_ascii_lowercase();
+        if let Some(addresses) = self.hosts.get(name.as_str()) {
+            let mut addresses = addresses.clone();
+            addresses.sort_by_key(IpAddr::is_ipv6);
+            return Some(addresses.into());
         }
-        let is_localhost = bare == "localhost" || bare.ends_with(".localhost");
+        // RFC 6761, 6.3.
+        let is_localhost = name.strip_suffix('.').unwrap_or(&name).rsplit('.').next() == Some("localhost");
         is_localhost.then(|| [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()].into())
     }
 }
@@ -238,5 +267,7 @@ fn of_io(error: &io::Error) -> LookupError {
     }
 }
 
+#[cfg(test)]
+mod glibc_tests;
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
 //! Asks name servers for the addresses of one name. IPv4 and IPv6 are asked for at the same time, over one socket, and repeated
 //! until there is an answer.
 //!
-//! Owns the exchange with the servers, and the choice of the server that is asked first. `names.rs` limits the time. Used only by
+//! Owns the exchange with the servers, and when the next one is asked. `names.rs` limits the time. Used only by
 //! `system.rs`, which chooses the names to try.
 
 use std::io;
@@ -16,27 +16,30 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::{Sleep, sleep, timeout};
 
+use crate::fire::deliver::names::system::conf::Conf;
 use crate::fire::deliver::names::system::of_io;
 use crate::fire::deliver::names::{Found, LookupError};
-use crate::limits::{LOOKUP_REPEAT_MS_MAX, LOOKUP_REPEAT_MS_MIN, OTHER_KIND_MS};
+use crate::limits::{LOOKUP_HEAD_START_MS, LOOKUP_REPEAT_MS_MAX, LOOKUP_REPEAT_MS_MIN, LOOKUP_TCP_MS, OTHER_KIND_MS};
 
 /// Most aliases (CNAME) that are followed with a further question.
 const ALIASES_MAX: usize = 8;
 /// Larger than any answer over UDP without EDNS.
 const PACKET_BYTES_MAX: usize = 4_096;
 
-/// Name servers that give the same answers.
+/// Name servers, in the order in which they are asked. The order matters: often only the first knows the names of the company.
 #[derive(Debug)]
 pub(super) struct Servers {
     addresses: Vec<SocketAddr>,
-    /// The server that has answered last. It is asked first.
-    first: AtomicUsize,
+    /// The server that has answered last. Those before it are probably down, and get only a short head start.
+    answering: AtomicUsize,
+    is_ipv4_only: bool,
+    is_tcp_only: bool,
 }
 
 impl Servers {
     /// At least one address. One socket must reach all servers: if some of them have IPv6 addresses, IPv4 addresses are mapped to
     /// IPv6.
-    pub(super) fn new(mut addresses: Vec<SocketAddr>) -> Self {
+    pub(super) fn new(mut addresses: Vec<SocketAddr>, conf: &Conf) -> Self {
         let is_usable = || std::net::UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
         if addresses.iter().any(SocketAddr::is_ipv6) {
             if is_usable() {
@@ -49,13 +52,27 @@ impl Servers {
                 addresses.retain(SocketAddr::is_ipv4);
             }
         }
-        let first = AtomicUsize::new(0);
-        Self { addresses, first }
+        Self {
+            addresses,
+            answering: AtomicUsize::new(0),
+            is_ipv4_only: conf.is_ipv4_only,
+            is_tcp_only: conf.is_tcp_only,
+        }
     }
 
     /// The addresses of a full name. Does not end without an answer.
     pub(super) async fn find(&self, name: &Name) -> Result<Found, LookupError> {
-        let mut exchange = Exchange::new(self, name).await?;
+        let mut questions = [RecordType::A, RecordType::AAAA].map(|kind| Question::new(name.clone(), kind));
+        if self.is_ipv4_only {
+            questions[1].end = Some(Err(LookupError::NoAddress));
+        }
+        if self.is_tcp_only {
+            for question in &mut questions {
+                self.ask_over_tcp(question).await;
+            }
+            return found(questions);
+        }
+        let mut exchange = Exchange::new(self, questions).await?;
         exchange.send().await?;
         let has_some = |questions: &[Question; 2]| questions.iter().any(Question::has_addresses);
         let has_all = |questions: &[Question; 2]| !questions.iter().any(Question::is_open);
@@ -66,6 +83,27 @@ impl Servers {
         let grace = Duration::from_millis(OTHER_KIND_MS);
         let _ = timeout(grace, exchange.until(has_all)).await;
         found(exchange.questions)
+    }
+
+    /// Asks one server after the other, until the question is answered or all have failed.
+    async fn ask_over_tcp(&self, question: &mut Question) {
+        let (mut server, servers) = (0, self.addresses.len());
+        while question.is_open() {
+            let time = Duration::from_millis(LOOKUP_TCP_MS);
+            let then = match timeout(time, question.over_tcp(self.addresses[server])).await {
+                Ok(Ok(answer)) if question.is_of(&answer) => question.take(&answer, server, servers),
+                Ok(Ok(_)) => question.fail(
+                    LookupError::Failed("an answer to another question".into()),
+                    server,
+                    servers,
+                ),
+                Ok(Err(error)) => question.fail(of_io(&error), server, servers),
+                Err(_) => Then::AskNext,
+            };
+            if then != Then::AskAgain {
+                server = (server + 1) % servers;
+            }
+        }
     }
 
     fn position(&self, sender: SocketAddr) -> Option<usize> {
@@ -81,15 +119,29 @@ struct Exchange<'a> {
     packet: Vec<u8>,
     /// In the order in which the addresses are to be tried.
     questions: [Question; 2],
-    /// The index of the next server to ask.
+    /// Modulo the number of servers, the one that is being asked.
     turn: usize,
-    /// When the next server is asked, and the delay until the one after it.
+    /// The servers before this one get only a head start.
+    answering: usize,
+    /// When the questions are repeated, and the delay until the time after that.
     next: Pin<Box<Sleep>>,
     pause: Duration,
+    /// Whether they go to the next server then.
+    moves_on: bool,
+}
+
+/// What follows an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Then {
+    Wait,
+    /// The question is for an alias now.
+    AskAgain,
+    /// The server has failed.
+    AskNext,
 }
 
 impl<'a> Exchange<'a> {
-    async fn new(servers: &'a Servers, name: &Name) -> Result<Self, LookupError> {
+    async fn new(servers: &'a Servers, questions: [Question; 2]) -> Result<Self, LookupError> {
         let is_sixth = servers.addresses.iter().any(SocketAddr::is_ipv6);
         let any = if is_sixth {
             IpAddr::from(Ipv6Addr::UNSPECIFIED)
@@ -102,8 +154,10 @@ impl<'a> Exchange<'a> {
             servers,
             socket,
             packet: vec![0; PACKET_BYTES_MAX],
-            questions: [RecordType::A, RecordType::AAAA].map(|kind| Question::new(name.clone(), kind)),
-            turn: servers.first.load(Ordering::Relaxed),
+            questions,
+            turn: 0,
+            answering: servers.answering.load(Ordering::Relaxed),
+            moves_on: false,
             next: Box::pin(sleep(Duration::ZERO)),
             pause: Duration::from_millis(LOOKUP_REPEAT_MS_MIN),
         })
@@ -113,10 +167,15 @@ impl<'a> Exchange<'a> {
     async fn until(&mut self, is_enough: impl Fn(&[Question; 2]) -> bool) -> Result<(), LookupError> {
         while !is_enough(&self.questions) {
             tokio::select! {
-                () = &mut self.next => self.send().await?,
+                () = &mut self.next => {
+                    self.turn += usize::from(self.moves_on);
+                    self.send().await?;
+                }
                 received = self.socket.recv_from(&mut self.packet) => {
                     let (length, sender) = received.map_err(|error| of_io(&error))?;
-                    if self.receive(length, sender).await {
+                    let then = self.receive(length, sender).await;
+                    if then != Then::Wait {
+                        self.turn += usize::from(then == Then::AskNext);
                         self.send().await?;
                     }
                 }
@@ -125,20 +184,31 @@ impl<'a> Exchange<'a> {
         Ok(())
     }
 
-    /// Sends the open questions to the next server that can be reached. Late answers to earlier questions still count.
+    /// Sends the open questions to the current server, or the next that can be reached. Late answers to earlier questions still
+    /// count.
     async fn send(&mut self) -> Result<(), LookupError> {
-        self.next = Box::pin(sleep(self.pause));
-        self.pause = (self.pause * 2).min(Duration::from_millis(LOOKUP_REPEAT_MS_MAX));
         let mut sent = Ok(());
         for _ in &self.servers.addresses {
-            let server = self.servers.addresses[self.turn % self.servers.addresses.len()];
-            self.turn += 1;
-            sent = self.send_to(server).await;
+            sent = self.send_to(self.servers.addresses[self.server()]).await;
             if sent.is_ok() {
                 break;
             }
+            self.turn += 1;
+        }
+        if self.turn < self.answering {
+            self.next = Box::pin(sleep(Duration::from_millis(LOOKUP_HEAD_START_MS)));
+            self.moves_on = true;
+        } else {
+            self.next = Box::pin(sleep(self.pause));
+            // The first repetition goes to the same server, so that one lost packet does not let another one decide.
+            self.moves_on = self.pause > Duration::from_millis(LOOKUP_REPEAT_MS_MIN);
+            self.pause = (self.pause * 2).min(Duration::from_millis(LOOKUP_REPEAT_MS_MAX));
         }
         sent.map_err(|error| of_io(&error))
+    }
+
+    fn server(&self) -> usize {
+        self.turn % self.servers.addresses.len()
     }
 
     async fn send_to(&self, server: SocketAddr) -> io::Result<()> {
@@ -148,17 +218,17 @@ impl<'a> Exchange<'a> {
         Ok(())
     }
 
-    /// Processes a received packet. Drops it if it answers none of the questions. Returns whether something must be asked
-    /// immediately.
-    async fn receive(&mut self, length: usize, sender: SocketAddr) -> bool {
+    /// Processes a received packet. Drops it if it answers none of the questions.
+    async fn receive(&mut self, length: usize, sender: SocketAddr) -> Then {
+        let current = self.server();
         let Some(server) = self.servers.position(sender) else {
-            return false;
+            return Then::Wait;
         };
         let Ok(mut answer) = Message::from_vec(&self.packet[..length]) else {
-            return false;
+            return Then::Wait;
         };
         let Some(question) = self.questions.iter_mut().find(|question| question.is_of(&answer)) else {
-            return false;
+            return Then::Wait;
         };
         // A callback needs one address: if the truncated answer has some, they are enough.
         if answer.metadata.truncation && read(&answer).addresses.is_empty() {
@@ -166,13 +236,17 @@ impl<'a> Exchange<'a> {
             match timeout(time, question.over_tcp(sender)).await {
                 Ok(Ok(whole)) if question.is_of(&whole) => answer = whole,
                 // The question is repeated later.
-                _ => return false,
+                _ => return Then::Wait,
             }
         }
         if is_conclusive(&answer) {
-            self.servers.first.store(server, Ordering::Relaxed);
+            self.servers.answering.store(server, Ordering::Relaxed);
         }
-        question.take(&answer, server, self.servers.addresses.len())
+        match question.take(&answer, server, self.servers.addresses.len()) {
+            // The next server was asked already.
+            Then::AskNext if server != current => Then::Wait,
+            then => then,
+        }
     }
 }
 
@@ -229,17 +303,24 @@ impl Question {
         Message::from_vec(&answer).map_err(io::Error::other)
     }
 
-    /// Returns whether a question must be sent immediately: to the next server, or for the name of an alias.
-    fn take(&mut self, answer: &Message, server: usize, servers: usize) -> bool {
-        if !is_conclusive(answer) {
-            if !self.failed.contains(&server) {
-                self.failed.push(server);
-            }
-            if self.failed.len() >= servers {
-                let code = answer.metadata.response_code;
-                self.end = Some(Err(LookupError::Failed(code.to_string())));
-            }
-            return self.is_open();
+    /// Notes the error of one of so many servers. The error of the last one ends the question.
+    fn fail(&mut self, error: LookupError, server: usize, servers: usize) -> Then {
+        if self.failed.contains(&server) {
+            return Then::Wait;
+        }
+        self.failed.push(server);
+        if self.failed.len() < servers {
+            return Then::AskNext;
+        }
+        self.end = Some(Err(error));
+        Then::Wait
+    }
+
+    fn take(&mut self, answer: &Message, server: usize, servers: usize) -> Then {
+        match answer.metadata.response_code {
+            _ if is_conclusive(answer) => {}
+            code @ ResponseCode::ServFail => return self.fail(LookupError::Failed(code.to_string()), server, servers),
+            code => return self.fail(LookupError::Refused(code.to_string()), server, servers),
         }
         let Read {
             addresses,
@@ -255,11 +336,11 @@ impl Question {
         } else if is_cut && answer.metadata.response_code == ResponseCode::NoError && self.aliases < ALIASES_MAX {
             self.aliases += 1;
             self.message = message(last_name.clone(), query.query_type());
-            return true;
+            return Then::AskAgain;
         } else {
             self.end = Some(Err(LookupError::NoAddress));
         }
-        false
+        Then::Wait
     }
 }
 

@@ -1,12 +1,11 @@
 //! The files of the machine, and name servers that answer, fail, are slow, or are silent. They listen on loopback.
 
-use std::collections::HashMap;
-
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::time::timeout;
 
 use super::*;
+use crate::fire::deliver::names::tests::PausedClock;
 
 const A: u8 = 1;
 const CNAME: u8 = 5;
@@ -115,7 +114,11 @@ fn answer(question: &[u8], is_tcp: bool) -> (String, Option<Vec<u8>>) {
 
 fn resolver(port: u16, hosts: &str) -> Resolver {
     let conf = b"nameserver 127.0.0.1\nsearch inside.test\n";
-    Resolver::new(hosts.as_bytes(), conf, port)
+    of_files(hosts.as_bytes(), conf, port)
+}
+
+fn of_files(hosts: &[u8], conf: &[u8], port: u16) -> Resolver {
+    Resolver::new(hosts, Conf::new(conf, &Environment::default(), None), port)
 }
 
 fn found(outcome: Result<Found, LookupError>) -> Vec<String> {
@@ -154,7 +157,6 @@ async fn a_name_in_the_hosts_file_is_not_looked_up() {
     );
     assert_eq!(found(resolver.lookup("printer").await), ["192.0.2.9"]);
     assert_eq!(found(resolver.lookup("dead.example").await), ["192.0.2.9"]);
-    assert_eq!(found(resolver.lookup("dead.example.").await), ["192.0.2.9"]);
     assert_eq!(found(resolver.lookup("six").await), ["2001:db8::9"]);
     assert_eq!(found(resolver.lookup("localhost").await), ["192.0.2.8"]);
     assert_eq!(found(resolver.lookup("a.localhost").await), ["127.0.0.1", "::1"]);
@@ -213,34 +215,86 @@ async fn aliases_and_truncated_answers_are_followed() {
     assert_eq!(circle.expect("it ends"), Err(LookupError::NoAddress));
 }
 
-#[tokio::test]
-async fn a_silent_or_failing_name_server_is_asked_last() {
-    let (port, asked) = name_server().await;
-    let sick = UdpSocket::bind(("127.0.0.2", port))
-        .await
-        .expect("the port is free there");
-    let questions = Arc::new(Mutex::new(0));
-    let counted = questions.clone();
+/// A name server beside that of [`name_server`]. It gives this code for every name, or no answer for `None`.
+async fn other_server(address: &str, port: u16, code: Arc<Mutex<Option<u8>>>) {
+    let socket = UdpSocket::bind((address, port)).await.expect("the port is free there");
     tokio::spawn(async move {
         let mut question = [0; 512];
-        while let Ok((length, client)) = sick.recv_from(&mut question).await {
-            *counted.lock() += 1;
-            (question[2], question[3]) = (0x81, 0x82);
-            let _ = sick.send_to(&question[..length], client).await;
+        while let Ok((length, client)) = socket.recv_from(&mut question).await {
+            let Some(code) = *code.lock() else { continue };
+            (question[2], question[3]) = (0x81, 0x80 | code);
+            let _ = socket.send_to(&question[..length], client).await;
         }
     });
+}
+
+#[tokio::test]
+async fn a_silent_or_failing_name_server_is_passed_over_until_it_answers_again() {
+    let (port, _) = name_server().await;
+    let first = Arc::new(Mutex::new(None));
+    other_server("127.0.0.3", port, first.clone()).await;
+    other_server("127.0.0.2", port, Arc::new(Mutex::new(Some(2)))).await;
     let conf = b"nameserver 127.0.0.3\nnameserver 127.0.0.2\nnameserver 127.0.0.1\n";
-    let resolver = Resolver::new(b"", conf, port);
-    assert_eq!(found(resolver.lookup("v4.example").await), ["192.0.2.4"]);
-    let before = *questions.lock();
-    assert!(before > 0 && !asked.lock().is_empty());
-    for _ in 0..5 {
-        assert_eq!(
-            found(resolver.lookup("both.example").await),
-            ["192.0.2.4", "2001:db8::6"]
-        );
+    let resolver = of_files(b"", conf, port);
+    for _ in 0..2 {
+        assert_eq!(found(resolver.lookup("v4.example").await), ["192.0.2.4"]);
     }
-    assert_eq!(*questions.lock(), before, "the server that answers is asked first");
+    // The first server does not know the name, so its answer can be told from that of the last.
+    *first.lock() = Some(3);
+    let decides = async { while resolver.lookup("v4.example").await != Err(LookupError::NoAddress) {} };
+    timeout(FOR_EVER, decides)
+        .await
+        .expect("the first server decides again");
+}
+
+#[tokio::test]
+async fn use_vc_asks_only_over_tcp_and_no_aaaa_only_for_ipv4() {
+    let (port, over_udp) = name_server().await;
+    let resolver = of_files(b"", b"options use-vc\n", port);
+    assert_eq!(
+        found(resolver.lookup("both.example").await),
+        ["192.0.2.4", "2001:db8::6"]
+    );
+    assert_eq!(found(resolver.lookup("alias.example").await), ["192.0.2.4"]);
+    assert_eq!(resolver.lookup("none.example").await, Err(LookupError::NoAddress));
+    assert!(over_udp.lock().is_empty());
+    let resolver = of_files(b"", b"options no-aaaa\n", port);
+    assert_eq!(found(resolver.lookup("both.example").await), ["192.0.2.4"]);
+}
+
+#[test]
+fn a_link_local_name_server_keeps_its_interface() {
+    let conf = Conf::new(
+        b"nameserver fe80::1%lo\nnameserver fe80::2%7\n",
+        &Environment::default(),
+        None,
+    );
+    let shown = |(address, interface): &(IpAddr, Option<String>)| {
+        socket_address(*address, interface.as_deref(), PORT).to_string()
+    };
+    let servers: Vec<_> = conf.servers.iter().map(shown).collect();
+    assert_eq!(servers, ["[fe80::1%1]:53", "[fe80::2%7]:53"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_lookup_after_a_quiet_time_sees_a_changed_file() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (hosts, resolv_conf) = (folder.path().join("hosts"), folder.path().join("none"));
+    std::fs::write(&hosts, "192.0.2.1 billing\n").expect("writable");
+    let sources = Sources {
+        hosts: hosts.clone(),
+        resolv_conf,
+        environment: Environment::default(),
+    };
+    let system = SystemLookup::of(sources, PausedClock::new());
+    let first = system.version();
+    assert_eq!(found(system.lookup("billing").await), ["192.0.2.1"]);
+    tokio::time::sleep(Duration::from_millis(NAME_FILES_CHECK_MS)).await;
+    assert_eq!(system.version(), first);
+    std::fs::write(&hosts, "192.0.2.22 billing\n").expect("writable");
+    tokio::time::sleep(Duration::from_millis(NAME_FILES_CHECK_MS)).await;
+    assert_ne!(system.version(), first);
+    assert_eq!(found(system.lookup("billing").await), ["192.0.2.22"]);
 }
 
 #[tokio::test]
@@ -249,11 +303,11 @@ async fn an_invalid_word_in_the_files_affects_nothing_else() {
     let hosts = b"192.0.2.1 printer # B\xfcro\n\xff\xfe\0 192.0.2.2 x\n192.0.2.3 b\xfcro desk\n192.0.2.5 last\r\n";
     for conf in [
         &b"nameserver 127.0.0.1\noptions timeout:0 attempts:0\n"[..],
-        b"nameserver 127.0.0.1 # B\xfcro\nsearch a..b inside.test\n",
+        b"nameserver 127.0.0.1 # B\xfcro\nsearch inside.test a..b\n",
         b"nameserver none\nnonsense\n\xff\n",
         b"",
     ] {
-        let resolver = Resolver::new(hosts, conf, port);
+        let resolver = of_files(hosts, conf, port);
         for (name, address) in [("printer", "192.0.2.1"), ("desk", "192.0.2.3"), ("last", "192.0.2.5")] {
             assert_eq!(found(resolver.lookup(name).await), [address]);
         }

@@ -1,0 +1,156 @@
+//! Shares the places for running lookups among namespaces. Each lookup needs a socket, so their number is limited.
+//!
+//! A free place goes to the namespace that has the fewest. If none is free, a slow lookup gives way: one of the namespace that has
+//! the most. So a namespace loses lookups only while no other has more. Used only by `names.rs`.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+use crate::limits::LOOKUP_PROMPT_MS;
+
+#[derive(Debug)]
+pub(super) struct Places(Mutex<State>);
+
+#[derive(Debug)]
+struct State {
+    free: usize,
+    /// The number of the next lookup.
+    next: u64,
+    /// Only namespaces with a lookup have one.
+    shares: HashMap<Arc<str>, Share>,
+}
+
+/// The lookups of one namespace, oldest first.
+#[derive(Debug, Default)]
+struct Share {
+    /// They are notified when they have a place.
+    waiting: BTreeMap<u64, Arc<Notify>>,
+    running: BTreeSet<u64>,
+    /// The running ones that may have to give way. They are notified when they have lost their place.
+    slow: BTreeMap<u64, Arc<Notify>>,
+}
+
+/// Leaves the queue or frees the place when it is dropped.
+struct Ticket<'a> {
+    places: &'a Places,
+    namespace: Arc<str>,
+    number: u64,
+}
+
+impl Places {
+    pub(super) fn new(places: usize) -> Self {
+        Self(Mutex::new(State {
+            free: places.max(1),
+            next: 0,
+            shares: HashMap::new(),
+        }))
+    }
+
+    /// Waits for a place, and runs the lookup in it. `None` if it had to give way.
+    pub(super) async fn run<T>(&self, namespace: Arc<str>, lookup: impl Future<Output = T>) -> Option<T> {
+        let signal = Arc::new(Notify::new());
+        let ticket = self.ticket(namespace);
+        ticket.change(|share| share.waiting.insert(ticket.number, signal.clone()));
+        signal.notified().await;
+        let give_way = async {
+            sleep(Duration::from_millis(LOOKUP_PROMPT_MS)).await;
+            ticket.change(|share| share.slow.insert(ticket.number, signal.clone()));
+            signal.notified().await;
+        };
+        tokio::select! {
+            biased;
+            answer = lookup => Some(answer),
+            () = give_way => None,
+        }
+    }
+
+    fn ticket(&self, namespace: Arc<str>) -> Ticket<'_> {
+        let mut state = self.0.lock();
+        state.next += 1;
+        Ticket {
+            places: self,
+            namespace,
+            number: state.next,
+        }
+    }
+
+    /// The free places, and the namespaces with lookups.
+    #[cfg(test)]
+    pub(super) fn count(&self) -> (usize, usize) {
+        let state = self.0.lock();
+        (state.free, state.shares.len())
+    }
+}
+
+impl Ticket<'_> {
+    fn change<T>(&self, change: impl FnOnce(&mut Share) -> T) {
+        let state = &mut *self.places.0.lock();
+        let share = state.shares.entry(self.namespace.clone()).or_default();
+        let had = share.running.len();
+        change(share);
+        state.free += had - share.running.len();
+        if share.running.is_empty() && share.waiting.is_empty() {
+            state.shares.remove(&self.namespace);
+        }
+        while state.start_one() || state.stop_one() {}
+    }
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        self.change(|share| {
+            share.waiting.remove(&self.number);
+            share.slow.remove(&self.number);
+            share.running.remove(&self.number)
+        });
+    }
+}
+
+impl State {
+    /// Gives a free place to a waiting lookup, if there are both.
+    fn start_one(&mut self) -> bool {
+        if self.free == 0 {
+            return false;
+        }
+        let waiting = self.shares.values_mut().filter(|share| !share.waiting.is_empty());
+        let Some(share) = waiting.min_by_key(|share| (share.running.len(), share.waiting.keys().next().copied()))
+        else {
+            return false;
+        };
+        let (number, signal) = share.waiting.pop_first().expect("it has a waiting lookup");
+        share.running.insert(number);
+        self.free -= 1;
+        signal.notify_one();
+        true
+    }
+
+    /// Frees the place of a slow lookup, if a waiting one has a right to it.
+    fn stop_one(&mut self) -> bool {
+        let waiting = self.shares.values().filter(|share| !share.waiting.is_empty());
+        let Some(fewest) = waiting.map(|share| share.running.len()).min() else {
+            return false;
+        };
+        let most = self.shares.values().map(|share| share.running.len()).max();
+        // A difference of one is even: a place that changed hands for it would change back.
+        let gives_way = |share: &&mut Share| {
+            let has = share.running.len();
+            let is_needed = has > fewest + 1 || !share.waiting.is_empty();
+            !share.slow.is_empty() && is_needed && Some(has + 1) >= most
+        };
+        let slow = self.shares.values_mut().filter(gives_way);
+        let Some(share) = slow.max_by_key(|share| share.running.len()) else {
+            return false;
+        };
+        let (number, signal) = share.slow.pop_first().expect("it has a slow lookup");
+        share.running.remove(&number);
+        self.free += 1;
+        signal.notify_one();
+        true
+    }
+}

@@ -1,0 +1,118 @@
+//! Reads `/etc/resolv.conf` and `/etc/hosts` as glibc does (resolv.conf(5), hosts(5)). Pure; used only by `system.rs`.
+//!
+//! The crates for these files accept and drop other lines than glibc, and then a callback goes to another host. One difference is
+//! intended: a file may have a byte order mark and CR LF.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+/// glibc asks only this many name servers.
+const SERVERS_MAX: usize = 3;
+/// glibc lowers a higher `ndots` to this.
+const DOTS_MAX: usize = 15;
+
+/// What the process adds to the file.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Environment {
+    /// `LOCALDOMAIN`: replaces the search list.
+    pub(super) domains: Option<String>,
+    /// `RES_OPTIONS`: read after the options of the file.
+    pub(super) options: Option<String>,
+}
+
+/// The meaning of `resolv.conf`. `timeout`, `attempts` and `rotate` are not used: `servers.rs` has its own schedule.
+#[derive(Debug, Default)]
+pub(super) struct Conf {
+    /// Each with the interface that follows a `%`.
+    pub(super) servers: Vec<(IpAddr, Option<String>)>,
+    /// The domains in which a name is looked up, in order. The root is the empty text.
+    pub(super) search: Vec<String>,
+    /// A name with at least this number of dots is first tried without a search domain.
+    pub(super) dots: usize,
+    /// `no-tld-query`: a name without a dot is tried only in the search domains.
+    pub(super) needs_domain: bool,
+    /// `no-aaaa`
+    pub(super) is_ipv4_only: bool,
+    /// `use-vc`
+    pub(super) is_tcp_only: bool,
+}
+
+impl Conf {
+    /// `own_domain`: what follows the first dot in the name of this machine.
+    pub(super) fn new(file: &[u8], environment: &Environment, own_domain: Option<String>) -> Self {
+        let mut conf = Self {
+            dots: 1,
+            ..Self::default()
+        };
+        let mut search = None;
+        for line in text(file).lines() {
+            // A keyword begins in the first column, and only whole lines are comments.
+            let Some((keyword, rest)) = line.split_once([' ', '\t']) else {
+                continue;
+            };
+            let mut words = rest.split_ascii_whitespace();
+            match (keyword, words.clone().next()) {
+                ("domain", Some(first)) => search = Some(vec![first.to_owned()]),
+                ("search", Some(_)) => search = Some(words.map(str::to_owned).collect()),
+                ("nameserver", _) => conf.servers.extend(words.next().and_then(server)),
+                ("options", _) => conf.set_options(rest),
+                _ => {}
+            }
+        }
+        conf.servers.truncate(SERVERS_MAX);
+        conf.set_options(environment.options.as_deref().unwrap_or_default());
+        let search = environment.domains.as_deref().map(local_domains).or(search);
+        let search = search.unwrap_or_else(|| own_domain.into_iter().collect());
+        let without_dot = |domain: &String| domain.strip_prefix('.').unwrap_or(domain).to_owned();
+        conf.search = search.iter().map(without_dot).collect();
+        conf
+    }
+
+    fn set_options(&mut self, options: &str) {
+        for option in options.split_ascii_whitespace() {
+            if let Some(number) = option.strip_prefix("ndots:") {
+                let digits = number.bytes().take_while(u8::is_ascii_digit);
+                self.dots = digits.fold(0, |dots, digit| (dots * 10 + usize::from(digit - b'0')).min(DOTS_MAX));
+            }
+            self.needs_domain |= matches!(option, "no-tld-query" | "no_tld_query");
+            self.is_ipv4_only |= option == "no-aaaa";
+            self.is_tcp_only |= option == "use-vc";
+        }
+    }
+}
+
+fn server(word: &str) -> Option<(IpAddr, Option<String>)> {
+    let mut parts = word.splitn(2, '%');
+    Some((parts.next()?.parse().ok()?, parts.next().map(str::to_owned)))
+}
+
+/// The first domain counts even if it is empty, so an empty variable turns the search off.
+fn local_domains(variable: &str) -> Vec<String> {
+    let mut words = variable.lines().next().unwrap_or_default().split([' ', '\t']);
+    let first = words.next().into_iter();
+    let all = first.chain(words.filter(|word| !word.is_empty()));
+    all.map(str::to_owned).collect()
+}
+
+/// The addresses of the hosts file, by name in lower case.
+pub(super) fn hosts(file: &[u8]) -> HashMap<Box<str>, Vec<IpAddr>> {
+    let mut hosts: HashMap<_, Vec<_>> = HashMap::new();
+    for line in text(file).lines() {
+        let mut words = line.split('#').next().unwrap_or_default().split_ascii_whitespace();
+        let Some(address) = words.next().and_then(|word| word.parse().ok()) else {
+            continue;
+        };
+        for name in words {
+            let addresses = hosts.entry(name.to_ascii_lowercase().into()).or_default();
+            if !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+    }
+    hosts
+}
+
+/// Invalid bytes affect only the word that contains them.
+fn text(file: &[u8]) -> std::borrow::Cow<'_, str> {
+    String::from_utf8_lossy(file.strip_prefix("\u{feff}".as_bytes()).unwrap_or(file))
+}
