@@ -1,11 +1,12 @@
 //! `xcron backup`: saves a running cluster, checks a backup, and makes a new cluster of one.
 //!
-//! `backup/create.rs` asks the cluster, `backup/location.rs` has the files, `backup/rotation.rs` removes old backups, and
-//! `node/restore.rs` fills a directory.
+//! `backup/create.rs` asks the cluster, `backup/location.rs` has the files, `backup/s3.rs` the way to a bucket,
+//! `backup/rotation.rs` removes old backups, and `node/restore.rs` fills a directory.
 
 mod create;
 mod location;
 mod rotation;
+mod s3;
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -89,7 +90,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
         match args.command {
             Command::Create { location, keep, online } => save(&online.api()?, &location, keep).await,
             Command::Verify { location } => {
-                let location = Location::open(&location)?;
+                let location = Location::open(&location).await?;
                 let manifest = location.manifest().await?;
                 read_all(&location, &manifest, |_| Ok(())).await?;
                 Ok(format!("verified {manifest}\n"))
@@ -99,7 +100,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
                 data,
                 groups,
                 hold_firing,
-            } => restore(&Location::open(&location)?, data, groups, hold_firing).await,
+            } => restore(&Location::open(&location).await?, data, groups, hold_firing).await,
         }
     })?;
     print(&text)?;
@@ -117,7 +118,7 @@ async fn save(api: &Api, location: &str, keep: Option<NonZeroUsize>) -> anyhow::
     Location::refuse_data_directory(location)?;
     let manifest = create::create(api, &own).await?;
     // No backup is given up for one that cannot be read back.
-    let written = Location::open(&own)?;
+    let written = Location::open(&own).await?;
     read_all(&written, &written.manifest().await?, |_| Ok(())).await?;
     create::record(api).await;
     print(&format!("saved {manifest}\nlocation {own}\n"))?;

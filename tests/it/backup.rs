@@ -3,6 +3,7 @@
 mod export;
 mod recover;
 mod restore;
+mod s3;
 
 use std::fs;
 

@@ -2,27 +2,30 @@
 //!
 //! The manifest is written last, and never over another one. Without it there is no backup.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use object_store::aws::AmazonS3Builder;
+use bytes::Bytes;
 use object_store::local::LocalFileSystem;
 use object_store::prefix::PrefixStore;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::cli::client;
+use crate::cli::backup::s3::{self, Credentials, Variables};
 use crate::cli::exit::{Complaint, Exit, usage};
+use crate::cli::{client, complain};
 use crate::core::backup::{BackupPart, Inventory};
 use crate::identity::DataDirectory;
 use crate::limits::{PEER_MESSAGE_BYTES_MAX, PEER_PARTS_BYTES_MAX};
 
 pub(super) const FORMAT: u32 = 1;
 const MANIFEST: &str = "manifest.json";
-/// Less than a node keeps the view of a group.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often the manifest is written while the store says that another write is under way, and the time between two tries.
+const TRIES_MAX: u32 = 5;
+const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Manifest {
@@ -71,39 +74,52 @@ impl fmt::Display for Manifest {
 pub(super) struct Location {
     text: String,
     store: Box<dyn ObjectStore>,
+    /// The second [prefix](s3::prefixes) of a path in S3, if it has no backup itself. Backups may lie inside it. Credentials need
+    /// not cover it, so its errors are ignored.
+    encoded: Option<Box<dyn ObjectStore>>,
+    /// `None` for a directory.
+    bucket: Option<(String, Credentials)>,
 }
 
 impl Location {
-    pub(super) fn open(text: &str) -> anyhow::Result<Self> {
-        let store: Box<dyn ObjectStore> = match text.split_once("://") {
-            None if text.starts_with("s3:") => {
-                return Err(usage(format!("{text}: write s3://BUCKET/PATH, with two slashes")));
+    pub(super) async fn open(text: &str) -> anyhow::Result<Self> {
+        match text.split_once("://") {
+            None if text.starts_with("s3:") => Err(usage(format!("{text}: write s3://BUCKET/PATH, with two slashes"))),
+            None => {
+                let directory = LocalFileSystem::new_with_prefix(text).map_err(|_| no_backup(text))?;
+                Ok(Self {
+                    text: text.to_owned(),
+                    store: Box::new(directory.with_fsync(true)),
+                    encoded: None,
+                    bucket: None,
+                })
             }
-            None => Box::new(
-                LocalFileSystem::new_with_prefix(text)
-                    .map_err(|_| no_backup(text))?
-                    .with_fsync(true),
-            ),
-            Some(("s3", rest)) => {
-                client::choose_ciphers();
-                let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
-                let retry = RetryConfig {
-                    retry_timeout: RETRY_TIMEOUT,
-                    ..RetryConfig::default()
-                };
-                Box::new(PrefixStore::new(
-                    AmazonS3Builder::from_env()
-                        .with_bucket_name(bucket)
-                        .with_retry(retry)
-                        .build()?,
-                    path,
-                ))
-            }
-            Some(_) => return Err(usage(format!("{text}: give a directory, or s3://BUCKET/PATH"))),
+            Some(("s3", rest)) => Self::in_bucket(text, rest).await,
+            Some(_) => Err(usage(format!("{text}: give a directory, or s3://BUCKET/PATH"))),
+        }
+    }
+
+    async fn in_bucket(text: &str, rest: &str) -> anyhow::Result<Self> {
+        client::choose_ciphers();
+        let (name, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let variables = Variables::new(std::env::vars_os())?;
+        let bucket = variables.open(name)?;
+        let under = |prefix| Box::new(PrefixStore::new(bucket.clone(), prefix)) as Box<dyn ObjectStore>;
+        let mut stores = s3::prefixes(path)?.into_iter().map(under);
+        let (mut store, mut encoded) = (stores.next().expect("a path has a prefix"), stores.next());
+        let manifest = MANIFEST.into();
+        let is_there = match &encoded {
+            Some(encoded) => encoded.head(&manifest).await.is_ok() && is_missing(&store.head(&manifest).await),
+            None => false,
         };
+        if let Some(encoded) = encoded.take_if(|_| is_there) {
+            store = encoded;
+        }
         Ok(Self {
             text: text.to_owned(),
             store,
+            encoded,
+            bucket: Some((name.to_owned(), variables.credentials())),
         })
     }
 
@@ -122,7 +138,7 @@ impl Location {
         if !text.contains("://") && !text.starts_with("s3:") {
             std::fs::create_dir_all(text).with_context(|| format!("cannot make {text}"))?;
         }
-        let location = Self::open(text)?;
+        let location = Self::open(text).await?;
         match location.store.head(&MANIFEST.into()).await {
             Err(object_store::Error::NotFound { .. }) => Ok(location),
             Err(error) => Err(location.failed(&error)),
@@ -145,12 +161,48 @@ impl Location {
 
     pub(super) async fn finish(&self, manifest: &Manifest) -> anyhow::Result<()> {
         let checksum = checksum(&serde_json::to_vec(manifest)?);
-        let file = serde_json::to_vec_pretty(&Checked { manifest, checksum })?;
-        let written = self
-            .store
-            .put_opts(&MANIFEST.into(), file.into(), PutMode::Create.into())
-            .await;
-        written.map(drop).map_err(|error| self.failed(&error))
+        let file = Bytes::from(serde_json::to_vec_pretty(&Checked { manifest, checksum })?);
+        // Some stores ignore the condition of the write.
+        self.has_manifest(&file).await?;
+        let (mut mode, mut tries) = (PutMode::Create, 0);
+        loop {
+            let (path, options) = (MANIFEST.into(), mode.clone().into());
+            let Err(error) = self.store.put_opts(&path, file.clone().into(), options).await else {
+                return Ok(());
+            };
+            // A write that has failed may have been done, and a repeated one is then refused because of itself.
+            if self.has_manifest(&file).await? {
+                return Ok(());
+            }
+            tries += 1;
+            match error {
+                object_store::Error::AlreadyExists { .. } if tries < TRIES_MAX => tokio::time::sleep(PAUSE).await,
+                object_store::Error::NotImplemented { .. } if mode == PutMode::Create => mode = PutMode::Overwrite,
+                // Stores refuse a condition that they do not know in many ways.
+                object_store::Error::Generic { .. } if mode == PutMode::Create && self.bucket.is_some() => {
+                    complain(&format!(
+                        "warning: a conditional write of {MANIFEST} has failed, so a plain one is tried; \
+                         if the store has none, set AWS_CONDITIONAL_PUT=disabled"
+                    ));
+                    mode = PutMode::Overwrite;
+                }
+                _ => return Err(self.failed(&error)),
+            }
+        }
+    }
+
+    /// Whether the manifest is this file. Another one is an error.
+    async fn has_manifest(&self, file: &Bytes) -> anyhow::Result<bool> {
+        let unknown = "it is not known whether the backup is complete; 'xcron backup verify' tells";
+        match self.read(MANIFEST).await.context(unknown)? {
+            Some(there) if there != file => {
+                let text = format!("{}: another backup was made there meanwhile", self.text);
+                Err(Complaint::new(Exit::Failed, text)
+                    .next("give each backup a location of its own")
+                    .into())
+            }
+            there => Ok(there.is_some()),
+        }
     }
 
     pub(super) async fn manifest(&self) -> anyhow::Result<Manifest> {
@@ -194,26 +246,28 @@ impl Location {
     }
 
     /// The names of the directories in this location.
-    pub(super) async fn children(&self) -> anyhow::Result<Vec<String>> {
+    pub(super) async fn children(&self) -> anyhow::Result<BTreeSet<String>> {
         let listed = self.store.list_with_delimiter(None).await;
-        let children = listed.map_err(|error| self.failed(&error))?.common_prefixes;
-        Ok(children
-            .iter()
-            .filter_map(|path| path.filename().map(str::to_owned))
-            .collect())
+        let mut children = listed.map_err(|error| self.failed(&error))?.common_prefixes;
+        if let Some(encoded) = &self.encoded
+            && let Ok(listed) = encoded.list_with_delimiter(None).await
+        {
+            children.extend(listed.common_prefixes);
+        }
+        let names = children.iter().filter_map(|path| path.filename().map(str::to_owned));
+        Ok(names.collect())
     }
 
     /// Removes the files of a backup, and no others. The manifest goes first, so that what an interruption leaves is no backup.
     pub(super) async fn remove(&self) -> anyhow::Result<()> {
-        let listed = self.store.list_with_delimiter(Some(&"parts".into())).await;
-        let parts = listed.map_err(|error| self.failed(&error))?.objects;
-        for file in std::iter::once(MANIFEST.into()).chain(parts.into_iter().map(|part| part.location)) {
-            match self.store.delete(&file).await {
-                Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(self.failed(&error)),
-            }
+        remove_from(&self.store).await.map_err(|error| self.failed(&error))?;
+        if let Some(encoded) = &self.encoded
+            && is_missing(&encoded.head(&MANIFEST.into()).await)
+        {
+            // The parts of an unfinished backup.
+            let _ = remove_from(encoded).await;
         }
-        if !self.text.contains("://") {
+        if self.bucket.is_none() {
             // A directory with somebody else's files stays.
             let _ = std::fs::remove_dir(format!("{}/parts", self.text));
             let _ = std::fs::remove_dir(&self.text);
@@ -221,27 +275,49 @@ impl Location {
         Ok(())
     }
 
-    async fn read(&self, name: &str) -> anyhow::Result<Option<bytes::Bytes>> {
+    async fn read(&self, name: &str) -> anyhow::Result<Option<Bytes>> {
         match async { self.store.get(&name.into()).await?.bytes().await }.await {
             Ok(file) => Ok(Some(file)),
+            Err(error) if s3::lacks_bucket(&error) => Err(self.complaint(Exit::NotFound, &error).into()),
             Err(object_store::Error::NotFound { .. }) => Ok(None),
             Err(error) => Err(self.failed(&error)),
         }
     }
 
-    /// The library's text has all causes already.
     fn failed(&self, error: &object_store::Error) -> anyhow::Error {
-        let next = if matches!(error, object_store::Error::AlreadyExists { .. }) {
-            "another backup was made there meanwhile: give each a location of its own"
-        } else if self.text.starts_with("s3://") {
-            "check the bucket, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_ENDPOINT; http needs AWS_ALLOW_HTTP=true"
-        } else {
-            "check the permissions and the free space of the directory"
-        };
-        Complaint::new(Exit::Failed, format!("{}: {error}", self.text))
-            .next(next)
-            .into()
+        self.complaint(Exit::Failed, error).into()
     }
+
+    /// The library's text has all causes already.
+    fn complaint(&self, exit: Exit, error: &object_store::Error) -> Complaint {
+        let (text, next) = match &self.bucket {
+            Some((bucket, credentials)) => s3::explain(error, bucket, *credentials),
+            None => (
+                error.to_string(),
+                "check the permissions and the free space of the directory".to_owned(),
+            ),
+        };
+        Complaint::new(exit, format!("{}: {text}", self.text)).next(next)
+    }
+}
+
+async fn remove_from(store: &impl ObjectStore) -> object_store::Result<()> {
+    let parts = store.list_with_delimiter(Some(&"parts".into())).await?.objects;
+    for file in std::iter::once(MANIFEST.into()).chain(parts.into_iter().map(|part| part.location)) {
+        match store.delete(&file).await {
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// S3 denies the access to a missing key to those who may not list it.
+fn is_missing<T>(result: &object_store::Result<T>) -> bool {
+    matches!(
+        result,
+        Err(object_store::Error::NotFound { .. } | object_store::Error::PermissionDenied { .. })
+    )
 }
 
 fn no_backup(text: &str) -> Complaint {

@@ -31,14 +31,14 @@ pub(super) fn inside(location: &str, name: &str) -> String {
 
 /// Keeps the backup that began at `own_ms` and the newest others of `cluster`, `keep` in all. Returns a line for each removed one.
 pub(super) async fn prune(location: &str, own_ms: u64, cluster: &str, keep: NonZeroUsize) -> anyhow::Result<String> {
-    let children = Location::open(location)?.children().await?;
+    let children = Location::open(location).await?.children().await?;
     let mut times: Vec<u64> = children.iter().filter_map(|name| time_of(name)).collect();
     times.retain(|at_ms| *at_ms != own_ms);
     times.sort_unstable();
     let (mut kept, mut removed) = (1, String::new());
     for at_ms in times.into_iter().rev() {
         let path = inside(location, &name_at(at_ms));
-        let backup = Location::open(&path)?;
+        let backup = Location::open(&path).await?;
         let is_surplus = match backup.manifest().await {
             Ok(manifest) if manifest.cluster == cluster => {
                 kept += 1;

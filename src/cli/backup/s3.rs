@@ -1,0 +1,217 @@
+//! The way to a bucket of S3: the variables, the keys of a path, and what an error of the store means.
+//!
+//! `object_store` panics at the first request if a value makes no valid URL or header, so every value is checked here. Used only by
+//! `location.rs`.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::path::Path;
+use object_store::{ClientConfigKey, RetryConfig};
+
+use crate::cli::exit::{Complaint, Exit};
+
+/// Less than a node keeps the view of a group.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest key that S3 takes. No bucket, region or endpoint is that long either.
+const KEY_BYTES_MAX: usize = 1_024;
+
+/// The variables that the library knows, in the order of the environment. An error never shows a value: it may be a secret.
+pub(super) struct Variables(Vec<Variable>);
+
+struct Variable {
+    name: String,
+    key: Key,
+    value: String,
+}
+
+/// Where the library takes its credentials from: the first of these whose variables are set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Credentials {
+    Keys,
+    WebIdentity,
+    Container,
+    PodIdentity,
+    Instance,
+}
+
+impl Variables {
+    pub(super) fn new(environment: impl IntoIterator<Item = (OsString, OsString)>) -> Result<Self, Complaint> {
+        let mut all = Vec::new();
+        for (name, value) in environment {
+            let Some(name) = name.to_str().filter(|name| name.starts_with("AWS_")) else {
+                continue;
+            };
+            let Ok(key) = name.to_ascii_lowercase().parse() else {
+                continue;
+            };
+            let value = value.into_string().map_err(|_| wrong(name, "it is not UTF-8"))?;
+            // An empty variable counts as not set, unless that would send the backup to AWS instead of another server.
+            if !value.is_empty() || matches!(key, Key::Endpoint | Key::S3Endpoint) {
+                check(key, &value).map_err(|why| wrong(name, why))?;
+                let name = name.to_owned();
+                all.push(Variable { name, key, value });
+            }
+        }
+        Ok(Self(all))
+    }
+
+    fn get(&self, key: Key) -> Option<&Variable> {
+        self.0.iter().rfind(|variable| variable.key == key)
+    }
+
+    pub(super) fn credentials(&self) -> Credentials {
+        let has = |key| self.get(key).is_some();
+        if has(Key::AccessKeyId) || has(Key::SecretAccessKey) {
+            Credentials::Keys
+        } else if has(Key::WebIdentityTokenFile) && has(Key::RoleArn) {
+            Credentials::WebIdentity
+        } else if has(Key::ContainerCredentialsRelativeUri) {
+            Credentials::Container
+        } else if has(Key::ContainerCredentialsFullUri) && has(Key::ContainerAuthorizationTokenFile) {
+            Credentials::PodIdentity
+        } else {
+            Credentials::Instance
+        }
+    }
+
+    /// Sends no request yet.
+    pub(super) fn open(&self, bucket: &str) -> Result<AmazonS3, Complaint> {
+        let has_endpoint = self.get(Key::Endpoint).or(self.get(Key::S3Endpoint)).is_some();
+        // Ceph has buckets such as `tenant:name`.
+        let is_plain = |text: &str| is_host_part(text) || has_endpoint && text.split(':').all(is_host_part);
+        if !is_plain(bucket) {
+            let text = format!("{bucket:?} is not the name of a bucket");
+            return Err(Complaint::new(Exit::Usage, text).next("write s3://BUCKET/PATH"));
+        }
+        let is_region_in_url = !has_endpoint || self.credentials() == Credentials::WebIdentity;
+        if let Some(region) = self.get(Key::Region).or(self.get(Key::DefaultRegion))
+            && is_region_in_url
+            && !is_host_part(&region.value)
+        {
+            return Err(wrong(&region.name, "write a region such as eu-central-1"));
+        }
+        if let Some(file) = self.get(Key::ContainerAuthorizationTokenFile)
+            && self.credentials() == Credentials::PodIdentity
+            && std::fs::read_to_string(&file.value).is_ok_and(|token| token.contains(char::is_control))
+        {
+            return Err(wrong(
+                &file.name,
+                "the token in this file has a line break or another control character",
+            ));
+        }
+        build(bucket, self.0.iter()).map_err(|error| {
+            // The library does not say which value it cannot parse.
+            let is_cause =
+                |suspect: &&Variable| build(bucket, self.0.iter().filter(|other| other.name != suspect.name)).is_ok();
+            match self.0.iter().find(is_cause) {
+                Some(variable) => wrong(&variable.name, &error.to_string()),
+                None => Complaint::new(Exit::Failed, format!("the AWS_ variables cannot be used: {error}")),
+            }
+        })
+    }
+}
+
+fn build<'a>(bucket: &str, variables: impl Iterator<Item = &'a Variable>) -> object_store::Result<AmazonS3> {
+    let set = |builder: AmazonS3Builder, variable: &Variable| builder.with_config(variable.key, &variable.value);
+    let retry = RetryConfig {
+        retry_timeout: RETRY_TIMEOUT,
+        ..RetryConfig::default()
+    };
+    let builder = variables.fold(AmazonS3Builder::new(), set);
+    builder.with_bucket_name(bucket).with_retry(retry).build()
+}
+
+fn wrong(variable: &str, why: &str) -> Complaint {
+    Complaint::new(Exit::Failed, format!("{variable} cannot be used: {why}"))
+}
+
+fn check(key: Key, value: &str) -> Result<(), &'static str> {
+    const URL: &str = "write a URL such as https://host:9000";
+    if key != Key::Client(ClientConfigKey::ProxyCaCertificate) && value.contains(char::is_control) {
+        return Err("it has a line break or another control character");
+    }
+    match key {
+        // Paths are appended to these.
+        Key::Endpoint | Key::S3Endpoint | Key::MetadataEndpoint if !is_url(value) || value.contains(['?', '#']) => {
+            Err(URL)
+        }
+        Key::StsEndpoint | Key::ContainerCredentialsFullUri if !is_url(value) => Err(URL),
+        Key::ContainerCredentialsRelativeUri if !value.starts_with('/') || !is_url(&format!("http://host{value}")) => {
+            Err("write the path of a URL, with a slash in front")
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The library parses each URL with both crates.
+fn is_url(text: &str) -> bool {
+    let is_http = |uri: http::Uri| matches!(uri.scheme_str(), Some("http" | "https"));
+    text.len() <= KEY_BYTES_MAX && text.parse().is_ok_and(is_http) && url::Url::parse(text).is_ok()
+}
+
+/// Whether a bucket or a region can stand in the host name of AWS.
+fn is_host_part(text: &str) -> bool {
+    text.contains(|letter: char| letter.is_ascii_alphanumeric())
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+        && is_url(&format!("https://{text}.amazonaws.com"))
+}
+
+/// The prefixes under which the backups of a path may lie. New ones go to the first: the path as it is typed, without repeated
+/// slashes. The second is the one of release 0.1.0, which percent-encoded some characters. It is the only one for a path that no URL
+/// can carry, such as one with `..`.
+pub(super) fn prefixes(path: &str) -> Result<Vec<Path>, Complaint> {
+    if path.len() > KEY_BYTES_MAX {
+        let text = format!("the path is longer than a key of S3 can be: {KEY_BYTES_MAX} bytes");
+        return Err(Complaint::new(Exit::Usage, text));
+    }
+    let segments: Vec<_> = path.split('/').filter(|segment| !segment.is_empty()).collect();
+    let mut prefixes: Vec<_> = Path::parse(segments.join("/")).into_iter().collect();
+    prefixes.push(Path::from(path));
+    prefixes.dedup();
+    Ok(prefixes)
+}
+
+/// The text of an element of the store's answer. The library keeps the answer only in the text of its error.
+fn element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = text.split_once(&format!("<{name}>"))?;
+    Some(rest.split_once('<')?.0)
+}
+
+pub(super) fn lacks_bucket(error: &object_store::Error) -> bool {
+    element(&error.to_string(), "Code") == Some("NoSuchBucket")
+}
+
+/// What has happened, and what to do next.
+pub(super) fn explain(error: &object_store::Error, bucket: &str, credentials: Credentials) -> (String, String) {
+    if lacks_bucket(error) {
+        let next = "check its name and AWS_ENDPOINT, or create the bucket";
+        return (format!("there is no bucket {bucket}"), next.to_owned());
+    }
+    let whole = error.to_string();
+    // The rest of the answer may repeat the request, with its session token.
+    let text = match (whole.split_once('<'), element(&whole, "Code")) {
+        (Some((head, _)), Some(code)) => format!("{head}{code}: {}", element(&whole, "Message").unwrap_or_default()),
+        _ => whole,
+    };
+    let source = match credentials {
+        Credentials::Keys => "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY",
+        Credentials::WebIdentity => "AWS_ROLE_ARN, AWS_WEB_IDENTITY_TOKEN_FILE",
+        Credentials::Container | Credentials::PodIdentity => "the role of the container",
+        Credentials::Instance => "the role of this machine (AWS_ACCESS_KEY_ID is not set, and ~/.aws is not read)",
+    };
+    let next = if matches!(error, object_store::Error::PermissionDenied { .. }) {
+        format!(
+            "check {source}, AWS_REGION, and the permissions on {bucket}: s3:ListBucket is needed to look for a backup"
+        )
+    } else {
+        format!("check the bucket, {source}, AWS_REGION and AWS_ENDPOINT; http needs AWS_ALLOW_HTTP=true")
+    };
+    (text, next)
+}
+
+#[cfg(test)]
+mod tests;
