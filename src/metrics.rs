@@ -5,10 +5,12 @@
 
 pub mod buckets;
 mod kinds;
+mod page;
 mod process;
 mod registry;
 
 pub use kinds::{Counter, Counters, Gauge, Gauges, Held, Histogram, Histograms, Labels};
+pub use page::PageFormat;
 pub use registry::{CONTENT_TYPE, Registry};
 
 /// Declares the metrics of a module: a struct of handles, with `new(&mut Registry)`. The comment on a field is the help text of

@@ -27,7 +27,7 @@ groups:
           summary: Some groups have too few replicas
           runbook_url: doc/runbooks/under-replicated.md
       - alert: XcronOverdue
-        expr: xcron_fires_behind_ms > 5000
+        expr: xcron_fires_behind_seconds > 5
         for: 1m
         labels:
           severity: critical
@@ -106,7 +106,7 @@ groups:
           summary: Syncs of the log take more than 100 ms
           runbook_url: doc/runbooks/slow-disk.md
       - alert: XcronClockWrong
-        expr: abs(xcron_clock_offset_ms) > 500 or xcron_clock_held > 0
+        expr: abs(xcron_clock_offset_seconds) > 0.5 or xcron_clock_held > 0
         for: 1m
         labels:
           severity: warning

@@ -3,20 +3,21 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::State;
+use axum::extract::{Request, State};
 use axum::response::Response;
 use hyper::StatusCode;
-use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::header::{CONTENT_TYPE, HeaderValue, VARY};
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::sync::watch;
 
 use crate::api::ApiState;
 use crate::api::envelope::respond;
-use crate::api::reference::{Answer, Call};
+use crate::api::reference::{Answer, Call, Parameter};
+use crate::core::form::table::FieldKind;
 use crate::readiness::Readiness;
 
-const METRICS_TYPE: HeaderValue = HeaderValue::from_static(crate::metrics::CONTENT_TYPE);
+mod accept;
 
 pub(super) static ALIVE: Call = Call {
     id: "healthz",
@@ -36,6 +37,13 @@ pub(super) static READY: Call = Call {
 pub(super) static METRICS: Call = Call {
     id: "metrics",
     title: "Shows the metrics of the node",
+    about: "A client whose header `Accept` prefers `text/plain` gets the Prometheus text format 0.0.4.",
+    parameters: &[Parameter::query(
+        "deprecated",
+        FieldKind::Boolean,
+        "With `false`, a renamed metric has only its new name",
+        "false",
+    )],
     answers: &[Answer::text(
         crate::metrics::CONTENT_TYPE,
         "The OpenMetrics text format",
@@ -92,13 +100,18 @@ pub(super) fn answer_ready(readiness: &watch::Receiver<Readiness>) -> Response {
 }
 
 /// `GET /metrics`.
-pub(super) async fn metrics(State(api): State<Arc<ApiState>>) -> Response {
-    answer_metrics((api.metrics_text)())
+pub(super) async fn metrics(State(api): State<Arc<ApiState>>, request: Request) -> Response {
+    answer_metrics(&(api.metrics_text)(), &request)
 }
 
-pub(super) fn answer_metrics(text: String) -> Response {
-    let mut response = Response::new(Body::from(text));
-    response.headers_mut().insert(CONTENT_TYPE, METRICS_TYPE);
+pub(super) fn answer_metrics(encoded: &str, request: &Request) -> Response {
+    let format = accept::format(request.headers());
+    let mut query = request.uri().query().unwrap_or_default().split('&');
+    let has_deprecated = !query.any(|pair| pair == "deprecated=false");
+    let mut response = Response::new(Body::from(format.page(encoded, has_deprecated)));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(format.content_type()));
+    headers.insert(VARY, HeaderValue::from_static("accept"));
     response
 }
 

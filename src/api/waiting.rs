@@ -90,8 +90,8 @@ async fn ready(State(api): State<Arc<WaitingState>>) -> Response {
     health::answer_ready(&api.readiness)
 }
 
-async fn metrics(State(api): State<Arc<WaitingState>>) -> Response {
-    health::answer_metrics((api.metrics_text)())
+async fn metrics(State(api): State<Arc<WaitingState>>, request: Request) -> Response {
+    health::answer_metrics(&(api.metrics_text)(), &request)
 }
 
 async fn init(State(api): State<Arc<WaitingState>>) -> Response {

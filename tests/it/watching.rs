@@ -1,5 +1,7 @@
 //! What operators watch with: the alerts and the dashboard of scripts/deploy, `check`, `doctor`, the log, and systemd's socket.
 
+mod scrape;
+
 use std::fs;
 use std::process::Command;
 

@@ -1,0 +1,190 @@
+//! The forms of the page `/metrics`: two formats, with or without the deprecated names of renamed metrics.
+//!
+//! Pure. It rewrites the text of the registry, because the library writes only OpenMetrics.
+
+use std::fmt::Write;
+
+use crate::metrics::registry::CONTENT_TYPE;
+
+/// Metrics that are counted in a fraction of a second, and shown in seconds too: the deprecated name, its unit, how many of that
+/// make a second, and the new name. Prometheus wants base units.
+const RENAMED: [(&str, &str, f64, &str); 5] = [
+    (
+        "xcron_api_batch_pause_ms",
+        "milliseconds",
+        1e3,
+        "xcron_api_batch_pause_seconds",
+    ),
+    (
+        "xcron_api_give_way_ms",
+        "milliseconds",
+        1e3,
+        "xcron_api_give_way_seconds",
+    ),
+    (
+        "xcron_clock_offset_ms",
+        "milliseconds",
+        1e3,
+        "xcron_clock_offset_seconds",
+    ),
+    (
+        "xcron_fires_behind_ms",
+        "milliseconds",
+        1e3,
+        "xcron_fires_behind_seconds",
+    ),
+    (
+        "xcron_log_latest_sync_us",
+        "microseconds",
+        1e6,
+        "xcron_log_latest_sync_seconds",
+    ),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PageFormat {
+    OpenMetrics,
+    /// The text format 0.0.4.
+    Prometheus,
+}
+
+/// A metric with its series.
+#[derive(Debug, Default)]
+struct Family<'a> {
+    name: &'a str,
+    help: &'a str,
+    kind: &'a str,
+    series: Vec<&'a str>,
+}
+
+impl PageFormat {
+    pub const fn content_type(self) -> &'static str {
+        match self {
+            Self::OpenMetrics => CONTENT_TYPE,
+            Self::Prometheus => "text/plain; version=0.0.4; charset=utf-8",
+        }
+    }
+
+    /// The page for `encoded`, the text of a [`Registry`](crate::metrics::Registry).
+    pub fn page(self, encoded: &str, has_deprecated: bool) -> String {
+        let mut page = String::with_capacity(encoded.len());
+        for Family {
+            name,
+            help,
+            kind,
+            series,
+        } in families(encoded)
+        {
+            let Some((_, unit, per_second, new)) = RENAMED.iter().find(|(old, ..)| *old == name) else {
+                self.write(&mut page, name, help, kind, &series);
+                continue;
+            };
+            let in_seconds = |line: &&str| {
+                let (rest, value) = line.strip_prefix(name)?.rsplit_once(' ')?;
+                Some(format!("{new}{rest} {}", value.parse::<f64>().ok()? / per_second))
+            };
+            let in_seconds: Vec<_> = series.iter().filter_map(in_seconds).collect();
+            self.write(&mut page, new, &help.replace(unit, "seconds"), kind, &in_seconds);
+            if has_deprecated {
+                self.write(
+                    &mut page,
+                    name,
+                    &format!("{help} Deprecated: use {new}."),
+                    kind,
+                    &series,
+                );
+            }
+        }
+        if self == Self::OpenMetrics {
+            page.push_str("# EOF\n");
+        }
+        page
+    }
+
+    fn write(self, page: &mut String, name: &str, help: &str, kind: &str, series: &[impl AsRef<str>]) {
+        // The older format describes a metric under the name of its series, and lacks the kind `info`.
+        let (suffix, kind) = match (self, kind) {
+            (Self::Prometheus, "counter") => ("_total", kind),
+            (Self::Prometheus, "info") => ("_info", "gauge"),
+            _ => ("", kind),
+        };
+        if !name.is_empty() {
+            // Writing to a `String` cannot fail.
+            let _ = writeln!(page, "# HELP {name}{suffix} {help}\n# TYPE {name}{suffix} {kind}");
+        }
+        for line in series {
+            page.extend([line.as_ref(), "\n"]);
+        }
+    }
+}
+
+/// The encoder begins each metric with its help. Series before the first one are a family without a name.
+fn families(encoded: &str) -> Vec<Family<'_>> {
+    let (mut all, mut family) = (Vec::new(), Family::default());
+    for line in encoded.lines() {
+        if let Some(rest) = line.strip_prefix("# HELP ") {
+            all.push(std::mem::take(&mut family));
+            (family.name, family.help) = rest.split_once(' ').unwrap_or((rest, ""));
+        } else if let Some(rest) = line.strip_prefix("# TYPE ") {
+            family.kind = rest.rsplit(' ').next().unwrap_or_default();
+        } else if !line.starts_with('#') {
+            family.series.push(line);
+        }
+    }
+    all.push(family);
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::{Counter, Gauge, Histogram, Registry};
+
+    #[test]
+    fn openmetrics_is_the_text_of_the_registry_if_nothing_is_renamed() {
+        let mut registry = Registry::default();
+        Counter::register(&mut registry, "calls", "Calls.").inc();
+        Histogram::register(&mut registry, "sizes", "Sizes.", &[1.0]).observe_size(3);
+        let encoded = registry.encode();
+        assert_eq!(PageFormat::OpenMetrics.page(&encoded, true), encoded);
+    }
+
+    #[test]
+    fn the_older_format_describes_counters_and_infos_by_their_series() {
+        let mut registry = Registry::default();
+        Counter::register(&mut registry, "calls", "Calls.").inc();
+        let page = PageFormat::Prometheus.page(&registry.encode(), true);
+        let calls = "# HELP xcron_calls_total Calls.\n# TYPE xcron_calls_total counter\nxcron_calls_total 1\n";
+        assert!(page.ends_with(calls), "{page}");
+        assert!(
+            page.contains("# TYPE xcron_build_info gauge\nxcron_build_info{"),
+            "{page}"
+        );
+    }
+
+    #[test]
+    fn a_renamed_metric_has_both_names_in_both_formats() {
+        let mut registry = Registry::default();
+        Gauge::register(&mut registry, "clock_offset_ms", "Offset, in milliseconds.").set(-5);
+        Gauge::register(&mut registry, "log_latest_sync_us", "Sync.").set(250);
+        Counter::register(&mut registry, "api_give_way_ms", "Time.").add(1_500);
+        let new = [
+            "# HELP xcron_clock_offset_seconds Offset, in seconds.",
+            "xcron_clock_offset_seconds -0.005",
+            "xcron_log_latest_sync_seconds 0.00025",
+            "xcron_api_give_way_seconds_total 1.5",
+        ];
+        let old = [
+            "xcron_clock_offset_ms -5",
+            "xcron_log_latest_sync_us 250",
+            "xcron_api_give_way_ms_total 1500",
+        ];
+        for format in [PageFormat::OpenMetrics, PageFormat::Prometheus] {
+            for has_deprecated in [true, false] {
+                let page = format.page(&registry.encode(), has_deprecated);
+                let has = |wanted: &str| page.lines().any(|line| line == wanted);
+                assert_eq!((new.map(has), old.map(has)), ([true; 4], [has_deprecated; 3]), "{page}");
+            }
+        }
+    }
+}
