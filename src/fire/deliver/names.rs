@@ -83,7 +83,9 @@ pub(super) trait Lookup: Debug + Send + Sync {
     fn lookup(&self, name: &str) -> Asked;
 
     /// Changes with the settings of the resolver. Answers from before have expired then.
-    fn version(&self) -> u64;
+    fn version(&self) -> u64 {
+        0
+    }
 }
 
 /// The owner of names that no namespace has asked for. No namespace has this name.
