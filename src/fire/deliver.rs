@@ -314,7 +314,12 @@ impl HttpDeliver {
 impl Deliver for HttpDeliver {
     fn is_ready(&self, url: &Arc<str>) -> Ready {
         let (sender, url) = (Arc::clone(&self.0), Arc::clone(url));
-        Box::pin(async move { sender.clients.is_ready(&url).await })
+        Box::pin(async move { sender.clients.is_ready(&url, crate::id::DEFAULT).await })
+    }
+
+    fn is_ready_for(&self, task: &TaskId, url: &Arc<str>) -> Ready {
+        let (sender, task, url) = (Arc::clone(&self.0), task.clone(), Arc::clone(url));
+        Box::pin(async move { sender.clients.is_ready(&url, task.namespace()).await })
     }
 
     fn deliver(&self, attempt: Attempt, may_send: MaySend) -> Delivering {

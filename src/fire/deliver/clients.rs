@@ -192,7 +192,7 @@ impl Clients {
     /// Whether the host of this URL has an address, or is known to have none.
     pub(super) async fn is_ready(&self, url: &str, namespace: &str) -> bool {
         match name_in(url) {
-            Some(name) => self.names().is_settled(&name).await,
+            Some(name) => self.names().is_settled(&name, namespace).await,
             None => true,
         }
     }
