@@ -1,6 +1,6 @@
 //! The forms of the page `/metrics`: two formats, with or without the deprecated names of renamed metrics.
 //!
-//! Pure. It rewrites the text of the registry, because the library writes only OpenMetrics.
+//! Pure. It rewrites the text of the registry, because the library writes only `OpenMetrics`.
 
 use std::fmt::Write;
 

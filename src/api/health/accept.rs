@@ -8,7 +8,7 @@ use crate::metrics::PageFormat;
 /// How much a format is wanted: its weight, and then how exactly it is named.
 type Wish = (f32, u8);
 
-/// OpenMetrics, unless the client prefers the older format. A client that accepts neither gets OpenMetrics too, and no 406: scripts
+/// `OpenMetrics`, unless the client prefers the older format. A client that accepts neither gets `OpenMetrics` too, and no 406: scripts
 /// send all kinds of types without meaning them.
 pub(super) fn format(headers: &HeaderMap) -> PageFormat {
     let values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
