@@ -49,6 +49,8 @@ pub struct Observed {
     pub lacks_peer_port: bool,
     /// Requests need tokens, and the node's copy of the directory is too old to check them.
     pub refuses_tokens: bool,
+    /// It has never read the directory, so it fires nothing.
+    pub lacks_directory: bool,
 }
 
 /// Applies the rules to one check after the other.
@@ -71,6 +73,9 @@ impl Judge {
         let grace = if self.has_served { UNLED_GRACE } else { Duration::ZERO };
         if self.unled_since.is_some_and(|since| now >= since + grace) {
             return Readiness::NotReady(self.without_leaders(seen));
+        }
+        if seen.lacks_directory {
+            return Readiness::NotReady("the node is starting: it has not read the cluster's directory yet".to_owned());
         }
         if seen.refuses_tokens {
             let reason = "the leader of the cluster's directory does not answer, so this node cannot check tokens";
@@ -182,6 +187,15 @@ mod tests {
         };
         assert!(reason_of(&judge.judge(&stalled, at(9))).contains("stalled"));
         assert_eq!(judge.judge(&seen(0), at(9)), Readiness::Ready);
+    }
+
+    #[test]
+    fn a_node_is_not_ready_before_it_has_read_the_directory() {
+        let lacking = Observed {
+            lacks_directory: true,
+            ..seen(0)
+        };
+        assert!(reason_of(&Judge::default().judge(&lacking, Duration::ZERO)).contains("directory"));
     }
 
     #[test]

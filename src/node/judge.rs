@@ -136,6 +136,7 @@ impl Watched {
             unreached_leaders: nodes_text(&BTreeSet::from_iter(unreached)),
             is_stalled: self.cluster.health() == Health::Stalled,
             lacks_peer_port: self.is_alone && !unled.is_empty() && self.groups.iter().any(|group| has_others(&group)),
+            lacks_directory: self.directory.borrow().is_none(),
             refuses_tokens: self.needs_token && !self.directory_age.accepts_tokens(),
             groups: count.get().into(),
             unled: unled.len(),

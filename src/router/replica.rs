@@ -33,8 +33,8 @@ use crate::space::Space;
 
 mod batch;
 mod directory;
-mod search;
 mod lists;
+mod search;
 
 /// How often a waiting call checks whether this node still has its lease.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -25,8 +25,8 @@ use crate::space::Space;
 
 mod batch;
 mod directory;
-mod secrets;
 mod lists;
+mod secrets;
 
 /// What gossip shows: the leader, and the release of the oldest node.
 struct Hints(Mutex<Option<NodeId>>, Mutex<u16>);

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use xcron::core::facet::{id_text, label, periodic};
+use xcron::core::facet::{flow, id_text, label, periodic};
 use xcron::core::task::{Life, Task as StoredTask, TaskState};
 
 use crate::history::Violation;
@@ -87,6 +87,10 @@ fn facets(spec: Option<&StoredTask>, state: &TaskState) -> BTreeSet<(u8, u64)> {
     let target = state.target.0.first_chunk().expect("a target has 16 bytes");
     let labels = spec.iter().flat_map(|spec| &spec.definition.labels);
     let mut facets: BTreeSet<_> = labels.map(|(name, value)| (LABEL, label(name, value))).collect();
+    let other_namespace = spec.and_then(|spec| spec.id.other_namespace());
+    facets.extend(other_namespace.map(|name| (LABEL, label("", name))));
+    let own_flow = spec.and_then(|spec| spec.definition.flow.as_deref());
+    facets.extend(own_flow.map(|name| (LABEL, flow(name))));
     let is_periodic = spec.is_some_and(|spec| spec.definition.schedule.is_periodic());
     facets.extend(is_periodic.then(|| (LABEL, periodic())));
     facets.extend(state.pause.iter().map(|_| (PAUSED, 0)));

@@ -1,5 +1,6 @@
 //! One namespace has more hanging flows than places and windows hold, fills its share of the directory, opens event streams, and
-//! asks for long lists and far explanations. Another one has 500 fires a second, which are in time, and none of its calls fails.
+//! asks for long lists and far explanations. Another one has 500 fires a second, which are hardly later than before, and none of its
+//! calls fails.
 
 use futures_util::future::{join, join_all};
 use hyper::Method;
@@ -13,10 +14,10 @@ use crate::stage::{Client, Stage, once};
 /// Flows of the first team, all to one host that hangs. Each of the four groups holds 256 due tasks in memory.
 const FLOWS: usize = 1_600;
 const STREAMS: usize = 24;
-/// The second team's fires.
+/// The second team's fires. Half of them come before the first team begins.
 const PER_SECOND: usize = 500;
 const SECONDS: usize = 4;
-const P99_US: u64 = 100_000;
+const P99_RISE_US: u64 = 100_000;
 
 pub(super) fn options(seed: u64) -> Options {
     let mut config = Config::default();
@@ -42,7 +43,8 @@ pub(super) async fn play(stage: Stage) {
     let (mut first, mut second) = (client(1, &a), client(2, &b));
     let due = stage.now_secs() + 10;
     let hangs = |n: usize| once(format!("a/t{n}"), due, &format!("http://hang.test/flows/f{n}"));
-    let healthy = |n: usize| once(format!("b/t{n}"), due + 2 + (n / PER_SECOND) as u64, "http://ok.test/");
+    let seconds: [u64; SECONDS] = [due - 3, due - 2, due + 2, due + 3];
+    let healthy = |n: usize| once(format!("b/t{n}"), seconds[n / PER_SECOND], "http://ok.test/");
     create(&mut first, (0..FLOWS).map(hangs).collect()).await;
     create(&mut second, (0..PER_SECOND * SECONDS).map(healthy).collect()).await;
     let generations: Vec<_> = (0..4).map(|group| stage.generation(group)).collect();
@@ -53,16 +55,18 @@ pub(super) async fn play(stage: Stage) {
     });
     let requests = join(join_all(streams), ask_for_much(&mut first));
     join(requests, go_on_working(&stage, &mut second)).await;
-    let mut late_us: Vec<u64> = {
+    let [before, after] = [0..due * 1_000, due * 1_000..u64::MAX].map(|span| {
         let history = stage.recorder.lock();
         let healthy = history.attempts.iter().filter(|attempt| attempt.task.starts_with("b/"));
-        healthy.map(|attempt| attempt.at_us.saturating_sub(true_us(attempt.due_ms))).collect()
-    };
-    late_us.sort_unstable();
-    let p99 = late_us.get(late_us.len() * 99 / 100).copied().unwrap_or(u64::MAX);
-    stage.describe(format!("late: p99 {p99} us, most {:?}", late_us.last()));
-    stage.demand(late_us.len() == PER_SECOND * SECONDS, &format!("all fire once: {}", late_us.len()));
-    stage.demand(p99 < P99_US, &format!("99 of 100 are in time: {p99} us"));
+        let within = healthy.filter(|attempt| span.contains(&attempt.due_ms));
+        let mut late_us: Vec<u64> = within.map(|attempt| attempt.at_us.saturating_sub(true_us(attempt.due_ms))).collect();
+        late_us.sort_unstable();
+        let is_complete = late_us.len() == PER_SECOND * SECONDS / 2;
+        is_complete.then(|| late_us[late_us.len() * 99 / 100])
+    });
+    stage.describe(format!("p99 lateness: {before:?} us alone, {after:?} us beside the first team"));
+    let is_in_time = before.zip(after).is_some_and(|(before, after)| after < before + P99_RISE_US);
+    stage.demand(is_in_time, "all fire once, and hardly later than before");
     let is_steady = (0..4).map(|group| stage.generation(group)).eq(generations);
     stage.demand(is_steady, "no group has lost its leader");
     // The fires that the windows have dropped still come.

@@ -30,6 +30,7 @@ use crate::core::form::task::{ID, SCHEDULE};
 use crate::core::instant::{duration, rfc3339_ms};
 use crate::core::intent::first_due_of_new;
 use crate::core::language::Language;
+use crate::core::quota::FireQuota;
 use crate::core::schedule::{Cron, CronError, Seed, Timetable, steps};
 use crate::core::task::{AttemptRecord, Outcome, Schedule, TaskView};
 use crate::id::{Namespace, NodeHex};
@@ -217,7 +218,7 @@ pub(super) async fn explained(
     Ok(json(&explanation))
 }
 
-/// A hold on all firing, or the limits of the task's flow, in words.
+/// A hold on all firing, or the limits of the task's flow or namespace, in words.
 fn limits(api: &ApiState, view: &TaskView, language: Language) -> Option<String> {
     let definition = &view.task.definition;
     let key = flow_key_of(&view.task.id, definition.flow.as_deref(), &definition.callback.url);
@@ -226,7 +227,15 @@ fn limits(api: &ApiState, view: &TaskView, language: Language) -> Option<String>
         let told = language.t("The cluster holds all firing: no callback begins until an operator resumes it.");
         return Some(told.into());
     }
-    Some(directory.flows.get(&key)?.in_words(name, language))
+    let of_flow = directory.flows.get(&key).map(|limits| limits.in_words(name, language));
+    of_flow.or_else(|| {
+        let has_quota = directory.fire_quota(view.task.id.namespace()) != FireQuota::default();
+        has_quota.then(|| {
+            language
+                .t("Its namespace has a quota for callbacks, so they may have to wait.")
+                .into()
+        })
+    })
 }
 
 fn language(request: &Request) -> Result<Language, ApiError> {

@@ -54,7 +54,7 @@ impl Crowds {
     /// is not known yet.
     pub(super) fn taken_max(&self, lane: Target, entries_max: usize) -> usize {
         let own = self.admitted.get(&lane).and_then(|namespace| self.lanes.get(namespace));
-        own.map_or(0, |own| entries_max / (8 * own * self.lanes.len()))
+        own.map_or(0, |own| entries_max / (8 * own * self.lanes.len().div_ceil(2)))
     }
 
     /// The lanes of a namespace, and how many it may have: half of what the others leave.
