@@ -68,12 +68,13 @@ step 'build' cargo test --locked --workspace --no-run
 
 # Most tests of whole nodes wait more than they work: two run on each core, and the compiler gets the time that they leave.
 log=$(mktemp)
-trap 'wait; cat "$log"; rm "$log"' EXIT
+# After a failed test, its message stays the last output.
+trap 'wait; rm "$log"' EXIT
 compile >"$log" 2>&1 &
 compiling=$!
 step 'test' cargo test --locked --workspace -- --test-threads=$(($(nproc) * 2))
-wait $compiling
-cat "$log" && : >"$log"
+wait $compiling || { cat "$log" && exit 1; }
+cat "$log"
 
 sim=$CARGO_TARGET_DIR/debug/xcron-sim
 # This check comes first: without reproducible runs, a seed is useless.

@@ -29,6 +29,7 @@ impl Readiness {
 
 /// The observations of one check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Observed {
     pub groups: usize,
     /// Groups without a known leader that can act.
