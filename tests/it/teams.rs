@@ -59,7 +59,7 @@ async fn create(client: &mut Client, namespace: &str, count: u64, schedule: Valu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_admin_of_a_namespace_makes_no_wider_or_longer_lived_token() {
+async fn an_admin_of_a_namespace_makes_no_token_that_outlives_its_own() {
     let place = Place::new();
     let node = place.node().start().await;
     let (_, mut a) = admin(&node, "a").await;
@@ -71,14 +71,29 @@ async fn an_admin_of_a_namespace_makes_no_wider_or_longer_lived_token() {
     )
     .await;
     let maker = &get(&mut a, "/v1/tokens").await["tokens"][0];
-    assert_eq!((&made["name"], &made["namespace"]), (&json!("a:ci"), &json!("a")));
     assert!(
         made["expires_at"].is_string() && made["expires_at"] == maker["expires_at"],
         "{made}"
     );
+    let longer = json!({"name": "x", "scope": "read", "expires_in": "2d"});
+    assert_eq!(ask(&mut a, Method::POST, "/v1/tokens", longer).await.0, 403);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_admin_of_a_namespace_makes_no_wider_token_and_sets_no_quota() {
+    let place = Place::new();
+    let node = place.node().start().await;
+    let (_, mut a) = admin(&node, "a").await;
+    let made = call(
+        &mut a,
+        Method::POST,
+        "/v1/tokens",
+        json!({"name": "ci", "scope": "admin"}),
+    )
+    .await;
+    assert_eq!((&made["name"], &made["namespace"]), (&json!("a:ci"), &json!("a")));
     for (token, status) in [
-        (json!({"name": "x", "scope": "read", "namespace": "b"}), 400),
-        (json!({"name": "x", "scope": "read", "expires_in": "2d"}), 403),
+        (json!({"name": "x", "scope": "read", "namespace": "b"}), 422),
         (json!({"name": "b:x", "scope": "read"}), 400),
         (json!({"name": "ci", "scope": "read"}), 409),
         (json!({"name": "a-admin", "scope": "read"}), 409),
