@@ -18,10 +18,10 @@ use uuid::Uuid;
 
 use crate::api::error::{ApiError, Kind};
 use crate::api::reference::schema;
-use crate::api::sight::Sight;
 use crate::core::form::ScheduleForm;
 use crate::core::form::schedule::TIMEZONE_DEFAULT;
 use crate::core::instant::rfc3339_ms;
+use crate::core::task::secret::Sight;
 use crate::core::task::{BodyForm, Bounds, Delivery, Schedule, TaskView};
 use crate::id::TaskId;
 

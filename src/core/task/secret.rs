@@ -3,6 +3,7 @@
 //! A URL is handled as text, so every other byte of it stays as its client wrote it. It has no user name or password: those are
 //! refused. See doc/decisions/045-secrets-in-tasks.md.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use url::form_urlencoded;
@@ -24,6 +25,23 @@ pub const ASTERISKS: &str = "**%2A";
 /// Whether the value of a header is secret by its name, which is in lower case.
 pub fn is_secret(header: &str) -> bool {
     header.ends_with(SECRET_END) || SECRET_PARTS.iter().any(|part| header.contains(part))
+}
+
+/// How much somebody sees of a task's URLs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sight {
+    Whole,
+    /// The secrets in the query are hidden.
+    Masked,
+}
+
+impl Sight {
+    pub fn url(self, url: &str) -> Cow<'_, str> {
+        match self {
+            Self::Whole => url.into(),
+            Self::Masked => masked(url).into(),
+        }
+    }
 }
 
 /// A secret parameter of a URL that has a value.
