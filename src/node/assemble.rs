@@ -76,14 +76,8 @@ impl Node {
             trusted_clock.clone(),
         );
         loops.spawn(cluster::log_nodes(world.view.clone(), dispatcher.events().clone()));
-        watch_time(
-            &mut loops,
-            &groups,
-            dispatcher.searches(),
-            &world,
-            &trusted_clock,
-            &failure,
-        );
+        let searches = dispatcher.searches();
+        watch_time(&mut loops, &groups, searches, &world, &trusted_clock, &failure);
         Ok(Self {
             config,
             clock: world.clock,
