@@ -3,7 +3,6 @@
 //!
 //! `core/export.rs` owns the form of a line. `router` reads the tasks.
 
-use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use crate::api::context::Context;
 use crate::api::edit::known;
 use crate::api::envelope::respond;
 use crate::api::error::{ApiError, Kind, read_error};
+use crate::api::page_tokens::PageTokens;
 use crate::api::reference::routes::Routes;
 use crate::api::reference::{Answer, Call, NEXT_PAGE, Parameter, READS};
 use crate::api::team::{ONLY, only};
@@ -90,7 +90,7 @@ struct Parameters {
 /// `GET /v1/export`.
 async fn tasks(State(api): State<Arc<ApiState>>, request: Request) -> Response {
     let limit = Context::of(&request, api.entropy.as_ref()).limit;
-    let parameters = parameters(request.uri().query().unwrap_or_default());
+    let parameters = parameters(&api, request.uri().query().unwrap_or_default());
     drop(request);
     let start = api.clock.monotonic();
     let found = match parameters {
@@ -100,7 +100,7 @@ async fn tasks(State(api): State<Arc<ApiState>>, request: Request) -> Response {
         Err(refusal) => Err(refusal),
     };
     let response = match found {
-        Ok((lines, next)) => answered(lines, next),
+        Ok((lines, next)) => answered(lines, next.map(|next| link(&api, &next))),
         Err(refusal) => problem::of(&refusal),
     };
     let took = api.clock.monotonic().saturating_sub(start);
@@ -108,7 +108,12 @@ async fn tasks(State(api): State<Arc<ApiState>>, request: Request) -> Response {
     response
 }
 
-fn parameters(query: &str) -> Result<Parameters, ApiError> {
+fn cursors<'a>(api: &'a ApiState, namespace: Option<&Namespace>) -> PageTokens<'a> {
+    let namespace = namespace.map_or("", Namespace::as_str);
+    PageTokens::new(api, format!("export {:x} {namespace}", api.cluster.id()))
+}
+
+fn parameters(api: &ApiState, query: &str) -> Result<Parameters, ApiError> {
     let mut parameters = Parameters {
         namespace: only(Some(query))?,
         ..Parameters::default()
@@ -116,7 +121,9 @@ fn parameters(query: &str) -> Result<Parameters, ApiError> {
     for (name, value) in ::url::form_urlencoded::parse(query.as_bytes()) {
         match (&*name, &*value) {
             ("cursor", text) => {
-                parameters.cursor = text
+                // Release 0.1.0 hands out the plain position.
+                let position = cursors(api, parameters.namespace.as_ref()).open(text);
+                parameters.cursor = (position.as_deref().unwrap_or(text))
                     .parse()
                     .map_err(|error| ApiError::new(Kind::Malformed, format!("`cursor` is {text:?}: {error}")))?;
             }
@@ -192,26 +199,22 @@ async fn lines(api: &ApiState, parameters: Parameters) -> Result<(Vec<u8>, Optio
     }
 }
 
-fn answered(lines: Vec<u8>, next: Option<Parameters>) -> Response {
+/// The header `Link` to the answer with these parameters.
+fn link(api: &ApiState, next: &Parameters) -> HeaderValue {
+    let mut cursor = next.cursor.to_string();
+    if !api.tasks.has_older_node() {
+        cursor = cursors(api, next.namespace.as_ref()).sealed(&cursor);
+    }
+    let finished = if next.finished { "&finished=true" } else { "" };
+    let namespace = (next.namespace.as_ref()).map_or_else(String::new, |name| format!("&namespace={name}"));
+    let link = format!("</v1/export?cursor={cursor}{finished}{namespace}>; rel=\"next\"");
+    HeaderValue::try_from(link).expect("plain characters")
+}
+
+fn answered(lines: Vec<u8>, link: Option<HeaderValue>) -> Response {
     let mut response = respond(StatusCode::OK, lines);
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
-    if let Some(Parameters {
-        cursor,
-        finished,
-        namespace,
-    }) = next
-    {
-        let mut link = format!("</v1/export?cursor={cursor}");
-        if finished {
-            // Writing to a `String` cannot fail.
-            let _ = write!(link, "&finished=true");
-        }
-        if let Some(namespace) = namespace {
-            let _ = write!(link, "&namespace={namespace}");
-        }
-        link.push_str(">; rel=\"next\"");
-        headers.insert(LINK, HeaderValue::try_from(link).expect("digits and letters"));
-    }
+    headers.extend(link.map(|link| (LINK, link)));
     response
 }

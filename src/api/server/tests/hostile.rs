@@ -269,7 +269,7 @@ async fn stalled_uploads_are_aborted_for_others() {
     let (app, _) = app_with(FakeTasks::default());
     let clock = Arc::new(SystemClock::default());
     let parts = ServerParts {
-        bodies: Bodies::with_limit(clock, 64 << 10),
+        bodies: Bodies::with_limit(clock, 80 << 10),
         ..parts(app, LIMITS, &Seen::default())
     };
     let server = tokio::spawn(serve(listener, parts, std::future::pending()));
