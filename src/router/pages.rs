@@ -48,7 +48,9 @@ pub struct Page {
 
 /// The text is not a valid cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid cursor: use one from the Link header of an answer, or none")]
+#[error(
+    "it was cut or changed, or is that of another export: use the one in the header Link of the answer before, or none"
+)]
 pub struct NoCursor;
 
 impl Default for Cursor {

@@ -117,6 +117,20 @@ async fn a_token_works_on_another_node_but_only_whole_and_for_its_list() {
 }
 
 #[tokio::test]
+async fn the_cursor_of_an_export_is_valid_only_whole_and_for_its_namespace() {
+    let (app, _readiness) = app_with(tasks(20, &"x".repeat(BODY_BYTES_MAX)));
+    let first = get(&app, "/v1/export").await;
+    let link = first.headers["link"].to_str().expect("text");
+    let path = &link[1..link.find('>').expect("a link")];
+    let rest = get(&app, path).await;
+    assert_eq!(first.text.lines().count() + rest.text.lines().count(), 20);
+    for path in [&path[..path.len() - 2], &format!("{path}&namespace=other")] {
+        let answer = get(&app, path).await;
+        assert!(answer.status == 400 && answer.text.contains("cut or changed"), "{path}");
+    }
+}
+
+#[tokio::test]
 async fn during_an_upgrade_tokens_have_the_form_of_the_older_release() {
     let (mixed, _readiness) = app_with(FakeTasks {
         has_older_node: true,
