@@ -10,10 +10,12 @@ use bytes::Bytes;
 
 use crate::clock::Clock;
 use crate::core::apply::View;
+use crate::core::flow::Grant;
 use crate::core::intent::{Decision, Moment, Request, Undecided, Written, decide_unread};
 use crate::core::op::{self, EncodedOps, Op, Reply};
 use crate::core::release::RELEASE;
 use crate::core::schedule::steps;
+use crate::core::target::Target;
 use crate::core::task::{Life, TaskView};
 use crate::id::{GroupId, TaskId};
 use crate::raft::{Group, Groups, ProposeError};
@@ -21,7 +23,7 @@ use crate::router::LeaderHints;
 use crate::router::backups::BackupViews;
 use crate::router::dues::Dues;
 use crate::router::fires::read_fires;
-use crate::router::flows::{FlowLedgers, home_of};
+use crate::router::flows::{Asked, FlowLedgers, home_of};
 use crate::router::forecast;
 use crate::router::pages::{Rows, read_tasks};
 use crate::router::quotas::Quotas;
@@ -147,13 +149,7 @@ impl Replicas {
             }
             GroupCall::BackupNext(cursor) => self.0.backups.next(self.groups(), cursor).await.map(GroupReply::Backup),
             GroupCall::Usage(names) => Ok(GroupReply::Usage(self.quotas().own(self.groups(), names))),
-            GroupCall::Begin(flow, asked) => {
-                let home = self.led(home_of(self.groups(), *flow))?;
-                let lead = home.leads().ok_or(Refusal::NotLeader(None))?;
-                let home = (home.id(), lead.generation);
-                let grant = self.0.flows.grant(home, *flow, *asked, self.0.clock.as_ref());
-                Ok(GroupReply::Granted(grant))
-            }
+            GroupCall::Begin(flow, asked) => self.grant(*flow, *asked).map(GroupReply::Granted),
             GroupCall::Dues {
                 group,
                 from,
@@ -175,6 +171,14 @@ impl Replicas {
                 Ok(GroupReply::Tasks { tasks, read })
             }
         }
+    }
+
+    /// Grants callbacks of a flow, if this node leads its home.
+    fn grant(&self, flow: Target, asked: Asked) -> Result<Grant, Refusal> {
+        let home = self.led(home_of(self.groups(), flow))?;
+        let lead = home.leads().ok_or(Refusal::NotLeader(None))?;
+        let home = (home.id(), lead.generation);
+        Ok(self.0.flows.grant(home, flow, asked, self.0.clock.as_ref()))
     }
 
     /// The group, if this node leads it and has its lease.
