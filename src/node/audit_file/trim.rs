@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::Path;
 
-use super::share_of;
+use crate::node::audit_file::share_of;
 
 /// Afterwards there is no file at `path`, and the one with `.1` has its entries.
 pub(super) fn retire(path: &Path, bytes_max: u64) -> io::Result<()> {
