@@ -45,6 +45,7 @@ struct Attempt {
     started_at: Instant,
     took_ms: u64,
     reason: String,
+    cause: Option<String>,
     sent: bool,
     node: String,
     generation: u64,
