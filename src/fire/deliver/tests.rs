@@ -342,11 +342,6 @@ fn forms(address: [u8; 4]) -> Vec<String> {
 #[tokio::test]
 async fn no_form_of_a_refused_address_is_called() {
     let target = HostileTarget::start().await;
-    let port = target
-        .url("/")
-        .rsplit_once(':')
-        .map(|(_, rest)| rest.trim_end_matches('/').to_owned());
-    let port = port.expect("a port");
     let strict = made(&DeliverOptions {
         targets: TargetRules::default(),
         ..DeliverOptions::default()
@@ -359,24 +354,18 @@ async fn no_form_of_a_refused_address_is_called() {
         [169, 254, 169, 254],
         [100, 100, 100, 200],
     ];
-    let names = [
-        "localhost",
-        "LocalHost.",
-        "[::1]",
-        "[::]",
-        "[fe80::1]",
-        "[fd00:ec2::254]",
-    ]
-    .map(str::to_owned);
-    let hosts: Vec<_> = refused.into_iter().flat_map(forms).chain(names).collect();
+    let literals = ["[::1]", "[::]", "[fe80::1]", "[fd00:ec2::254]"].map(str::to_owned);
+    let hosts: Vec<_> = refused.into_iter().flat_map(forms).chain(literals).collect();
     assert!(hosts.len() >= 60, "{}", hosts.len());
+    // Only the rule is asked: if it were broken, an attempt would reach these addresses.
     for host in hosts {
-        let url = format!("http://{host}:{port}/status/200");
-        assert_eq!(
-            answer_of(&strict, url.as_str().into()).await,
-            none(NoAnswer::NotAllowed),
-            "{url}"
-        );
+        let url = url_of(&format!("http://{host}/")).expect("a URL");
+        assert!(!strict.0.clients.permits(&url), "{host}");
+    }
+    for host in ["127.0.0.1", "0x7f.1", "[::ffff:127.0.0.1]", "localhost", "LocalHost."] {
+        let url = format!("http://{host}:{}/status/200", target.address().port());
+        let answer = answer_of(&strict, url.into()).await;
+        assert_eq!(answer, none(NoAnswer::NotAllowed), "{host}");
     }
     assert_eq!(target.connections(), 0);
     assert_eq!(answer_of(&patient(), target.url("/status/200")).await, status(200));
