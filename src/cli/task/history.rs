@@ -31,7 +31,7 @@ const FIRES: Listing = Listing {
         Column::new("due", due),
         Column::new("trigger", |fire| text(&fire["trigger"])),
         Column::new("verdict", |fire| text(&fire["verdict"])),
-        Column::new("reason", |fire| text(&fire["reason"])),
+        Column::new("reason", reason),
         Column::new("attempts", |fire| text(&fire["attempts"])),
         Column::new("ended", |fire| text(&fire["at"])),
         Column::new("webhook-id", |fire| text(&fire["fire_id"])),
@@ -68,11 +68,19 @@ fn due(fire: &Value) -> String {
 fn attempts(fire: &Value) -> String {
     let attempts = fire["log"].as_array().map_or(&[][..], Vec::as_slice);
     let line = |attempt: &Value| {
-        let [at, took, reason, node] = ["started_at", "took_ms", "reason", "node"].map(|field| text(&attempt[field]));
-        let index = text(&attempt["log_index"]);
+        let [at, took, node, index] = ["started_at", "took_ms", "node", "log_index"].map(|field| text(&attempt[field]));
+        let reason = reason(attempt);
         format!("{at}: {reason} after {took} ms, node {node}, log index {index}")
     };
     attempts.iter().map(line).collect::<Vec<_>>().join("\n")
+}
+
+/// The reason of a fire or an attempt, with its cause if it has one.
+fn reason(ended: &Value) -> String {
+    match &ended["cause"] {
+        Value::Null => text(&ended["reason"]),
+        cause => format!("{} ({})", text(&ended["reason"]), text(cause)),
+    }
 }
 
 #[cfg(test)]
