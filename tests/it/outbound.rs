@@ -115,7 +115,7 @@ async fn callbacks_go_through_tinyproxy() {
         .set_text("fire.ca_file", &format!("{CERTIFICATES}/self.pem"))
         .start()
         .await;
-    for (id, url) in [("http", sink.url("/")), ("https", format!("{url}/healthz"))] {
+    for (id, url) in [("http", sink.url("/ok/")), ("https", format!("{url}/healthz"))] {
         let fire = fired(&node, id, &url).await;
         assert_eq!(fire["verdict"], "delivered", "{fire}");
     }
@@ -127,7 +127,7 @@ async fn callbacks_go_through_tinyproxy() {
         .node()
         .set_text("fire.proxy", &format!("http://ann:hush@{address}"));
     let stranger = launch.set_text("log.filter", "debug").start().await;
-    let fire = fired(&stranger, "refused", &sink.url("/")).await;
+    let fire = fired(&stranger, "refused", &sink.url("/ok/")).await;
     let told = json!([fire["reason"], fire["cause"], fire["sent"]]);
     assert_eq!(told, json!(["connect", "proxy_credentials", false]));
     let log = stranger.stderr();
