@@ -103,11 +103,7 @@ impl World<TcpListener> {
         let failures = &metrics.node.reload_failures;
         let loops = read_again((secret_path, known_secret), gossip, deliver.clone(), failures);
         let log = LogWorld::of(&data)?;
-        let kv = Arc::new(FjallKv::open(
-            &data.state(),
-            config.store.cache_bytes,
-            config.files.tables,
-        )?);
+        let kv = FjallKv::open(&data.state(), config.store.cache_bytes, config.files.tables)?;
         let trusted_time = Arc::new(TrustedTimeFile::new(config.data.join(TRUSTED_TIME_FILE)));
         Ok(Self {
             clock,
@@ -116,7 +112,7 @@ impl World<TcpListener> {
             deliver: Arc::new(deliver),
             identity,
             log,
-            kv,
+            kv: Arc::new(kv),
             header_keys,
             spools: Arc::new(data.open_spools()?),
             applying: Arc::new(Threads::named("xcron-apply", 1).map_err(NodeError::Thread)?),

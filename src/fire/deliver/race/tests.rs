@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::*;
 
-const TIME: Duration = Duration::from_secs(60);
+const TIME: Duration = Duration::from_mins(1);
 
 /// What an address does.
 #[derive(Clone, Copy)]

@@ -20,11 +20,13 @@ use crate::target_rules::TargetRules;
 
 const GOOD: &str = r#"{"access_token":"token-#","token_type":"bearer","expires_in":3600}"#;
 
+/// `Authorization` and body of a request for a token.
+type TokenRequest = (Option<String>, String);
+
 /// A target, its token endpoint, and a client whose clock the test moves.
 struct Scene {
     target: HostileTarget,
-    /// `Authorization` and body of each request for a token.
-    asked: Arc<Mutex<Vec<(Option<String>, String)>>>,
+    asked: Arc<Mutex<Vec<TokenRequest>>>,
     clock: Arc<MovedClock>,
     deliver: HttpDeliver,
 }
