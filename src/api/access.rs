@@ -174,7 +174,7 @@ impl Access {
             return Identified(caller);
         }
         let client = match &caller {
-            Ok(caller) if token.is_some() => RequestClient::Token(caller.name.clone()),
+            Ok(caller) if token.is_some() => caller.as_client(),
             _ => RequestClient::Address(client.to_canonical()),
         };
         if let Some(rate) = &self.0.rate
@@ -282,6 +282,12 @@ impl Access {
 }
 
 impl Caller {
+    /// Whose rate its requests use. The tokens that a team makes itself share one, or the team could raise its rate at will.
+    fn as_client(&self) -> RequestClient {
+        let of_team = self.name.find(':').map(|colon| self.name[..=colon].into());
+        RequestClient::Token(of_team.unwrap_or_else(|| self.name.clone()))
+    }
+
     /// Somebody who needs no token.
     pub(super) fn anybody() -> Self {
         Self {

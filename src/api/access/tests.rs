@@ -269,3 +269,19 @@ fn a_request_that_nobody_has_identified_is_refused() {
     assert_eq!(refused.kind, Kind::Unauthorised);
     assert!(admit(&Call::public("/x"), &mut request).is_ok());
 }
+
+#[test]
+fn the_tokens_that_a_team_has_made_share_one_rate_of_requests() {
+    let client = |name: &str| {
+        let name = name.into();
+        Caller {
+            name,
+            ..Caller::anybody()
+        }
+        .as_client()
+    };
+    assert_eq!(client("shop:one"), client("shop:two"));
+    for other in ["shop", "billing:one"] {
+        assert_ne!(client("shop:one"), client(other));
+    }
+}
