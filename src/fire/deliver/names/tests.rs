@@ -150,6 +150,7 @@ async fn an_old_address_is_used_while_no_server_answers_but_not_for_a_deleted_na
 async fn attempt(names: &Names, name: &str, namespace: &str) -> (Outcome, u64) {
     let began = names.0.clock.monotonic_ms();
     while !names.is_settled(name, namespace).await {
+        assert!(names.0.clock.monotonic_ms() - began < NAME_AWAITED_MS, "{name}");
         sleep(Duration::from_millis(10)).await;
     }
     (names.addresses(name).await, names.0.clock.monotonic_ms() - began)
