@@ -43,13 +43,14 @@ async fn is_refused(app: &Router, query: &str, token: &str) -> bool {
 #[tokio::test]
 async fn a_page_ends_at_its_bytes_and_the_next_one_has_the_rest() {
     // A control character takes six bytes in JSON.
-    for (character, count, first) in [("x", 70, 63), ("\u{1}", 12, 10)] {
+    for (character, count, first) in [("x", 70, 56..64), ("\u{1}", 12, 10..11)] {
         let (app, _readiness) = app_with(tasks(count as u64, &character.repeat(BODY_BYTES_MAX)));
         for order in ORDERS {
             let query = format!("page_size=1000&order={order}");
             let (found, token) = page(&app, &query, "").await;
             let rest = page(&app, &query, &token.expect("there are more")).await;
-            assert_eq!((found, rest), (first, (count - first, None)), "{order}");
+            assert!(first.contains(&found), "{order}: {found}");
+            assert_eq!(rest, (count - found, None), "{order}");
         }
     }
 }

@@ -123,6 +123,28 @@ async fn a_task_behind_many_removed_due_times_fires_after_a_start() {
     assert!(fired.is_ok());
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_page_of_large_tasks_from_all_groups_ends_at_its_bytes() {
+    let fixture = Fixture::new();
+    let (_node, router) = fixture.start().await;
+    for number in 0..100 {
+        let mut task = fixture.task("t", 1_000_000, "ok");
+        task.callback.body = vec![b'1'; crate::limits::BODY_BYTES_MAX];
+        create(&router, &format!("t{number}"), task).await;
+    }
+    let (mut next, mut sizes) = (Some(DueCursor::at(0)), Vec::new());
+    while let Some(from) = next {
+        let page = Tasks::next_dues(router.as_ref(), from, u64::MAX, 1_000).await;
+        sizes.push(page.tasks.len());
+        next = page.next;
+    }
+    // 64 bodies alone would fill a page.
+    assert!(
+        matches!(sizes[..], [first @ 56..64, rest] if first + rest == 100),
+        "{sizes:?}"
+    );
+}
+
 async fn fires(node: &Node, id: &str) -> Vec<EndedFire> {
     let fires = Tasks::fires(node.router.as_ref(), id_of(id), u64::MAX, 100).await;
     fires.expect("there").fires

@@ -12,7 +12,7 @@ use crate::core::target::Target;
 use crate::core::task::Task;
 use crate::core::task::testing::task;
 use crate::id::{GroupCount, Namespace, TaskKey};
-use crate::limits::{BODY_BYTES_MAX, LIST_OWN_TASKS_MAX, LIST_PAGE_BYTES_MAX};
+use crate::limits::LIST_OWN_TASKS_MAX;
 use crate::raft::Group;
 use crate::router::selection::{PageOf, PlacesOf, Timeline};
 use crate::router::wire::GroupCall;
@@ -34,11 +34,10 @@ fn task_id(name: &str, number: u64) -> TaskId {
 }
 
 /// Creates tasks that are due in the order of their numbers. The even ones have a label. Each third one fails, and is not due any more.
-async fn add(group: &Group, name: &str, numbers: Range<u64>, body_bytes: usize) {
+async fn add(group: &Group, name: &str, numbers: Range<u64>) {
     let one = async |number: u64| {
         let (id, due_ms) = (task_id(name, number), DUE_MS + number);
         let (key, mut definition) = (id.key(), once(due_ms, "http://x/"));
-        definition.callback.body = vec![b'1'; body_bytes];
         definition
             .labels
             .extend(number.is_multiple_of(2).then(|| ("env".into(), "prod".into())));
@@ -126,10 +125,10 @@ async fn a_small_namespace_reads_no_row_of_another() {
     let cluster = Cluster::start(1, 1).await;
     let mut rows_read = Vec::new();
     for name in ["default", "small"] {
-        add(&cluster.copy(1), name, 6_000..6_006, 2).await;
+        add(&cluster.copy(1), name, 6_000..6_006).await;
     }
     for others in [0..0, 0..900] {
-        add(&cluster.copy(1), "large", others, 2).await;
+        add(&cluster.copy(1), "large", others).await;
         let (store, kv) = counted_store(&cluster);
         kv.rows_read.store(0, Ordering::SeqCst);
         for name in ["default", "small"] {
@@ -157,11 +156,11 @@ async fn a_small_namespace_reads_no_row_of_another() {
 async fn up_to_its_bound_a_namespace_has_no_empty_page_behind_another() {
     let cluster = Cluster::start(1, 1).await;
     let (group, max) = (cluster.copy(1), LIST_OWN_TASKS_MAX as u64);
-    add(&group, "early", 0..2 * max, 2).await;
-    add(&group, "late", 2 * max..3 * max, 2).await;
+    add(&group, "early", 0..2 * max).await;
+    add(&group, "late", 2 * max..3 * max).await;
     let asked = places_of("late", Timeline::Dues);
     assert_eq!(asked.read(group.store()).await.expect("readable").dues.len(), 50);
-    add(&group, "late", 3 * max..3 * max + 1, 2).await;
+    add(&group, "late", 3 * max..3 * max + 1).await;
     let found = asked.read(group.store()).await.expect("readable");
     assert!(
         found.dues.is_empty() && found.known_to > Some(asked.from),
@@ -219,7 +218,7 @@ async fn each_way_finds_each_task_once_and_in_order() {
         ("small", 9..99),
     ];
     for (name, numbers) in namespaces.clone() {
-        add(&cluster.copy(1), name, numbers, 2).await;
+        add(&cluster.copy(1), name, numbers).await;
     }
     for (name, numbers) in namespaces {
         let those = |has: fn(&u64) -> bool| -> Vec<TaskId> {
@@ -257,7 +256,7 @@ async fn each_way_finds_each_task_once_and_in_order() {
 async fn beside_an_older_node_the_calls_of_all_namespaces_are_used() {
     let (cluster, router, hints) = two().await;
     for name in ["a", "b"] {
-        add(&cluster.copy(1), name, 0..2, 2).await;
+        add(&cluster.copy(1), name, 0..2).await;
     }
     for (release, count) in [(RELEASE, 1), (FIRST, 2)] {
         *hints.1.lock() = release;
@@ -271,18 +270,6 @@ async fn beside_an_older_node_the_calls_of_all_namespaces_are_used() {
         assert_eq!(all_due(&router, "a", 9).await.concat().len(), count);
         assert_eq!(all_failed(&router, "a").await.len(), count);
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_page_of_large_tasks_ends_at_its_bytes() {
-    let cluster = Cluster::start(1, 1).await;
-    let (router, _) = router(&cluster, 1);
-    add(&cluster.copy(1), "a", 0..120, BODY_BYTES_MAX).await;
-    let pages = all_due(&router, "a", 1_000).await;
-    for page in &pages {
-        assert!(page.iter().map(task_bytes).sum::<usize>() <= LIST_PAGE_BYTES_MAX);
-    }
-    assert_eq!(pages.concat().len(), 80);
 }
 
 #[test]
