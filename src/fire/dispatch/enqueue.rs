@@ -1,6 +1,7 @@
 //! Brings the due fires of a group into the queues. The due index does not tell whose a flow is, so the first task of each is read.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use crate::core::apply::View;
 use crate::core::target::{Target, target_in};
@@ -21,10 +22,10 @@ impl Dispatcher {
         let mut owners = BTreeMap::new();
         let mut gone = Vec::new();
         for fire in &fires {
-            if !owners.contains_key(&fire.target) {
+            if let Entry::Vacant(vacant) = owners.entry(fire.target) {
                 let known = self.0.queues.lock().owner(fire.target);
                 match known.map_or_else(|| read_owner(group, fire), |known| Ok(Some(known)))? {
-                    Some(owner) => drop(owners.insert(fire.target, owner)),
+                    Some(owner) => _ = vacant.insert(owner),
                     None => gone.push(*fire),
                 }
             }
