@@ -169,6 +169,7 @@ async fn hostile_schedules_are_refused_with_their_field() {
 
 fn block_on<T>(work: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread()
+        .enable_time()
         .build()
         .expect("a runtime")
         .block_on(work)

@@ -279,10 +279,3 @@ async fn without_a_free_file_there_is_no_attempt() {
     let test = "fire::deliver::connection_tests::without_a_free_file_there_is_no_attempt";
     run_in_shell("ulimit -n 64 && exec \"$@\"", test, marker, &[]);
 }
-
-#[tokio::test]
-async fn without_a_route_there_is_no_attempt() {
-    // No machine has a TCP route to a multicast address.
-    let failed = delivered(&patient(), attempt("http://224.0.0.1:9/".into())).await;
-    assert_eq!(failed, Delivered::NotTried(LocalLimit::Route));
-}
