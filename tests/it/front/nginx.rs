@@ -10,7 +10,7 @@ use super::operator_token;
 use crate::harness::cluster::free_address;
 use crate::harness::command::xcron;
 use crate::harness::namespace::not_run;
-use crate::harness::node::{Node, Place};
+use crate::harness::node::{Launch, Node, Place};
 use crate::harness::{PATIENCE, eventually};
 
 const MANUAL: &str = include_str!("../../../doc/deployment.md");
@@ -57,7 +57,7 @@ impl Site {
             .split_whitespace()
             .skip_while(|word| *word != "--require-token");
         let launch = place.node().set("groups", 1).argument("--audit-writes");
-        let node = flags.fold(launch, |launch, flag| launch.argument(flag)).start().await;
+        let node = flags.fold(launch, Launch::argument).start().await;
         let (address, directory) = (free_address(), place.path("").display().to_string());
         let lines: Vec<_> = block("nginx").lines().filter(|line| !line.contains(without)).collect();
         let server = (lines.join("\n").replace("listen 443", &format!("listen {address}")))
