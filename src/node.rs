@@ -59,6 +59,7 @@ pub use audit_file::last_forwarded;
 pub use bootstrap::{Bootstrap, Bootstrapped, PeerAccess, bootstrap};
 pub use error::{BootstrapError, NodeError};
 pub use front::{Listeners, Shown, Waiting, waiting};
+pub use open::check_outbound;
 pub use open::{listen, note_damage};
 pub use recover::{Offline, Survey};
 pub use restore::Restoring;

@@ -23,9 +23,19 @@ pub struct Trust {
 
 /// The certificates in the bytes of a PEM file. `None` if it has none, or a broken one.
 pub fn certificates_in(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
-    // The parser would skip the first certificate after a byte order mark.
-    let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    // The parser silently skips a block whose first line has anything in front: a byte order mark, an indent, the end of another block.
+    // Without its zero bytes, UTF-16 is the same text.
+    let text = String::from_utf8_lossy(pem)
+        .replace('\0', "")
+        .replace("-----BEGIN", "\n-----BEGIN");
+    if text.contains("BEGIN TRUSTED CERTIFICATE") {
+        tracing::warn!("a TRUSTED CERTIFICATE in a PEM file is not used: convert it with 'openssl x509'");
+    }
+    let lines: Vec<&str> = text
+        .lines()
+        .map(|line| line.trim_matches([' ', '\t', '\u{feff}']))
+        .collect();
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(lines.join("\n").as_bytes()).collect();
     found.ok().filter(|found| !found.is_empty())
 }
 
@@ -83,5 +93,33 @@ impl ServerCertVerifier for Trust {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.usual.supported_verify_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bundle_has_all_its_certificates_however_it_was_put_together() {
+        let (one, other) = (
+            include_str!("../tests/certificates/ca.pem"),
+            include_str!("../tests/certificates/node.pem"),
+        );
+        let clean = format!("{one}{other}");
+        let wanted = certificates_in(clean.as_bytes()).expect("two certificates");
+        assert_eq!(wanted.len(), 2);
+        let utf16: Vec<u8> = format!("\u{feff}{clean}")
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes)
+            .collect();
+        let texts = [
+            format!("\u{feff}{one}\u{feff}{other}"),
+            format!("{}{other}", one.trim_end()),
+            format!("{one}  {}", other.replace('\n', "\r\n  ")),
+        ];
+        for bundle in texts.map(String::into_bytes).into_iter().chain([utf16]) {
+            assert_eq!(certificates_in(&bundle).as_ref(), Some(&wanted));
+        }
     }
 }

@@ -73,6 +73,13 @@ pub(super) struct Entry<'a> {
 #[derive(Clone, Debug)]
 pub(super) struct Made(pub(super) Arc<str>);
 
+impl Made {
+    pub(super) fn on<B>(self, mut answer: hyper::Response<B>) -> hyper::Response<B> {
+        answer.extensions_mut().insert(self);
+        answer
+    }
+}
+
 /// Takes each entry as a line of JSON. It must not block.
 pub type AuditSink = Box<dyn Fn(&str) + Send + Sync>;
 

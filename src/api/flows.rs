@@ -9,6 +9,7 @@ use hyper::{StatusCode, Uri};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use crate::api::audit::Made;
 use crate::api::body::WholeBody;
 use crate::api::call::{choice, namespace, read};
 use crate::api::context::Context;
@@ -340,8 +341,24 @@ async fn change(
         } = read(request, &context).await?;
         let wanted = to_edit(key, &bytes)?;
         let full = "as many flows have limits as can: remove those of another one";
+        let made = match &wanted {
+            Edit::PaceFlow(_, pace) => {
+                let rate = pace.rate.map(|rate| rate.to_string());
+                Some(Made(
+                    format!(
+                        "limits {}",
+                        serde_json::json!({"rate": rate, "concurrency": pace.concurrency})
+                    )
+                    .into(),
+                ))
+            }
+            _ => None,
+        };
         edit_for(api, team.as_ref(), context.limit, wanted, full).await?;
-        shown(api, &namespace, &name)
+        shown(api, &namespace, &name).map(|answer| match made {
+            Some(made) => made.on(answer),
+            None => answer,
+        })
     };
     changed.await.unwrap_or_else(|error| problem::of(&error))
 }

@@ -8,6 +8,7 @@ use hyper::{StatusCode, Uri};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use crate::api::audit::Made;
 use crate::api::body::WholeBody;
 use crate::api::call::read;
 use crate::api::context::Context;
@@ -243,8 +244,8 @@ fn shown(api: &ApiState, name: &Namespace) -> Result<Response, ApiError> {
 async fn put(State(api): Shared, name: Name, request: Request) -> Response {
     let changed = async {
         let name = named(name)?;
-        set(&api, Some(&name), request).await?;
-        shown(&api, &name)
+        let made = set(&api, Some(&name), request).await?;
+        shown(&api, &name).map(|answer| made.on(answer))
     };
     changed.await.unwrap_or_else(|error| problem::of(&error))
 }
@@ -261,20 +262,28 @@ fn shown_default(api: &ApiState) -> Result<Response, ApiError> {
 
 /// `PUT /v1/default-quota`.
 async fn put_default(State(api): Shared, request: Request) -> Response {
-    let changed = set(&api, None, request).await.and_then(|()| shown_default(&api));
+    let made = set(&api, None, request).await;
+    let changed = made.and_then(|made| Ok(made.on(shown_default(&api)?)));
     changed.unwrap_or_else(|error| problem::of(&error))
 }
 
 /// Sets the quota of a namespace, or the default quota.
-async fn set(api: &ApiState, name: Option<&Namespace>, request: Request) -> Result<(), ApiError> {
+async fn set(api: &ApiState, name: Option<&Namespace>, request: Request) -> Result<Made, ApiError> {
     let context = Context::of(&request, api.entropy.as_ref());
     let WholeBody {
         bytes,
         reservation: _reservation,
     } = read(request, &context).await?;
     let full = "as many namespaces have quotas as can: remove that of another one, and use the default quota";
-    let wanted = Edit::quota(name.map(Namespace::to_string), quota(&bytes)?);
-    edit(api, context.limit, wanted, full).await
+    let quota = quota(&bytes)?;
+    edit(
+        api,
+        context.limit,
+        Edit::quota(name.map(Namespace::to_string), quota),
+        full,
+    )
+    .await?;
+    Ok(Made(format!("quota {}", serde_json::json!(quota)).into()))
 }
 
 fn quota(body: &[u8]) -> Result<FullQuota, Invalid> {

@@ -45,6 +45,7 @@ pub(super) fn run(flags: Flags) -> anyhow::Result<ExitCode> {
     let clock = SystemClock::default();
     let disk = disk(&config.data, &clock);
     let files = node::check_files(&config, clock.wall_ms());
+    let files = files.and_then(|()| node::check_outbound(&config).map_err(|error| error.to_string()));
     // Each stays bound, so that two settings with one address are found.
     let mut bound = Vec::new();
     let mut port = |address, needs_udp| port(address, needs_udp, &mut bound);

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::cli::online::{Api, Online};
+use crate::cli::online::{Api, Online, segment};
 use crate::cli::output::{Column, Listing, Show, text};
 
 const EXAMPLES: &str = "\
@@ -68,7 +68,7 @@ struct Limits {
     #[arg(long, value_name = "COUNT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     attempts_per_second: Option<u64>,
-    /// Most callbacks at the same time, in the whole cluster
+    /// Most callbacks at the same time, in the whole cluster; each node takes its part, rounded up
     #[arg(long, value_name = "COUNT")]
     #[serde(skip_serializing_if = "Option::is_none")]
     callbacks_in_flight: Option<u64>,
@@ -86,11 +86,11 @@ const NAMESPACES: Listing = Listing {
         Column::new("most pending", |space| limit(space, "pending")),
         Column::new("creates/s", |space| limit(space, "creates_per_second")),
         Column::new("bytes a task", |space| limit(space, "task_bytes")),
-        Column::new("attempts/s", |space| limit(space, "attempts_per_second")),
-        Column::new("in flight", |space| limit(space, "callbacks_in_flight")),
+        Column::new("most attempts/s", |space| limit(space, "attempts_per_second")),
+        Column::new("most in flight", |space| limit(space, "callbacks_in_flight")),
     ],
     id: "name",
-    if_empty: "no namespace has a quota: 'xcron namespace set NAME --pending 1000000' sets one",
+    if_empty: "no namespace has a quota: 'xcron namespace set NAME --pending 1000000' sets one, and 'xcron namespace show-default' shows what holds without",
 };
 
 /// Runs the command.
@@ -102,13 +102,17 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
+    let path = |name: &str| segment(name, "namespace").map(|name| format!("/v1/namespaces/{name}"));
+    if matches!(command, Command::ShowDefault | Command::SetDefault { .. }) {
+        api.refuse_namespace_for_default()?;
+    }
     match command {
         Command::List => {
             let answer = api.get("/v1/namespaces").await?;
             let listed: Listed = serde_json::from_slice(&answer)?;
             show.list(&listed.namespaces, &NAMESPACES)
         }
-        Command::Show { name } => show.one(&api.get(&format!("/v1/namespaces/{name}")).await?, "name"),
+        Command::Show { name } => show.one(&api.get(&path(&name)?).await?, "name"),
         Command::ShowDefault => show.one(&api.get("/v1/default-quota").await?, "quota"),
         Command::SetDefault { limits } => {
             let body = serde_json::to_string(&limits)?;
@@ -116,7 +120,7 @@ async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
         }
         Command::Set { name, limits } => {
             let body = serde_json::to_string(&limits)?;
-            let answer = api.send(Method::PUT, &format!("/v1/namespaces/{name}"), body).await?;
+            let answer = api.send(Method::PUT, &path(&name)?, body).await?;
             show.one(&answer, "name")
         }
     }

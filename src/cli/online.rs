@@ -214,6 +214,12 @@ impl Api {
         Ok(())
     }
 
+    /// For commands on the default quota.
+    pub(super) fn refuse_namespace_for_default(&self) -> anyhow::Result<()> {
+        let why = "--namespace does not go with the default quota, which is for all namespaces: use 'set NAME' or 'show NAME'";
+        self.refuse_namespace().map_err(|_| usage(why))
+    }
+
     /// For commands whose requests depend on the answers before them.
     pub(super) fn refuse_curl(&self) -> anyhow::Result<()> {
         if self.is_only_printed {
@@ -320,6 +326,15 @@ fn with_namespace(path: &str, namespace: &Namespace) -> String {
 fn random_key() -> String {
     let entropy = SystemEntropy::default();
     format!("{:016x}{:016x}", entropy.next_u64(), entropy.next_u64())
+}
+
+/// A name as a segment of a path. With other characters it could name something else, as `ci#2` does `ci`.
+pub(super) fn segment<'a>(name: &'a str, of: &str) -> anyhow::Result<&'a str> {
+    let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"._:-".contains(&b);
+    if name.is_empty() || !name.bytes().all(is_plain) {
+        return Err(usage(format!("{name:?} cannot be the name of a {of}")));
+    }
+    Ok(name)
 }
 
 #[cfg(test)]

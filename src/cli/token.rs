@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use crate::cli::online::{Api, Online};
+use crate::cli::online::{Api, Online, segment};
 use crate::cli::output::{Column, Listing, Show, text};
 use crate::cli::secret::{SecretFile, cluster_secret};
 use crate::cli::{complain, print};
@@ -111,6 +111,7 @@ async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
             show.list(&listed.tokens, &TOKENS)
         }
         Command::Revoke { name } => {
+            segment(&name, "token")?;
             let answer = api
                 .send(Method::DELETE, &format!("/v1/tokens/{name}"), String::new())
                 .await?;

@@ -4,7 +4,7 @@
 
 use crate::core::instant::{duration, rfc3339_ms};
 use crate::core::language::{Language, Phrase};
-use crate::core::reason::Reason;
+use crate::core::reason::{NoAnswer, Reason};
 use crate::core::schedule::{Cron, Seed, Timetable};
 use crate::core::task::{
     Bounds, Exclusion, FireKey, Life, LiveFire, Outcome, Phase, Schedule, TaskState, TaskView, Trigger, Verdict,
@@ -237,9 +237,8 @@ fn live(live: &LiveFire, is_held: bool, language: Language) -> String {
                 language.t("The next attempt is at {}.").with(rfc3339_ms(at_ms))
             };
             let told = language.t("{} had {}, the last one ended with {}. {}").with(fire);
-            told.with(attempts(live.attempts, language))
-                .with(reason.with_cause())
-                .with(next)
+            let told = told.with(attempts(live.attempts, language)).with(reason.with_cause());
+            with_advice(told.with(next), reason, language)
         }
     }
     .into()
@@ -267,11 +266,18 @@ fn outcome(outcome: &Outcome, language: Language) -> String {
         Verdict::Skipped | Verdict::Cancelled => return why(outcome.reason, language).with(fire).into(),
     };
     let (at, tries) = (rfc3339_ms(outcome.at_ms), attempts(outcome.attempts, language));
-    told.with(fire)
-        .with(at)
-        .with(tries)
-        .with(outcome.reason.with_cause())
-        .into()
+    let told = told.with(fire).with(at).with(tries).with(outcome.reason.with_cause());
+    with_advice(told, outcome.reason, language).into()
+}
+
+/// Names the settings, if they are why an attempt has failed.
+fn with_advice(told: Phrase<'static>, reason: Reason, language: Language) -> Phrase<'static> {
+    if reason != Reason::None(NoAnswer::NotAllowed) {
+        return told;
+    }
+    language
+        .t("{} The node does not call this address: see its settings fire.allow_targets and fire.private_targets.")
+        .with(told)
 }
 
 /// Why a fire had no result.

@@ -82,7 +82,9 @@ impl FullQuota {
 /// What a create has exceeded. Sent between nodes: append-only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Exceeded {
-    #[error("the namespace has {0} pending tasks, as many as its quota allows: delete some, or ask for a higher quota")]
+    #[error(
+        "the namespace has {0} pending tasks, and its quota allows no more: delete some, or ask for a higher quota"
+    )]
     Pending(u64),
     #[error("the namespace creates more than {0} tasks in a second, which is its quota")]
     Creates(u32),

@@ -10,10 +10,12 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::pki_types::{PrivateKeyDer, UnixTime};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, RootCertStore, crypto};
+
+use crate::trust::certificates_in;
 
 /// The files cannot be used as a certificate and its key.
 #[derive(Debug, thiserror::Error)]
@@ -94,9 +96,7 @@ fn read(cert: &Path, key: &Path) -> Result<CertifiedKey, BadCertificate> {
         path: path.to_owned(),
         what,
     };
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text(cert)?).collect();
-    let chain = chain.ok().filter(|chain| !chain.is_empty());
-    let chain = chain.ok_or_else(|| form(cert, "certificate"))?;
+    let chain = certificates_in(&text(cert)?).ok_or_else(|| form(cert, "certificate"))?;
     let private = PrivateKeyDer::from_pem_slice(&text(key)?).map_err(|_| form(key, "private key"))?;
     CertifiedKey::from_der(chain, private, &crypto::ring::default_provider()).map_err(|error| BadCertificate::Key {
         cert: cert.to_owned(),

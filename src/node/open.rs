@@ -33,9 +33,11 @@ use crate::node::world::{Basics, LogWorld, World};
 use crate::raft;
 use crate::router::LeaderHints;
 use crate::secret::ClusterSecret;
+use crate::secret::ClusterSecret;
 use crate::space::{DISK_BYTES_MIN, Disk, DiskOf};
 use crate::store::fjall_kv::FjallKv;
 use crate::target_rules::TargetRules;
+use crate::trust::certificates_in;
 use crate::wal;
 
 /// Every error text for damaged data on this disk contains this flag.
@@ -184,7 +186,12 @@ impl membership::Names for PeerNames {
 
 fn deliver_options(config: &Config) -> Result<DeliverOptions, DeliverBuildError> {
     let named = |file: &PathBuf| Some(file.clone()).filter(|file| file != Path::new(""));
-    let read = |path: PathBuf| std::fs::read(&path).map_err(|error| DeliverBuildError::CaFile { path, error });
+    let read = |path: PathBuf| {
+        let no_pem =
+            || io::Error::other("it has no certificate in PEM, or a broken one; openssl converts DER and PKCS #7");
+        let pem = std::fs::read(&path).and_then(|pem| certificates_in(&pem).map(|_| pem).ok_or_else(no_pem));
+        pem.map_err(|error| DeliverBuildError::CaFile { path, error })
+    };
     Ok(DeliverOptions {
         timeout_ms: config.fire.timeout_ms,
         connect_timeout_ms: config.fire.connect_timeout_ms,
@@ -201,6 +208,13 @@ fn deliver_options(config: &Config) -> Result<DeliverOptions, DeliverBuildError>
         proxy: config.fire.proxy.server()?,
         proxy_exceptions: config.fire.proxy_exceptions.clone(),
     })
+}
+
+/// Whether the settings for callbacks, and the files that they name, can be used.
+pub fn check_outbound(config: &Config) -> Result<(), DeliverBuildError> {
+    let Basics { clock, entropy, .. } = Basics::of_this_machine();
+    let (_, any_secret) = ClusterSecret::generate(entropy.as_ref());
+    HttpDeliver::new(&deliver_options(config)?, any_secret, clock, entropy).map(drop)
 }
 
 /// Notes a fault in the data directory if its text recommends `--rejoin`. From then on `--rejoin` is accepted. Also logs how to save

@@ -28,7 +28,9 @@ pub struct ProxyServer {
 /// The text is not the URL of a proxy. It never repeats the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAProxy {
-    #[error("write http://host:port or http://user:password@host:port, with / ? # in a password as %2F %3F %23")]
+    #[error(
+        "write http://host:port or http://user:password@host:port, with / ? # \\ in a user or password as %2F %3F %23 %5C"
+    )]
     Form,
     #[error("only a proxy with http:// is supported; TLS to receivers passes through it unchanged")]
     Scheme,

@@ -99,3 +99,17 @@ async fn a_forwarded_request_at_an_open_loopback_node_is_warned_of_in_the_log_an
     let is_warning = |line: &&str| line.contains("WARN") && line.contains("a proxy has forwarded");
     assert_eq!(log.lines().filter(is_warning).count(), 1, "{log}");
 }
+
+#[test]
+fn doctor_names_a_file_for_callbacks_that_cannot_be_used() {
+    let place = Place::new();
+    let file = place.path("junk");
+    std::fs::write(&file, "neither PEM nor TOML").expect("writable");
+    for flag in ["--fire-ca-file", "--fire-credentials-file"] {
+        let (data, file) = (place.data(), file.display());
+        let line = format!("doctor --listen 127.0.0.1:0 --data {} {flag} {file}", data.display());
+        let (code, found, _) = xcron(&line, &[]);
+        let is_named = |line: &str| line.starts_with("PROBLEM") && line.contains(&file.to_string());
+        assert!(code == 1 && found.lines().any(is_named), "{found}");
+    }
+}

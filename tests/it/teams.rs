@@ -407,3 +407,44 @@ async fn a_node_whose_directory_is_out_of_date_says_so() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_changes_nothing_else_than_it_names() {
+    let place = Place::new();
+    let node = place.node().set("groups", 1).start().await;
+    run(&node, "", "token create ci --scope read");
+    for line in [
+        "token revoke ci#2",
+        "namespace set shop#2 --pending 5",
+        "namespace set-default --namespace shop --pending 5",
+    ] {
+        let (code, _, errors) = xcron(&format!("{line} --api {}", node.address()), &[]);
+        assert_eq!(code, 2, "{line}: {errors}");
+    }
+    assert_eq!(get(&mut node.client(), "/v1/tokens").await["tokens"][0]["name"], "ci");
+    assert!(get(&mut node.client(), "/v1/namespaces/shop").await["effective"]["pending"].is_null());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn explanations_and_the_audit_log_name_the_values_of_limits() {
+    let place = Place::new();
+    let node = place.node().set("groups", 1).start().await;
+    run(
+        &node,
+        "",
+        "namespace set shop --attempts-per-second 7 --callbacks-in-flight 3",
+    );
+    run(&node, "", "flow set billing --rate 9/m --namespace shop");
+    let (mut client, later) = (node.client(), task("t", "shop.test", &json!({"after": "9h"})));
+    call(&mut client, Method::POST, "/v1/tasks?namespace=shop", later).await;
+    let told = get(&mut client, "/v1/tasks/t/explain?namespace=shop").await.to_string();
+    assert!(
+        told.contains("at most 7/s") && told.contains("at most 3 at a time"),
+        "{told}"
+    );
+    let audit = get(&mut client, "/v1/audit").await.to_string();
+    assert!(
+        audit.contains(r#"attempts_per_second\":7"#) && audit.contains("9/m"),
+        "{audit}"
+    );
+}

@@ -124,6 +124,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     (
         "node",
         &[
+            "trust",
             "api",
             "blocking",
             "cluster",

@@ -30,7 +30,6 @@ use crate::core::form::task::{ID, SCHEDULE};
 use crate::core::instant::{duration, rfc3339_ms};
 use crate::core::intent::first_due_of_new;
 use crate::core::language::Language;
-use crate::core::quota::FireQuota;
 use crate::core::schedule::{Cron, CronError, Seed, Timetable, steps};
 use crate::core::task::{AttemptRecord, Outcome, Schedule, TaskView};
 use crate::id::{Namespace, NodeHex};
@@ -228,14 +227,18 @@ fn limits(api: &ApiState, view: &TaskView, language: Language) -> Option<String>
         return Some(told.into());
     }
     let of_flow = directory.flows.get(&key).map(|limits| limits.in_words(name, language));
-    of_flow.or_else(|| {
-        let has_quota = directory.fire_quota(view.task.id.namespace()) != FireQuota::default();
-        has_quota.then(|| {
-            language
-                .t("Its namespace has a quota for callbacks, so they may have to wait.")
-                .into()
-        })
-    })
+    let quota = directory.fire_quota(view.task.id.namespace());
+    let rate = (quota.attempts_per_second).map(|most| language.t("begin at most {}").with(format!("{most}/s")));
+    let at_once = (quota.callbacks_in_flight).map(|most| language.t("run at most {} at a time").with(most));
+    let limits: Vec<String> = rate.into_iter().chain(at_once).map(String::from).collect();
+    let of_quota = (!limits.is_empty()).then(|| {
+        let told = language.t("By its quota, the callbacks of its namespace {}, so they may have to wait.");
+        String::from(told.with(limits.join(&language.t(", and ").to_string())))
+    });
+    of_flow
+        .into_iter()
+        .chain(of_quota)
+        .reduce(|flow, quota| format!("{flow} {quota}"))
 }
 
 fn language(request: &Request) -> Result<Language, ApiError> {

@@ -195,7 +195,11 @@ pub(super) fn explain(error: &object_store::Error, bucket: &str, credentials: Cr
     // The rest of the answer may repeat the request, with its session token.
     let text = match (whole.split_once('<'), element(&whole, "Code")) {
         (Some((head, _)), Some(code)) => format!("{head}{code}: {}", element(&whole, "Message").unwrap_or_default()),
-        _ => whole,
+        // What went wrong with a connection is only in the innermost error.
+        _ => match std::iter::successors(std::error::Error::source(error), |error| error.source()).last() {
+            Some(cause) if !whole.contains(&cause.to_string()) => format!("{whole}: {cause}"),
+            _ => whole,
+        },
     };
     let source = match credentials {
         Credentials::Keys => "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY",
@@ -205,10 +209,13 @@ pub(super) fn explain(error: &object_store::Error, bucket: &str, credentials: Cr
     };
     let next = if matches!(error, object_store::Error::PermissionDenied { .. }) {
         format!(
-            "check {source}, AWS_REGION, and the permissions on {bucket}: s3:ListBucket is needed to look for a backup"
+            "check {source}, AWS_REGION, and the permissions on {bucket}: s3:GetObject, s3:ListBucket, s3:PutObject to \
+             create a backup, and s3:DeleteObject for --keep"
         )
     } else {
-        format!("check the bucket, {source}, AWS_REGION and AWS_ENDPOINT; http needs AWS_ALLOW_HTTP=true")
+        format!(
+            "check the bucket, {source}, AWS_REGION and AWS_ENDPOINT; http needs AWS_ALLOW_HTTP=true, a company's CA SSL_CERT_FILE"
+        )
     };
     (text, next)
 }

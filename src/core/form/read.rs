@@ -512,8 +512,8 @@ pub fn check_url(url: &str) -> Result<(), Invalid> {
 pub fn refuse_hidden(callback: &mut Callback, old: Option<&Callback>) -> Result<(), Invalid> {
     let missing = |field: &str, name: &str, hint: &str| {
         malformed(format!(
-            "`{field}` needs the value of {name:?}: {HIDDEN:?} stands for a stored value, which goes only to the scheme, host and port \
-             that it was given for{hint}"
+            "`{field}` needs the value of {name:?}: {HIDDEN:?} stands for a stored value. There is none of this name, or it was \
+             given for another scheme, host or port{hint}"
         ))
     };
     let at_same_target = old.filter(|old| target_of(&old.url) == target_of(&callback.url));

@@ -220,6 +220,12 @@ impl ReadEntry {
             ..
         } = self.entry;
         let target = bare_target(&url).ok_or("give scheme, host and port alone, such as https://api.example:8443")?;
+        if target.contains('*') {
+            tracing::warn!(
+                url,
+                "no callback gets this credential: there are no wildcards, so name each host"
+            );
+        }
         let namespaces = namespaces.iter().map(|name| Namespace::parse(name));
         let namespaces: Result<Vec<_>, _> = namespaces.collect();
         let namespaces = namespaces.map_err(|error| format!("the name of a namespace {error}"))?;
@@ -254,6 +260,7 @@ impl ReadEntry {
 /// The message of the parser, without a value that it repeats.
 fn without_value(message: &str) -> String {
     match message.rsplit_once(", expected ") {
+        Some(("invalid type: map", "a sequence")) => "expected a list: begin each target with [[target]]".to_owned(),
         Some((_, expected)) if !message.starts_with("unknown field") => format!("wrong value, expected {expected}"),
         _ => message.to_owned(),
     }

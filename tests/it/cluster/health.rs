@@ -81,7 +81,8 @@ async fn calls_go_around_a_cut_link_and_a_node_without_any_link_is_not_ready() {
         return;
     };
     let mut cluster = Cluster::start(NODES).await;
-    for (from, to) in [(0, 1), (1, 0)] {
+    // Node 0 stops last, so it keeps none of node 1's leaderships: over the cut link it could not give them back.
+    for (from, to) in [(1, 0), (0, 1)] {
         let variable = cut(&cluster, "TCP", &[to]);
         faults.restart(&mut cluster, from, &variable).await;
         cluster.ready(from).await;
