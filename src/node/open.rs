@@ -33,7 +33,6 @@ use crate::node::world::{Basics, LogWorld, World};
 use crate::raft;
 use crate::router::LeaderHints;
 use crate::secret::ClusterSecret;
-use crate::secret::ClusterSecret;
 use crate::space::{DISK_BYTES_MIN, Disk, DiskOf};
 use crate::store::fjall_kv::FjallKv;
 use crate::target_rules::TargetRules;
