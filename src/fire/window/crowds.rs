@@ -26,6 +26,8 @@ pub(super) struct Crowds {
     admitted: HashMap<Target, Arc<str>>,
     lanes: HashMap<Arc<str>, usize>,
     dropped: BTreeMap<Arc<str>, Dropped>,
+    /// When dropped fires were last read. Those that are dropped again after the end of a pass must wait too.
+    read_ms: u64,
 }
 
 /// Where the dropped fires of a namespace are.
@@ -99,7 +101,10 @@ impl Window {
         };
         if busy.ticket == *ticket && busy.phase == Phase::Queued {
             let at = (busy.at_ms, ticket.work.key);
-            let dropped = self.crowds.dropped.entry(namespace.clone()).or_default();
+            let dropped = self.crowds.dropped.entry(namespace.clone()).or_insert(Dropped {
+                read_ms: self.crowds.read_ms,
+                ..Dropped::default()
+            });
             dropped.mark = Some(dropped.mark.map_or(at, |mark| mark.min(at)));
         }
     }
@@ -119,7 +124,7 @@ impl Window {
         });
         let (_, namespace, room) = due.min()?;
         let dropped = self.crowds.dropped.get_mut(&namespace)?;
-        dropped.read_ms = now_ms;
+        (dropped.read_ms, self.crowds.read_ms) = (now_ms, now_ms);
         let (from, to_ms) = dropped
             .pass
             .or_else(|| Some((dropped.mark.take()?, self.taken_to_ms + 1)))?;

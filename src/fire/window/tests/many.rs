@@ -277,3 +277,14 @@ fn the_many_flows_of_one_namespace_do_not_narrow_the_lane_of_another() {
     assert!(window.admit(first[0].2.target, &"b".into()));
     assert_eq!(window.take_due(5, usize::MAX, |_| usize::MAX).len(), MAX / 8 - 1);
 }
+
+#[test]
+fn a_few_dropped_fires_are_read_once_a_second_and_not_in_every_round() {
+    let mut group = Loop::new((0..MAX / 8 + 3).map(of_own_flow).collect());
+    (0..100).for_each(|_| group.step_with_namespaces(5_000, true));
+    let rows = group.rows;
+    (0..100).for_each(|_| group.step_with_namespaces(5_999, true));
+    assert_eq!(group.rows, rows);
+    group.step_with_namespaces(6_000, true);
+    assert_eq!(group.rows, rows + 3);
+}
