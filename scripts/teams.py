@@ -227,10 +227,10 @@ def work(b: Client, operator: Client, url: str, end: float) -> tuple[int, list[s
     while time.time() < end:
         turn += 1
         calls = [
-            ("PUT", f"/v1/tasks/order-{turn}", task(url, end + 9e4)),
-            ("GET", f"/v1/tasks/order-{turn}/explain", None),
+            ("PUT", f"/v1/tasks/order-{end:.0f}-{turn}", task(url, end + 9e4)),
+            ("GET", f"/v1/tasks/order-{end:.0f}-{turn}/explain", None),
             ("GET", "/v1/tasks", None),
-            ("DELETE", f"/v1/tasks/order-{turn}", None),
+            ("DELETE", f"/v1/tasks/order-{end:.0f}-{turn}", None),
             ("POST", f"/v1/flows/billing/{'pause' if turn % 2 else 'resume'}", None),
             ("GET", "/healthz", None),
             ("GET", "/readyz", None),
