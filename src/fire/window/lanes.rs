@@ -98,11 +98,18 @@ impl Lanes {
 
     /// Takes the first entry that is due, without expired records. `quota` returns how many entries of a lane may be taken at the
     /// same time.
-    pub(super) fn take(&mut self, now_ms: u64, quota: impl FnOnce(Target) -> usize) -> Option<(DuePosition, DueEntry)> {
-        let (at, target) = *self.heads.first().filter(|(at, _)| at.0 <= now_ms)?;
-        let quota = quota(target).max(1);
-        self.change(target, |lane| lane.quota = quota);
-        Some((at, self.take_from(target, at)))
+    pub(super) fn take(&mut self, now_ms: u64, quota: impl Fn(Target) -> usize) -> Option<(DuePosition, DueEntry)> {
+        loop {
+            let (at, target) = *self.heads.first().filter(|(at, _)| at.0 <= now_ms)?;
+            let (quota, mut is_full) = (quota(target).max(1), false);
+            self.change(target, |lane| {
+                lane.quota = quota;
+                is_full = lane.is_full();
+            });
+            if !is_full {
+                return Some((at, self.take_from(target, at)));
+            }
+        }
     }
 
     /// Takes the first expired record.
@@ -126,7 +133,7 @@ impl Lanes {
         self.change(target, |lane| lane.taken += 1);
     }
 
-    /// The lane may take an entry again, and is then told its quota.
+    /// Its quota may have risen, so it is asked for again before the next entry.
     pub(super) fn forget_quota(&mut self, target: Target) {
         self.change(target, |lane| lane.quota = 0);
     }

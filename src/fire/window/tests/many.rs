@@ -288,3 +288,12 @@ fn a_few_dropped_fires_are_read_once_a_second_and_not_in_every_round() {
     group.step_with_namespaces(6_000, true);
     assert_eq!(group.rows, rows + 3);
 }
+
+#[test]
+fn a_lane_that_is_admitted_takes_no_more_than_its_quota() {
+    let index: Index = (0..9).map(|n| ((1, numbered(n)), ENTRY)).collect();
+    let mut window = opened(1, &index, 2, MAX);
+    assert_eq!(window.take_due(1, usize::MAX, |_| 2).len(), 2);
+    assert!(window.admit(ENTRY.target, &"a".into()));
+    assert_eq!(window.take_due(1, usize::MAX, |_| 2), []);
+}
