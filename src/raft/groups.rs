@@ -98,7 +98,7 @@ impl Groups {
         for id in count.with_directory() {
             promise::finish(groups.parts(), id).await?;
             if founds_cluster {
-                // A recovered node has made its promises to another cluster. They would keep it from ever leading this group.
+                // A recovered node has made its promises to another cluster. They could keep it from ever leading this group.
                 departure::forget(groups.parts().kv.as_ref(), id).await?;
             }
         }

@@ -59,6 +59,9 @@ async fn a_node_whose_replica_was_removed_leads_the_group_in_its_new_cluster() {
         cluster.net.lose(node);
         cluster.groups[&node].shutdown().await;
     }
+    // As `edit_directory` does it: the new log is shorter than the removed one, and has no later term.
+    let mut log = Log::open(&cluster.disks[&2].wal, GROUP, &AppliedPosition::default()).expect("an empty log");
+    log.found(2).await.expect("written");
     let groups = cluster.disks[&2].start(&cluster.net, 2, true).await;
     cluster.groups.insert(2, groups);
     eventually("it leads alone", || cluster.copy(2).leads()).await;
