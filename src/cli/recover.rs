@@ -11,6 +11,7 @@ use anyhow::bail;
 
 use crate::cli::print;
 use crate::config::Config;
+use crate::core::export::GroupSet;
 use crate::id::GroupId;
 use crate::node::{Offline, Survey};
 
@@ -154,6 +155,10 @@ fn lacks(survey: &Survey, holds_firing: bool) -> String {
             "  Tokens cannot be imported. To keep them, recover a node that has them instead; otherwise create new ones.".to_owned(),
         );
     }
+    // A replica that has moved away stays for some seconds, and lacks all that was written since.
+    let votes =
+        |group: &GroupId| (survey.held.iter()).any(|held| held.group == *group && held.voters.contains(&survey.node));
+    let missing: GroupSet = survey.groups.iter().filter(|group| !votes(group)).collect();
     let all = if has_directory { "" } else { " --all" };
     lines.extend([
         "To bring what is missing, start this node, and run this for each other node's data directory that can still be read:".to_owned(),
