@@ -56,10 +56,9 @@ impl Cluster {
         let ping = async |node: NodeId| (node, peers.ping(node, PING_DEADLINE).await.is_ok());
         let pings = join_all(others.iter().copied().map(ping)).await;
         self.0.routes.links.record(&view, pings);
-        let offsets = peers.offsets();
-        // Measurements from before a jump do not apply to the present clock.
-        let is_fresh = |offset: &&Offset| since.is_none_or(|since| offset.measured >= since);
-        let heard: Vec<i64> = offsets.values().filter(is_fresh).map(certain_ms).collect();
+        // Measurements from before a jump do not apply to the present clock, and must not hide later ones that are less exact.
+        let offsets = peers.offsets_since(since.unwrap_or_default());
+        let heard: Vec<i64> = offsets.values().map(certain_ms).collect();
         let is_held = trusted_clock.hold().is_some();
         // A large jump must be confirmed by a majority of all known nodes, not only of the live ones.
         let asked = if is_held { others.len() } else { live };

@@ -69,9 +69,14 @@ impl Peers {
 
     /// The clock offsets of all peers that have answered recently.
     pub fn offsets(&self) -> BTreeMap<NodeId, Offset> {
+        self.offsets_since(Duration::ZERO)
+    }
+
+    /// The same from measurements that are not older than the monotonic time `since`.
+    pub fn offsets_since(&self, since: Duration) -> BTreeMap<NodeId, Offset> {
         let now = self.0.link_parts.parts.local.clock.monotonic();
         let links = self.0.links.lock();
-        let offsets = links.iter().map(|(node, link)| (*node, link.offset(now)));
+        let offsets = links.iter().map(|(node, link)| (*node, link.offset(since, now)));
         offsets
             .filter_map(|(node, offset)| offset.map(|offset| (node, offset)))
             .collect()

@@ -117,8 +117,8 @@ impl Link {
         self.state.lock().active.is_some()
     }
 
-    pub(super) fn offset(&self, now: Duration) -> Option<Offset> {
-        self.offsets.lock().best(now)
+    pub(super) fn offset(&self, since: Duration, now: Duration) -> Option<Offset> {
+        self.offsets.lock().best(since, now)
     }
 
     pub(super) fn close(&self) {

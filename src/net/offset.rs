@@ -87,13 +87,13 @@ impl Offsets {
         self.samples.retain(|sample| fresh.measured < sample.measured + WINDOW);
     }
 
-    /// The measurement with the lowest uncertainty that is still valid at `now`. The latest one if several are equal.
-    pub(super) fn best(&self, now: Duration) -> Option<Offset> {
+    /// The measurement with the lowest uncertainty from `since` on that is still valid at `now`. The latest one if several are equal.
+    pub(super) fn best(&self, since: Duration, now: Duration) -> Option<Offset> {
         let fresh = self
             .samples
             .iter()
             .rev()
-            .filter(|sample| now < sample.measured + WINDOW);
+            .filter(|sample| since <= sample.measured && now < sample.measured + WINDOW);
         fresh.min_by_key(|sample| sample.uncertainty_ms).copied()
     }
 }
@@ -119,7 +119,7 @@ mod tests {
     }
 
     fn best(offsets: &Offsets, now_ms: u64) -> Option<(i64, u64)> {
-        let best = offsets.best(Duration::from_millis(now_ms));
+        let best = offsets.best(Duration::ZERO, Duration::from_millis(now_ms));
         best.map(|best| (best.offset_ms, best.uncertainty_ms))
     }
 
@@ -183,7 +183,7 @@ mod tests {
             let peer_us = i64::try_from(WALL_MS * 1_000 + start_us + there_us).expect("fits") + true_offset_us;
             let mut offsets = Offsets::default();
             offsets.add(own(start_us), own(start_us + there_us + back_us), u64::try_from(peer_us / 1_000).expect("after 1970"));
-            let best = offsets.best(Duration::from_micros(start_us + there_us + back_us)).expect("just measured");
+            let best = offsets.best(Duration::ZERO, Duration::from_micros(start_us + there_us + back_us)).expect("just measured");
             let error_us = (best.offset_ms * 1_000 - true_offset_us).unsigned_abs();
             prop_assert!(error_us <= best.uncertainty_ms * 1_000, "{best:?}");
         }
@@ -193,7 +193,7 @@ mod tests {
             let moment = |wall_ms, ms: u32| Moment { wall_ms, monotonic: Duration::from_millis(ms.into()) };
             let mut offsets = Offsets::default();
             offsets.add(moment(walls[0], monotonic[0]), moment(walls[1], monotonic[1]), walls[2]);
-            let _ = offsets.best(Duration::ZERO);
+            let _ = offsets.best(Duration::ZERO, Duration::ZERO);
         }
     }
 }
