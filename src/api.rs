@@ -17,12 +17,14 @@ use crate::entropy::Entropy;
 use crate::events::Events;
 use crate::pace::CreatePace;
 use crate::readiness::Readiness;
-use crate::recent::Recent;
-use crate::router::{DirectoryCalls, Outlook, Tasks};
+use crate::router::{DirectoryCalls, Tasks};
+use crate::searches::Searches;
+use crate::secret::ClusterSecret;
 use reference::pages;
 use reference::routes::Routes;
 
 mod access;
+mod answers;
 mod audit;
 mod audited;
 mod backup;
@@ -45,12 +47,18 @@ mod metrics;
 mod monitoring;
 mod namespaces;
 mod operations;
+mod page_tokens;
 mod problem;
 mod rate;
 mod reference;
 mod request;
 mod schedule;
+mod search;
+mod secrets;
 mod server;
+mod shares;
+mod sight;
+mod team;
 mod tls;
 mod tokens;
 mod v1;
@@ -64,9 +72,10 @@ pub use guard::Guard;
 pub use metrics::Metrics;
 pub use monitoring::monitoring;
 pub use operations::Operations;
+pub use secrets::SigningSecrets;
 pub use server::{Listen, ServeLimits, ServerParts, serve};
 pub use tls::Certificate;
-pub use v1::BatchPlaces;
+pub use v1::{BatchPlaces, Forecasts};
 pub use waiting::{WaitingState, app_until};
 
 /// What the handlers need.
@@ -79,12 +88,14 @@ pub struct ApiState {
     pub cluster: Arc<dyn ClusterCalls>,
     /// Work that goes on after its request was answered.
     pub operations: Arc<Operations>,
-    /// The latest forecast, and when it began, in milliseconds since the Unix epoch.
-    pub forecast: Arc<Recent<(u64, Outlook)>>,
+    pub forecast: Arc<Forecasts>,
+    pub signing_secrets: SigningSecrets,
     /// The time of a request, and the clock for its duration.
     pub clock: Arc<dyn Clock>,
     /// Source of the request ids and task ids.
     pub entropy: Arc<dyn Entropy>,
+    /// Seals the tokens of pages.
+    pub secret: ClusterSecret,
     /// The state that `/readyz` reports.
     pub readiness: watch::Receiver<Readiness>,
     pub metrics_text: Arc<dyn Fn() -> String + Send + Sync>,
@@ -97,6 +108,8 @@ pub struct ApiState {
     pub batches: Arc<BatchPlaces>,
     /// Makes creates give way to the fires.
     pub pace: Arc<CreatePace>,
+    /// Runs long searches in schedules.
+    pub searches: Searches,
     /// The setting of the same name; 0: no limit.
     pub requests_per_second: u32,
 }
@@ -134,6 +147,7 @@ fn routes() -> Routes {
         .merge(limits::routes())
         .merge(audited::routes())
         .merge(tokens::routes())
+        .merge(secrets::routes())
         .merge(export::routes())
         .merge(backup::routes())
         .on(&cluster::STATUS, cluster::status)

@@ -29,6 +29,8 @@ pub const BODY_BYTES_MAX: usize = 64 << 10;
 /// Most headers that a client can set for a callback, and the bytes of their names and values together.
 pub const HEADERS_MAX: usize = 32;
 pub const HEADER_BYTES_MAX: usize = 8 << 10;
+/// Longest `content_type` of a callback, in bytes. A multipart type with all its parameters has about 300.
+pub const CONTENT_TYPE_BYTES_MAX: usize = 1_024;
 /// Longest name of a task for people, in characters.
 pub const NAME_CHARS_MAX: usize = 128;
 /// Most labels of a task, and the longest name or value of one, in characters.
@@ -45,9 +47,14 @@ pub const BATCH_ITEMS_AT_ONCE: usize = 1_000;
 pub const BATCH_BYTES_AT_ONCE: usize = 1 << 20;
 /// Removed or replaced rows that one scan steps over, before it tells its caller where to continue. This takes about a millisecond.
 pub const SCAN_SKIPPED_ROWS_MAX: usize = 4_096;
-/// Operations on many tasks that run on a node at the same time, and those that it can show.
+/// Operations on many tasks of one namespace that run on a node at the same time, and those that it can show.
 pub const OPERATIONS_RUNNING_MAX: usize = 8;
 pub const OPERATIONS_KEPT: usize = 100;
+/// The same for all namespaces together.
+pub const OPERATIONS_RUNNING_IN_ALL_MAX: usize = OPERATIONS_RUNNING_MAX * (FREE_PER_PLACE_HELD + 1);
+pub const OPERATIONS_KEPT_IN_ALL: usize = 1_000;
+/// A kept operation counts once for each so many bytes of its filter.
+pub const OPERATION_FILTER_BYTES: usize = 16 << 10;
 /// How long a dry run confirms the real call, in milliseconds: one hour.
 pub const BULK_CONFIRM_MS: u64 = 3_600_000;
 /// Latest instant in a task, in milliseconds since the Unix epoch: the end of the year 9999 in UTC.
@@ -64,8 +71,10 @@ pub const APPEND_BYTES_MAX: usize = 512 << 10;
 pub const ENTRY_OVERHEAD_BYTES_MAX: usize = 4 << 10;
 /// Maximum number of operations in one log entry.
 pub const ENTRY_OPS_MAX: usize = 512;
-/// Largest request or answer between nodes, in bytes. Larger data must be divided.
+/// Largest request or answer between nodes that is sent as one frame, in bytes. Release 0.1.0 takes no larger one.
 pub const PEER_MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// Most bytes of larger requests, or of larger answers, that wait on one connection between nodes. They are sent in parts.
+pub const PEER_PARTS_BYTES_MAX: usize = 128 << 20;
 /// Maximum number of proposals that wait in one group. Further ones are refused.
 pub const PROPOSALS_PER_GROUP_MAX: usize = 4_096;
 
@@ -74,8 +83,23 @@ pub const TOKENS_MAX: usize = 1_000;
 pub const TOKEN_NAME_CHARS_MAX: usize = 64;
 /// Most flows with limits of their own.
 pub const FLOWS_MAX: usize = 1_000;
+/// Longest name of a flow that gets limits, in bytes, and the most bytes of all such names that a namespace can add up.
+pub const FLOW_NAME_BYTES_MAX: usize = 2_048;
+pub const FLOW_NAMES_BYTES_MAX: usize = 128 << 10;
+/// For each flow, token or running operation that a namespace has, so many places must stay free for others.
+pub const FREE_PER_PLACE_HELD: usize = 3;
 /// Most namespaces with quotas.
 pub const QUOTAS_MAX: usize = 1_000;
+/// Most idle namespaces under the default quota whose counts a node keeps, and how many of them it counts again in a second.
+pub const IDLE_NAMESPACES_KEPT: usize = 20_000;
+pub const IDLE_NAMESPACES_PER_ROUND: usize = 64;
+/// For the forecast of a namespace: the most keys that are read in a group, and the most pending tasks. The rest is estimated.
+pub const FORECAST_KEYS_MAX: usize = 4_096;
+pub const FORECAST_TASKS_MAX: u64 = 500;
+/// Most forecasts that a node caches.
+pub const FORECASTS_KEPT: usize = 64;
+/// A node's copy of the directory is reported as out of date if its leader has not confirmed it for so long, in milliseconds.
+pub const DIRECTORY_OUTDATED_MS: u64 = 30_000;
 /// How long a node accepts tokens after it has last heard of the directory's majority, in milliseconds. After it, a token may have been
 /// revoked without this node's knowledge.
 pub const DIRECTORY_STALE_MS_MAX: u64 = 5 * 60 * 1_000;
@@ -95,8 +119,21 @@ pub const MISFIRES_FIRED_MAX: u64 = 1_000;
 /// Most schedules in one list, and most exclusions of a task.
 pub const SCHEDULES_MAX: usize = 8;
 pub const EXCLUSIONS_MAX: usize = 32;
-/// Work of the search for a due time that no crontab line excludes: a day costs 1, and 1 for each line that has a match on it. It
-/// reaches over nine years of a daily task with one such line, and takes at most some 50 ms.
+/// Steps of searches in schedules that any thread may take for one request or fire. Longer ones wait for their turn: see
+/// doc/decisions/044-searches.md.
+pub const QUICK_STEPS_MAX: u64 = 25_000;
+/// Steps in which the first due times of a new schedule must be found.
+pub const SCHEDULE_STEPS_MAX: u64 = 500_000;
+/// Steps of a preview, an explanation, a dry run or a backfill.
+pub const REQUEST_STEPS_MAX: u64 = 10_000_000;
+/// Steps of the items of a batch that one leader decides at the same time.
+pub const BATCH_STEPS_MAX: u64 = 50_000_000;
+/// Steps of the forecast of one group. The tasks that are not read then are estimated.
+pub const FORECAST_STEPS_MAX: u64 = 4_000_000;
+/// How long a request waits for its turn to search, in milliseconds.
+pub const SEARCH_WAIT_MS_MAX: u64 = 1_000;
+/// Work of the search day by day, for a stored schedule beyond [`SCHEDULE_STEPS_MAX`]: a day costs 1, and 1 for each line that has a
+/// match on it. It reaches over nine years of a daily task with one such line. Frozen: stored tasks end where it ends.
 pub const EXCLUDED_WORK_MAX: usize = 10_000;
 /// Longest jitter of a task, in milliseconds: a day.
 pub const JITTER_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
@@ -140,6 +177,18 @@ pub const ANSWER_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of headers in a target's answer. An answer with more headers, or with a head above the buffer of the
 /// HTTP client (about 400 KiB), counts as no answer, whatever its status is.
 pub const ANSWER_HEADERS_MAX: usize = 512;
+/// How long an address may be silent before the next one of its name is tried too, in milliseconds (RFC 8305).
+pub const NEXT_ADDRESS_MS: u64 = 250;
+/// Maximum number of addresses that one attempt connects to at the same time. `open_files.rs` counts on it.
+pub const ADDRESSES_AT_ONCE_MAX: usize = 2;
+/// How long the list of this machine's addresses is used before it is read again, in milliseconds.
+pub const OWN_ADDRESSES_MS: u64 = 1_000;
+/// Maximum size of the head of a proxy's answer to CONNECT, in bytes.
+pub const PROXY_ANSWER_BYTES_MAX: usize = 16 << 10;
+/// Maximum size of the answer of an OAuth token endpoint, in bytes.
+pub const OAUTH_ANSWER_BYTES_MAX: usize = 64 << 10;
+/// Minimum time between two requests for an OAuth token of one entry of the credentials, in milliseconds.
+pub const OAUTH_PAUSE_MS: u64 = 1_000;
 /// How long an unused connection to a target is kept, in milliseconds. Most servers close theirs after 2 s or later. A
 /// request that is sent while the server closes the connection is lost.
 pub const KEPT_CONNECTION_IDLE_MS: u64 = 1_000;
@@ -158,9 +207,13 @@ pub const LOOKUP_PROMPT_MS: u64 = 300;
 pub const LOOKUP_REPEAT_MS_MIN: u64 = 300;
 /// Maximum of the same pause.
 pub const LOOKUP_REPEAT_MS_MAX: u64 = 1_200;
+/// How long a name server that was passed over has to answer before the next one is asked, in milliseconds.
+pub const LOOKUP_HEAD_START_MS: u64 = 100;
+/// How long a name server has to answer under `options use-vc` before the next one is asked, in milliseconds.
+pub const LOOKUP_TCP_MS: u64 = 3_000;
 /// How long the addresses of one IP version wait for those of the other, in milliseconds.
 pub const OTHER_KIND_MS: u64 = 100;
-/// Maximum number of names whose addresses are cached.
+/// Maximum number of names whose addresses are cached, besides those that are being looked up.
 pub const NAMES_MAX: usize = 4_096;
 /// Minimum time for which an address is used before its name is looked up again, in milliseconds. It applies even if
 /// the name server gives a shorter one.
@@ -169,6 +222,12 @@ pub const NAME_FRESH_MS_MIN: u64 = 1_000;
 pub const NAME_FRESH_MS_MAX: u64 = 60_000;
 /// How long an address is still used after that if no name server answers, in milliseconds.
 pub const NAME_STALE_MS: u64 = 3_600_000;
+/// How long a lookup must have been without an answer before an expired address is used, in milliseconds (RFC 8767).
+pub const NAME_STALE_AFTER_MS: u64 = 1_800;
+/// For so long after a failed lookup, an expired address waits only [`LOOKUP_PROMPT_MS`], in milliseconds.
+pub const NAME_RECHECK_MS: u64 = 30_000;
+/// Longest time for which `/etc/hosts` and `/etc/resolv.conf` are used without a check for changes, in milliseconds.
+pub const NAME_FILES_CHECK_MS: u64 = 1_000;
 /// Pause before a name is looked up again after a failed lookup, in milliseconds.
 pub const NAME_FAILED_MS: u64 = 1_000;
 /// How much longer a failed lookup is remembered for an attempt that was postponed because of it, in milliseconds.
@@ -190,9 +249,34 @@ pub const ACCEPT_BACKLOG: u32 = 4_096;
 /// Maximum number of idle connections that are being closed to make room for new ones. Together they can exceed the
 /// limit of connections by this number.
 pub const CONNECTIONS_LEAVING_MAX: usize = 16;
+/// One in so many connections to the API is kept for health checks and revocations.
+pub const CONNECTIONS_PER_RESERVED: usize = 16;
+/// A token of the whole cluster gets another connection while it holds fewer than so many times the free ones. For a namespace the
+/// factor is 1.
+pub const CLUSTER_SHARE_FACTOR: usize = 7;
+/// Most event streams on a node: of one token, of one namespace, and in all.
+pub const STREAMS_PER_TOKEN_MAX: usize = 128;
+pub const STREAMS_PER_NAMESPACE_MAX: usize = 256;
+pub const STREAMS_MAX: usize = 1_024;
+/// Entries of the audit log that a node keeps in memory, of what was done and of what was refused.
+pub const AUDIT_ENTRIES_KEPT: usize = 1_000;
+/// Size of each file of the audit log, in bytes.
+pub const AUDIT_FILE_BYTES_MAX: u64 = 64 << 20;
+/// Entries that wait for each of these files, in bytes.
+pub const AUDIT_QUEUE_BYTES_MAX: usize = 32 << 20;
+/// Largest batch that an import sends, in bytes: less than the 1 MiB that nginx accepts by default.
+pub const IMPORT_REQUEST_BYTES_MAX: usize = 1_000_000;
 /// Memory for the bodies of all requests together, in bytes. Each body counts from its first byte until the request is
 /// answered.
 pub const REQUEST_BODIES_BYTES_MAX: usize = 64 << 20;
+/// One namespace may use so many percent of what the others leave of it.
+pub const REQUEST_BODIES_SHARE_PERCENT: usize = 75;
+/// Memory for all answers together, in bytes. An answer counts until its client has read it.
+pub const ANSWERS_BYTES_MAX: usize = 256 << 20;
+/// One namespace may use so many percent of what the others leave of it.
+pub const ANSWERS_SHARE_PERCENT: usize = 25;
+/// An answer of at most this many bytes is not counted: a connection has one at a time, and larger buffers.
+pub const ANSWER_UNCOUNTED_BYTES_MAX: usize = 16 << 10;
 /// Largest configuration file, in bytes.
 pub const CONFIG_BYTES_MAX: usize = 1 << 20;
 
@@ -205,6 +289,12 @@ pub const TOUCH_BEFORE_MS: u64 = 100;
 /// Number of tasks in one answer of a list: the default, and the maximum.
 pub const LIST_TASKS_DEFAULT: usize = 50;
 pub const LIST_TASKS_MAX: usize = 1_000;
+/// A page of a list ends before its tasks have more bytes than this. It has at least one task.
+pub const LIST_PAGE_BYTES_MAX: usize = 4 << 20;
+/// What a page counts in [`ANSWERS_BYTES_MAX`] while it is collected: its tasks, the replies of groups, and its text.
+pub const LIST_COLLECTING_BYTES: usize = 4 * LIST_PAGE_BYTES_MAX;
+/// Up to this many tasks of a namespace in one group, a list needs no index that the namespace shares with others.
+pub const LIST_OWN_TASKS_MAX: usize = 2_048;
 
 /// Most tasks that are read for one page of a list in the order of creation.
 pub const SORTED_TASKS_MAX: usize = 10_000;

@@ -55,15 +55,18 @@ use crate::readiness::Readiness;
 use crate::router::{DirectoryFollower, Router};
 use crate::trusted_clock::TrustedClock;
 
+pub use audit_file::last_forwarded;
 pub use bootstrap::{Bootstrap, Bootstrapped, PeerAccess, bootstrap};
 pub use error::{BootstrapError, NodeError};
 pub use front::{Listeners, Shown, Waiting, waiting};
+pub use open::check_outbound;
 pub use open::{listen, note_damage};
 pub use recover::{Offline, Survey};
 pub use restore::Restoring;
 pub use secret::check_files;
 pub use world::{Basics, LogWorld, PeerWorld, World};
 
+use crate::secret::ClusterSecret;
 use certificate::CertificateFiles;
 use front::Front;
 use judge::{Unserved, Watched};
@@ -110,10 +113,11 @@ pub async fn run<L: api::Listen, P: net::ListenPeers>(
         world = open => world?,
     };
     let memory = world.peers.as_ref().map(|peers| peers.memory.clone());
+    let secret = secret::in_use(&basics, &world);
     let node = Node::start(config, world).await?;
     node.identity_store.note_sound()?;
     let (readiness, readiness_seen) = watch::channel(Readiness::Starting);
-    front.show(node.api(readiness_seen, basics.audit), node.directory.clone());
+    front.show(node.api(readiness_seen, &basics, secret), node.directory.clone());
     let serving = node.watched().judge(&readiness, ready);
     let result = tokio::select! {
         biased;
@@ -297,13 +301,18 @@ impl Node {
             is_alone: self.is_alone,
             replicas: self.config.replicas,
             directory: self.directory.watch(),
+            directory_age: self.directory.age(),
+            needs_token: self.config.needs_token(),
             unserved: self.unserved.clone(),
         }
     }
 
     /// The API of a node that serves.
-    fn api(&self, readiness: watch::Receiver<Readiness>, audit: api::Audit) -> api::App {
+    fn api(&self, readiness: watch::Receiver<Readiness>, basics: &Basics, secret: ClusterSecret) -> api::App {
+        let known = basics.secret.clone();
+        let signing_secrets = move |namespace: &str, name: &str| Some(known.get()?.signing_texts(namespace, name));
         api::app(api::ApiState {
+            secret,
             tasks: self.router.clone(),
             directory: self.directory.clone(),
             cluster: Arc::new(self.cluster.clone()),
@@ -315,9 +324,11 @@ impl Node {
             metrics_text: self.metrics_text(),
             metrics: self.metrics.api.clone(),
             events: self.dispatcher.events().clone(),
-            audit,
+            audit: basics.audit.clone(),
+            signing_secrets: Arc::new(signing_secrets),
             batches: Arc::default(),
             pace: self.dispatcher.pace().clone(),
+            searches: self.dispatcher.searches().clone(),
             requests_per_second: self.config.requests_per_second,
         })
     }

@@ -10,6 +10,7 @@ use hyper::header::EXPECT;
 use tokio::time::timeout;
 
 use crate::api::ApiState;
+use crate::api::audit::trail::Begun;
 use crate::api::body::{self, BodyError, WholeBody};
 use crate::api::context::Context;
 use crate::api::error::{ApiError, Kind, Words, read_error};
@@ -140,8 +141,8 @@ pub(super) fn random_id(api: &ApiState, namespace: &Namespace) -> TaskId {
 }
 
 /// Waits before so many items of a batch are created, if fires need the processors.
-pub(super) async fn give_way(api: &ApiState, items: usize) {
-    let wait = api.pace.wait(items, api.clock.monotonic());
+pub(super) async fn give_way(api: &ApiState, namespace: &str, items: usize) {
+    let wait = api.pace.wait_in(namespace, items, api.clock.monotonic());
     // A timer cannot wait less than a millisecond. The time is not lost: later creates wait for it.
     if let wait_ms @ 1.. = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX) {
         api.metrics.give_way_ms.add(wait_ms);
@@ -163,6 +164,7 @@ pub(super) async fn write(
     intent: Intent,
     words: &Words,
 ) -> Result<Written, ApiError> {
+    let begun = Begun::write(&id);
     let request = intent::Request {
         id,
         key: key.unwrap_or_else(|| random_key(api.entropy.as_ref())),
@@ -171,7 +173,7 @@ pub(super) async fn write(
     };
     let write = async {
         if matches!(request.intent, Intent::Create(_)) {
-            slowed_down(limit, give_way(api, ITEMS_PER_CREATE)).await;
+            slowed_down(limit, give_way(api, request.id.namespace(), ITEMS_PER_CREATE)).await;
         }
         api.tasks.write(request).await
     };
@@ -180,7 +182,7 @@ pub(super) async fn write(
         let what = format!("whether the task was {} is not known", words.done);
         timed_out(limit, &what, &words.if_unknown)
     })?;
-    written.map_err(|failed| words.error(failed))
+    begun.end(written.map_err(|failed| words.error(failed)))
 }
 
 /// Reads a task. `id_field` is the name of the id in the error text.

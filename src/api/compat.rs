@@ -13,10 +13,11 @@ use crate::api::call::{consistency, namespace, random_id, read, show, write};
 use crate::api::context::Context;
 use crate::api::envelope::{self, Data, Envelope};
 use crate::api::error::{ApiError, Kind, Words};
-use crate::api::problem::codes;
+use crate::api::problem::{ProblemCode, codes};
 use crate::api::reference::{Answer, Body, CONSISTENCY, Call, NAMESPACE, Parameter, ignored};
 use crate::api::request::{forms, options};
 use crate::api::schedule::in_seconds;
+use crate::api::sight::Sight;
 use crate::api::{self, ApiState, Shared, problem, request};
 use crate::core::form::read::OPTIONS;
 use crate::core::intent::{Condition, Intent};
@@ -157,12 +158,13 @@ pub(super) async fn query(State(api): Shared, request: Request) -> Response {
     answer(&api, &context, &QUERY, async {
         let consistency = request.uri().query().map_or(Ok(Consistency::default()), consistency)?;
         let namespace = namespace(request.uri().query().unwrap_or_default())?;
+        let sight = Sight::of(&request);
         let id = match request.uri().query().and_then(request::id_in_query) {
             Some(id) => id?,
             None => id_in_body(request, &context).await?,
         };
         let view = show(&api, limit, id.within(&namespace), consistency, "task_id").await?;
-        Ok(Data::Task(Box::new(view)))
+        Ok(Data::Task(Box::new(view), sight))
     })
     .await
 }
@@ -203,7 +205,12 @@ async fn answer(
 ) -> Response {
     let start = api.clock.monotonic();
     let result = work.await;
-    let (code, response) = envelope::answer(&result, context.id);
+    let (code, mut response) = envelope::answer(&result, context.id);
+    if let Err(error) = &result {
+        // The status is 200 all the same.
+        let code = ProblemCode(problem::code(error.kind).name.to_owned());
+        response.extensions_mut().insert(code);
+    }
     api.metrics
         .answered(call.id, code, api.clock.monotonic().saturating_sub(start));
     response

@@ -41,6 +41,7 @@ use crate::router::{
 };
 
 mod access;
+mod answers;
 mod cluster;
 mod codes;
 mod corpus;
@@ -58,6 +59,7 @@ mod openapi;
 mod pages;
 mod repeat;
 mod routes;
+mod secrets;
 mod v1;
 
 /// 2026-03-01T00:00:00.500Z: half a second after a full second, so that rounding shows.
@@ -128,6 +130,8 @@ pub(super) struct FakeTasks {
     pub(super) view: Option<TaskView>,
     /// The tasks of each group.
     pub(super) pages: Vec<Vec<TaskView>>,
+    /// A node of 0.1.0 is in the cluster.
+    pub(super) has_older_node: bool,
     /// Never answer.
     pub(super) silent: bool,
     /// The pause for each item of a batch.
@@ -179,6 +183,10 @@ impl Tasks for FakeTasks {
 
     fn write_all<'r>(&'r self, requests: &'r [Write]) -> BoxFuture<'r, Vec<CallResult<Written>>> {
         Box::pin(join_all(requests.iter().map(|request| self.write(request.clone()))))
+    }
+
+    fn has_older_node(&self) -> bool {
+        self.has_older_node
     }
 
     fn pause_per_write(&self) -> Duration {
@@ -246,7 +254,7 @@ impl Tasks for FakeTasks {
         Some(3)
     }
 
-    fn forecast(&self, _: u64) -> BoxFuture<'_, Outlook> {
+    fn forecast(&self, _: u64, _: Option<crate::id::Namespace>) -> BoxFuture<'_, Outlook> {
         Box::pin(async { forecast::outlook() })
     }
 }
@@ -387,8 +395,10 @@ pub(super) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
         }),
         operations: Arc::default(),
         forecast: Arc::default(),
+        signing_secrets: Arc::new(|namespace, name| Some(vec![format!("whsec_{namespace}/{name}")])),
         clock: Arc::new(FixedClock),
         entropy: Arc::new(CountingEntropy::default()),
+        secret: crate::secret::ClusterSecret::parse("the secret of these tests").expect("long enough"),
         readiness: seen,
         metrics_text: Arc::new(|| "xcron_up 1\n# EOF\n".to_owned()),
         metrics,
@@ -396,6 +406,7 @@ pub(super) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
         audit: super::Audit::default(),
         batches: Arc::default(),
         pace: Arc::default(),
+        searches: crate::searches::Searches::default(),
         requests_per_second: 0,
     };
     (open(app(state)), readiness)

@@ -14,6 +14,7 @@ use crate::cli::client::{Client, Credentials};
 use crate::cli::exit::{Complaint, Exit, usage};
 use crate::cli::profile::{Profile, Profiles};
 use crate::cli::{client, print};
+use crate::core::text::shell_word;
 use crate::entropy::{Entropy, SystemEntropy};
 use crate::id::Namespace;
 
@@ -21,14 +22,26 @@ const DEFAULT_URL: &str = "http://127.0.0.1:8000";
 const API_HELP: &str =
     "API of any node of the cluster [env: XCRON_API] [default: that of the profile in use, or http://127.0.0.1:8000]";
 const API_VARIABLE: &str = "XCRON_API";
-const NAMESPACE_HELP: &str = "Namespace of the tasks [env: XCRON_NAMESPACE] [default: default]";
+const NAMESPACE_HELP: &str = "Namespace of the tasks [env: XCRON_NAMESPACE] [default: that of the token, or default]";
 const NAMESPACE_VARIABLE: &str = "XCRON_NAMESPACE";
 const TOKEN_VARIABLE: &str = "XCRON_TOKEN";
 const CA_VARIABLE: &str = "XCRON_CA_FILE";
 /// The variables that commands read, and a node does not.
 pub(super) const VARIABLES: [&str; 4] = [API_VARIABLE, NAMESPACE_VARIABLE, TOKEN_VARIABLE, CA_VARIABLE];
 /// The paths of the calls that have a namespace begin like this.
-const WITH_NAMESPACE: [&str; 5] = ["/v1/tasks", "/v1/flows", "/v1/fires", "/v1/schedules", "/v1/operations"];
+const WITH_NAMESPACE: [&str; 8] = [
+    "/v1/tasks",
+    "/v1/flows",
+    "/v1/fires",
+    "/v1/schedules",
+    "/v1/operations",
+    "/v1/forecast",
+    "/v1/export",
+    "/v1/secrets",
+];
+/// Reads and deletions below these paths are about the whole cluster, unless the flag names a namespace. The variable does not narrow
+/// them: it is often set once, for the commands on tasks.
+const WITH_FLAGGED_NAMESPACE: [&str; 2] = ["/v1/tokens", "/v1/namespaces"];
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The flags that say which node is asked, and how.
@@ -64,6 +77,8 @@ pub(super) struct Api {
     namespace: Namespace,
     /// Whether a flag or the environment names it.
     is_namespace_told: bool,
+    /// What the flag alone names.
+    flagged_namespace: Option<Namespace>,
     is_only_printed: bool,
     key: Option<String>,
     /// Certificates that the commands of `--curl` trust too.
@@ -110,6 +125,7 @@ impl Online {
             client: Client::new(&base, &credentials)?,
             base,
             is_namespace_told: told.is_some(),
+            flagged_namespace: self.namespace.clone(),
             namespace: told.unwrap_or_default(),
             ca_file: credentials.ca_file,
             is_only_printed: self.curl,
@@ -119,6 +135,11 @@ impl Online {
 }
 
 impl Online {
+    /// Whether a flag is given that makes sense only if a node is asked.
+    pub(super) fn has_node_flag(&self) -> bool {
+        self.url.is_some() || self.profile.is_some() || self.token_file.is_some() || self.curl
+    }
+
     /// The token that a flag or the environment gives.
     fn token(&self) -> anyhow::Result<Option<String>> {
         let Some(path) = &self.token_file else {
@@ -141,6 +162,7 @@ impl Api {
             base: base.to_owned(),
             namespace: Namespace::default(),
             is_namespace_told: false,
+            flagged_namespace: None,
             is_only_printed: false,
             key: None,
             ca_file: None,
@@ -157,15 +179,24 @@ impl Api {
         self.is_namespace_told.then(|| self.namespace.as_str())
     }
 
-    /// The URL of a path of the API. Calls on tasks get the namespace, unless it is `default` or stands there already.
+    /// The URL of a path of the API. A call that has a namespace gets the one that was named, even `default`: without it, the node
+    /// would take that of the token.
     pub(super) fn url(&self, path: &str) -> String {
         let Self { base, namespace, .. } = self;
-        let is_told = namespace.is_default() || path.contains("namespace=");
-        if is_told || !WITH_NAMESPACE.iter().any(|start| path.starts_with(start)) {
-            return format!("{base}{path}");
+        if self.is_namespace_told && WITH_NAMESPACE.iter().any(|start| path.starts_with(start)) {
+            return format!("{base}{}", with_namespace(path, namespace));
         }
-        let separator = if path.contains('?') { '&' } else { '?' };
-        format!("{base}{path}{separator}namespace={namespace}")
+        format!("{base}{path}")
+    }
+
+    /// As [`Self::url`], also for the calls whose namespace depends on the method.
+    fn url_for(&self, method: &Method, path: &str) -> String {
+        let is_narrowed = [Method::GET, Method::DELETE].contains(method)
+            && WITH_FLAGGED_NAMESPACE.iter().any(|start| path.starts_with(start));
+        match self.flagged_namespace.as_ref().filter(|_| is_narrowed) {
+            Some(namespace) => self.url(&with_namespace(path, namespace)),
+            None => self.url(path),
+        }
     }
 
     /// Whether requests are printed instead of sent.
@@ -181,6 +212,12 @@ impl Api {
             ));
         }
         Ok(())
+    }
+
+    /// For commands on the default quota.
+    pub(super) fn refuse_namespace_for_default(&self) -> anyhow::Result<()> {
+        let why = "--namespace does not go with the default quota, which is for all namespaces: use 'set NAME' or 'show NAME'";
+        self.refuse_namespace().map_err(|_| usage(why))
     }
 
     /// For commands whose requests depend on the answers before them.
@@ -199,7 +236,7 @@ impl Api {
     /// As [`Self::get`], with the path of the next page from the header `Link`.
     pub(super) async fn page(&self, path: &str) -> anyhow::Result<(Bytes, Option<String>)> {
         self.instead(&Method::GET, path, "")?;
-        let url = self.url(path);
+        let url = self.url_for(&Method::GET, path);
         let (status, headers, body) = self
             .client
             .ask(&url, Method::GET, HeaderMap::new(), Bytes::new())
@@ -221,7 +258,7 @@ impl Api {
         let key = self.key.clone().unwrap_or_else(random_key);
         let value = HeaderValue::try_from(&key)
             .map_err(|_| usage("--idempotency-key has a character that no header may have"))?;
-        let url = self.url(path);
+        let url = self.url_for(&method, path);
         let headers = HeaderMap::from_iter([(IDEMPOTENCY_KEY, value)]);
         let (error, is_unknown) = match self.client.ask(&url, method, headers, body.into()).await {
             Ok((status, headers, body)) => match client::success(&url, status, &headers, body) {
@@ -260,31 +297,44 @@ impl Api {
         if *method != (if body.is_empty() { Method::GET } else { Method::POST }) {
             line = format!("{line} -X {method}");
         }
-        line = format!("{line} {}", quoted(&self.url(path)));
+        line = format!("{line} {}", shell_word(&self.url_for(method, path)));
         if self.client.has_token() {
             line = format!("{line} -H \"authorization: Bearer ${TOKEN_VARIABLE}\"");
         }
         if let Some(file) = &self.ca_file {
-            line = format!("{line} --cacert {}", quoted(&file.display().to_string()));
+            line = format!("{line} --cacert {}", shell_word(&file.display().to_string()));
         }
         if let Some(key) = &self.key {
-            line = format!("{line} -H {}", quoted(&format!("idempotency-key: {key}")));
+            line = format!("{line} -H {}", shell_word(&format!("idempotency-key: {key}")));
         }
         if !body.is_empty() {
-            line = format!("{line} -d {}", quoted(body));
+            line = format!("{line} -d {}", shell_word(body));
         }
         line
     }
 }
 
-/// A text as one word of a shell.
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
+/// The path with this namespace in its query string, unless it has one.
+fn with_namespace(path: &str, namespace: &Namespace) -> String {
+    if path.contains("?namespace=") || path.contains("&namespace=") {
+        return path.to_owned();
+    }
+    let separator = if path.contains('?') { '&' } else { '?' };
+    format!("{path}{separator}namespace={namespace}")
 }
 
 fn random_key() -> String {
     let entropy = SystemEntropy::default();
     format!("{:016x}{:016x}", entropy.next_u64(), entropy.next_u64())
+}
+
+/// A name as a segment of a path. With other characters it could name something else, as `ci#2` does `ci`.
+pub(super) fn segment<'a>(name: &'a str, of: &str) -> anyhow::Result<&'a str> {
+    let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"._:-".contains(&b);
+    if name.is_empty() || !name.bytes().all(is_plain) {
+        return Err(usage(format!("{name:?} cannot be the name of a {of}")));
+    }
+    Ok(name)
 }
 
 #[cfg(test)]
@@ -323,6 +373,7 @@ mod tests {
     fn calls_on_tasks_name_the_namespace() {
         let api = Api {
             namespace: Namespace::parse("billing").expect("a name"),
+            is_namespace_told: true,
             ..api(None)
         };
         for (path, whole) in [
@@ -335,6 +386,36 @@ mod tests {
             ("/v1/cluster", "/v1/cluster"),
         ] {
             assert_eq!(api.url(path), format!("http://h:1{whole}"));
+        }
+    }
+
+    #[test]
+    fn the_namespace_default_is_sent_if_it_was_named() {
+        let url = |is_namespace_told| {
+            let api = Api {
+                is_namespace_told,
+                ..api(None)
+            };
+            api.url("/v1/tasks/a")
+        };
+        assert_eq!(url(true), "http://h:1/v1/tasks/a?namespace=default");
+        assert_eq!(url(false), "http://h:1/v1/tasks/a");
+    }
+
+    #[test]
+    fn the_flag_narrows_what_is_listed_and_revoked() {
+        let api = Api {
+            flagged_namespace: Some(Namespace::default()),
+            ..api(None)
+        };
+        for (method, path, query) in [
+            (Method::GET, "/v1/tokens", "?namespace=default"),
+            (Method::DELETE, "/v1/tokens/t", "?namespace=default"),
+            (Method::GET, "/v1/namespaces", "?namespace=default"),
+            (Method::PUT, "/v1/namespaces/a", ""),
+            (Method::GET, "/v1/cluster", ""),
+        ] {
+            assert_eq!(api.url_for(&method, path), format!("http://h:1{path}{query}"));
         }
     }
 

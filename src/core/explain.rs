@@ -4,7 +4,7 @@
 
 use crate::core::instant::{duration, rfc3339_ms};
 use crate::core::language::{Language, Phrase};
-use crate::core::reason::Reason;
+use crate::core::reason::{NoAnswer, Reason};
 use crate::core::schedule::{Cron, Seed, Timetable};
 use crate::core::task::{
     Bounds, Exclusion, FireKey, Life, LiveFire, Outcome, Phase, Schedule, TaskState, TaskView, Trigger, Verdict,
@@ -48,7 +48,7 @@ pub fn explain_due(view: &TaskView, history: &[Outcome], due_ms: u64, language: 
     let covers = |ended: &&Outcome| {
         // An outcome for several due times names the first only. The others are known while the schedule is the same.
         let is_known = is_scheduled && ended.revision.saturating_add(state.carried) >= state.revision;
-        let is_among = |timetable: &Timetable| timetable.missed(ended.fire.due_ms, due_ms).skipped < ended.count;
+        let is_among = |timetable: &Timetable| timetable.is_among(due_ms, ended.fire.due_ms, ended.count);
         is_known && timetable.as_ref().is_some_and(is_among)
     };
     let open = state.live.iter().filter(|open| open.fire.due_ms == due_ms);
@@ -237,9 +237,8 @@ fn live(live: &LiveFire, is_held: bool, language: Language) -> String {
                 language.t("The next attempt is at {}.").with(rfc3339_ms(at_ms))
             };
             let told = language.t("{} had {}, the last one ended with {}. {}").with(fire);
-            told.with(attempts(live.attempts, language))
-                .with(reason.name())
-                .with(next)
+            let told = told.with(attempts(live.attempts, language)).with(reason.with_cause());
+            with_advice(told.with(next), reason, language)
         }
     }
     .into()
@@ -267,7 +266,18 @@ fn outcome(outcome: &Outcome, language: Language) -> String {
         Verdict::Skipped | Verdict::Cancelled => return why(outcome.reason, language).with(fire).into(),
     };
     let (at, tries) = (rfc3339_ms(outcome.at_ms), attempts(outcome.attempts, language));
-    told.with(fire).with(at).with(tries).with(outcome.reason.name()).into()
+    let told = told.with(fire).with(at).with(tries).with(outcome.reason.with_cause());
+    with_advice(told, outcome.reason, language).into()
+}
+
+/// Names the settings, if they are why an attempt has failed.
+fn with_advice(told: Phrase<'static>, reason: Reason, language: Language) -> Phrase<'static> {
+    if reason != Reason::None(NoAnswer::NotAllowed) {
+        return told;
+    }
+    language
+        .t("{} The node does not call this address: see its settings fire.allow_targets and fire.private_targets.")
+        .with(told)
 }
 
 /// Why a fire had no result.

@@ -9,17 +9,19 @@ mod fire;
 mod history;
 mod outcome;
 mod policy;
+pub mod secret;
 mod state;
 #[cfg(test)]
 pub mod testing;
 
-pub use callback::{BodyForm, Callback, HIDDEN, Method, OnResult, SEALED, Success, is_secret};
+pub use callback::{BodyForm, Callback, Method, OnResult, SEALED, Success};
 pub use definition::{Bounds, Definition, Delivery, Exclusion, Schedule};
 pub use extract::{Extract, ResultCall};
 pub use fire::{FireKey, LiveFire, Origin, Phase, Trigger};
 pub use history::{AttemptRecord, HistoryLimit, HistoryPage, HistoryPages};
 pub use outcome::{GONE, Outcome, Verdict, Verdicts};
 pub use policy::{Misfire, MisfirePolicy, Overlap};
+pub use secret::{HIDDEN, is_secret};
 pub use state::{Answered, Counts, Life, PauseState, TaskState};
 
 use std::iter;
@@ -52,9 +54,9 @@ impl Task {
             return Ok(Vec::new());
         };
         // An instant is a due time if it is the next one after the millisecond before it.
-        let first = timetable.next_after(from_ms.saturating_sub(1));
-        let dues = iter::successors(first, |due_ms| timetable.next_after(*due_ms));
-        Ok(dues.take_while(|due_ms| *due_ms < to_ms).take(limit).collect())
+        let first = timetable.next_between(from_ms.saturating_sub(1), to_ms);
+        let dues = iter::successors(first, |due_ms| timetable.next_between(*due_ms, to_ms));
+        Ok(dues.take(limit).collect())
     }
 }
 

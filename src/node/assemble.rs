@@ -55,7 +55,7 @@ impl Node {
         watches.spawn(trim::trim_history(&groups, &space, &world.view, &failure));
         let verify_interval = Duration::from_secs(config.store.verify_interval_secs);
         watches.spawn(groups.clone().keep_verified(verify_interval));
-        let replicas = replicas(&config, &world, &groups, space.clone(), &trusted_clock);
+        let replicas = replicas(&config, &world, &groups, &dispatcher, space.clone(), &trusted_clock);
         let routes = Routes {
             direct: call,
             links: Arc::default(),
@@ -63,7 +63,7 @@ impl Node {
         };
         let router = Arc::new(router(&world, &replicas, &routes, &trusted_clock));
         let directory = follow_directory(&world, &router, &replicas, &dispatcher, &mut watches);
-        let known = (directory.watch(), space, dispatcher.clone());
+        let known = (directory.as_ref(), space, dispatcher.clone());
         let cluster = part_in_cluster(&config, &world, &groups, known, (routes, peers), &trusted_clock);
         let is_alone = world.peers.is_none();
         let (mut loops, moving) = cluster_loops(
@@ -76,7 +76,8 @@ impl Node {
             trusted_clock.clone(),
         );
         loops.spawn(cluster::log_nodes(world.view.clone(), dispatcher.events().clone()));
-        watch_time(&mut loops, &groups, &world, &trusted_clock, &failure);
+        let searches = dispatcher.searches();
+        watch_time(&mut loops, &groups, searches, &world, &trusted_clock, &failure);
         Ok(Self {
             config,
             clock: world.clock,
@@ -183,7 +184,7 @@ fn part_in_cluster<P>(
     config: &Config,
     world: &World<P>,
     groups: &Groups,
-    (directory, space, dispatcher): (router::KnownDirectory, Space, Dispatcher),
+    (directory, space, dispatcher): (&DirectoryFollower, Space, Dispatcher),
     (routes, peers): (Routes, Option<Peers>),
     trusted_clock: &TrustedClock,
 ) -> Cluster {
@@ -192,7 +193,7 @@ fn part_in_cluster<P>(
         observing: Arc::new(cluster::Observing::new(ActivitySources {
             groups: groups.clone(),
             dispatcher,
-            directory: directory.clone(),
+            directory: directory.watch(),
             metrics: world.metrics.clone(),
         })),
         remembered: Arc::new(move || memory.as_ref().map(Memory::addresses).unwrap_or_default()),
@@ -200,7 +201,8 @@ fn part_in_cluster<P>(
         node: world.identity.node,
         cluster: world.identity.cluster,
         view: world.view.clone(),
-        directory,
+        directory: directory.watch(),
+        directory_age: directory.age(),
         space,
         gossip: world.peers.as_ref().map(|peers| peers.membership.clone()),
         groups: groups.clone(),
@@ -301,6 +303,7 @@ fn replicas<P>(
     config: &Config,
     world: &World<P>,
     groups: &Groups,
+    dispatcher: &Dispatcher,
     space: Space,
     trusted_clock: &TrustedClock,
 ) -> Replicas {
@@ -314,6 +317,7 @@ fn replicas<P>(
         flows: FlowLedgers::default(),
         quotas: Quotas::default(),
         backups: router::BackupViews::default(),
+        searches: dispatcher.searches().clone(),
     })
 }
 
@@ -343,6 +347,7 @@ fn dispatcher<P>(
             in_flight_max: config.fire.in_flight_max as usize,
             in_flight_per_target_max: config.fire.in_flight_per_target_max as usize,
         },
+        lacks_files: config.fire.in_flight_max > config.files.in_flight,
         deliver: world.deliver.clone(),
         retry: config.retry.into(),
         retention_ms: config.retention_secs * 1_000,

@@ -13,8 +13,9 @@ use tokio::task::JoinSet;
 
 use crate::blocking::Threads;
 use crate::clock::Clock;
+use crate::cluster::Nodes;
 use crate::config::Config;
-use crate::fire::deliver::{DeliverOptions, HttpDeliver, PeerNames};
+use crate::fire::deliver::{DeliverBuildError, DeliverOptions, HttpDeliver, PeerNames};
 use crate::format1;
 use crate::identity::{DataDirectory, IdentityError};
 use crate::limits::{ACCEPT_BACKLOG, IDLE_PER_TARGET_MAX};
@@ -30,10 +31,12 @@ use crate::node::secret;
 use crate::node::trusted_time::{TRUSTED_TIME_FILE, TrustedTimeFile};
 use crate::node::world::{Basics, LogWorld, World};
 use crate::raft;
+use crate::router::LeaderHints;
 use crate::secret::ClusterSecret;
 use crate::space::{DISK_BYTES_MIN, Disk, DiskOf};
 use crate::store::fjall_kv::FjallKv;
 use crate::target_rules::TargetRules;
+use crate::trust::certificates_in;
 use crate::wal;
 
 /// Every error text for damaged data on this disk contains this flag.
@@ -76,7 +79,7 @@ impl World<TcpListener> {
         let known_secret = secret.clone();
         let sinks = audit_files(&config.data).map_err(NodeError::Audit)?;
         audit.write_to(sinks, config.audit_writes);
-        let options = deliver_options(config);
+        let options = deliver_options(config)?;
         let deliver = HttpDeliver::new(&options, secret.clone(), clock.clone(), entropy.clone())?;
         let peer_access = listener.map(|listener| PeerAccess {
             listener,
@@ -95,15 +98,13 @@ impl World<TcpListener> {
             metrics: metrics.membership.clone(),
         })
         .await?;
+        let nodes = Nodes(view.clone());
+        deliver.ask_release(move || nodes.release());
         let gossip = peers.as_ref().map(|peers| peers.membership.clone());
         let failures = &metrics.node.reload_failures;
         let loops = read_again((secret_path, known_secret), gossip, deliver.clone(), failures);
         let log = LogWorld::of(&data)?;
-        let kv = Arc::new(FjallKv::open(
-            &data.state(),
-            config.store.cache_bytes,
-            config.files.tables,
-        )?);
+        let kv = FjallKv::open(&data.state(), config.store.cache_bytes, config.files.tables)?;
         let trusted_time = Arc::new(TrustedTimeFile::new(config.data.join(TRUSTED_TIME_FILE)));
         Ok(Self {
             clock,
@@ -112,7 +113,7 @@ impl World<TcpListener> {
             deliver: Arc::new(deliver),
             identity,
             log,
-            kv,
+            kv: Arc::new(kv),
             header_keys,
             spools: Arc::new(data.open_spools()?),
             applying: Arc::new(Threads::named("xcron-apply", 1).map_err(NodeError::Thread)?),
@@ -182,8 +183,15 @@ impl membership::Names for PeerNames {
     }
 }
 
-fn deliver_options(config: &Config) -> DeliverOptions {
-    DeliverOptions {
+fn deliver_options(config: &Config) -> Result<DeliverOptions, DeliverBuildError> {
+    let named = |file: &PathBuf| Some(file.clone()).filter(|file| file != Path::new(""));
+    let read = |path: PathBuf| {
+        let no_pem =
+            || io::Error::other("it has no certificate in PEM, or a broken one; openssl converts DER and PKCS #7");
+        let pem = std::fs::read(&path).and_then(|pem| certificates_in(&pem).map(|_| pem).ok_or_else(no_pem));
+        pem.map_err(|error| DeliverBuildError::CaFile { path, error })
+    };
+    Ok(DeliverOptions {
         timeout_ms: config.fire.timeout_ms,
         connect_timeout_ms: config.fire.connect_timeout_ms,
         idle_per_target: (config.fire.in_flight_per_target_max as usize).min(IDLE_PER_TARGET_MAX),
@@ -194,11 +202,18 @@ fn deliver_options(config: &Config) -> DeliverOptions {
             allow: config.fire.allow_targets.clone(),
             deny: config.fire.deny_targets.clone(),
         },
-        extra_roots_pem: None,
-        credentials_file: Some(&config.fire.credentials_file)
-            .filter(|file| **file != Path::new(""))
-            .cloned(),
-    }
+        extra_roots_pem: named(&config.fire.ca_file).map(read).transpose()?,
+        credentials_file: named(&config.fire.credentials_file),
+        proxy: config.fire.proxy.server()?,
+        proxy_exceptions: config.fire.proxy_exceptions.clone(),
+    })
+}
+
+/// Whether the settings for callbacks, and the files that they name, can be used.
+pub fn check_outbound(config: &Config) -> Result<(), DeliverBuildError> {
+    let Basics { clock, entropy, .. } = Basics::of_this_machine();
+    let (_, any_secret) = ClusterSecret::generate(entropy.as_ref());
+    HttpDeliver::new(&deliver_options(config)?, any_secret, clock, entropy).map(drop)
 }
 
 /// Notes a fault in the data directory if its text recommends `--rejoin`. From then on `--rejoin` is accepted. Also logs how to save

@@ -10,10 +10,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::clock::Clock;
-use crate::core::facet::FoundBy;
+use crate::core::facet::{Facet, FoundBy};
 use crate::core::intent::{Rejection, Request, Written};
+use crate::core::release::SECOND;
 use crate::core::task::TaskView;
-use crate::id::{GroupId, NodeId, TaskId};
+use crate::id::{GroupId, Namespace, NodeId, TaskId};
 use crate::metrics::Counters;
 use crate::net::{CallError, Service};
 use crate::peer::{BoxFuture, Call};
@@ -79,8 +80,13 @@ impl Router {
     /// Sends the call to the leader until there is an answer or the time is over. If the result of one try is unknown, it is
     /// repeated: a write is done once, however often it is sent.
     pub(super) async fn search(&self, group: GroupId, call: &GroupCall) -> CallResult<GroupReply> {
-        // A leader of an older release would take such an edit for damaged bytes.
-        if matches!(call, GroupCall::Edit(edit) | GroupCall::EditAt(edit, _) if edit.needs() > self.0.hints.release()) {
+        // A leader of an older release would take such a call for damaged bytes.
+        let needs = match call {
+            GroupCall::Edit(edit) | GroupCall::EditAt(edit, _) => Some(edit.needs()),
+            GroupCall::ForecastOf(..) => Some(SECOND),
+            _ => None,
+        };
+        if needs.is_some_and(|needs| needs > self.release()) {
             return Err(unavailable(OLDER_RELEASE));
         }
         let end = self.0.clock.monotonic() + SEARCH;
@@ -149,6 +155,7 @@ impl Router {
     }
 
     async fn write(&self, request: Request) -> CallResult<Written> {
+        self.check_release(&request)?;
         let group = self.group_of(&request.id);
         match self.search(group, &GroupCall::Write(Box::new(request))).await? {
             GroupReply::Written(written) => Ok(written),
@@ -179,7 +186,7 @@ impl Router {
     }
 
     /// The tasks of one group, and where to go on: in the same group, or in the next one.
-    async fn page(&self, from: Cursor, consistency: Consistency) -> CallResult<Page> {
+    pub(super) async fn page(&self, from: Cursor, consistency: Consistency) -> CallResult<Page> {
         let groups = self.0.replicas.groups().count();
         if from.group.0 >= groups.get() {
             return Ok(Page::default());
@@ -202,7 +209,7 @@ impl Router {
     }
 
     /// The same for the tasks that an index finds, as any replica has them.
-    async fn find(&self, index: FoundBy, from: Cursor) -> CallResult<Page> {
+    pub(super) async fn find(&self, index: FoundBy, from: Cursor) -> CallResult<Page> {
         let groups = self.groups().count();
         if from.group.0 >= groups.get() {
             return Ok(Page::default());
@@ -282,6 +289,10 @@ fn last(refusal: Refusal, is_unknown: bool) -> Failed {
             limit: "store_backlog",
             retry_after_ms: RETRY_AFTER_MS,
         }),
+        Refusal::Searches => Failed::NotDone(NotDone::TooMany {
+            limit: crate::searches::LIMIT,
+            retry_after_ms: RETRY_AFTER_MS,
+        }),
         Refusal::DiskReserve => Failed::NotDone(NotDone::DiskReserve),
         Refusal::Quota(exceeded) => Failed::NotDone(NotDone::Quota(exceeded)),
         Refusal::Failed(why) => unavailable(&why),
@@ -333,11 +344,45 @@ impl Tasks for Router {
     }
 
     fn failures(&self, from: DueCursor, before_ms: u64, limit: usize) -> BoxFuture<'_, Failures> {
-        Box::pin(self.failures(from, before_ms, limit))
+        Box::pin(self.failures(None, from, before_ms, limit))
     }
 
     fn next_dues(&self, from: DueCursor, before_ms: u64, limit: usize) -> BoxFuture<'_, Upcoming> {
-        Box::pin(self.next_dues(from, before_ms, limit))
+        Box::pin(self.next_dues(None, from, before_ms, limit))
+    }
+
+    fn page_of<'r>(
+        &'r self,
+        namespace: &'r Namespace,
+        facet: Option<Facet>,
+        from: Cursor,
+        consistency: Consistency,
+    ) -> BoxFuture<'r, CallResult<Page>> {
+        Box::pin(self.page_of(namespace, facet, from, consistency))
+    }
+
+    fn failures_of<'r>(
+        &'r self,
+        namespace: &'r Namespace,
+        from: DueCursor,
+        before_ms: u64,
+        limit: usize,
+    ) -> BoxFuture<'r, Failures> {
+        Box::pin(self.failures(Some(namespace), from, before_ms, limit))
+    }
+
+    fn next_dues_of<'r>(
+        &'r self,
+        namespace: &'r Namespace,
+        from: DueCursor,
+        before_ms: u64,
+        limit: usize,
+    ) -> BoxFuture<'r, Upcoming> {
+        Box::pin(self.next_dues(Some(namespace), from, before_ms, limit))
+    }
+
+    fn has_older_node(&self) -> bool {
+        self.release() < crate::core::release::SECOND
     }
 
     fn backup(&self, group: GroupId, cursor: Option<BackupCursor>) -> BoxFuture<'_, CallResult<Option<BackupPage>>> {
@@ -348,8 +393,11 @@ impl Tasks for Router {
         self.0.replicas.quotas().pending(namespace)
     }
 
-    fn forecast(&self, from_ms: u64) -> BoxFuture<'_, Outlook> {
-        Box::pin(self.forecast(from_ms))
+    fn forecast(&self, from_ms: u64, namespace: Option<Namespace>) -> BoxFuture<'_, Outlook> {
+        Box::pin(self.forecast(move |group| match &namespace {
+            Some(namespace) => GroupCall::ForecastOf(group, namespace.to_string(), from_ms),
+            None => GroupCall::Forecast { group, from_ms },
+        }))
     }
 }
 

@@ -10,10 +10,12 @@ use bytes::Bytes;
 
 use crate::clock::Clock;
 use crate::core::apply::View;
-use crate::core::directory::{Directory, Edit};
-use crate::core::intent::{Decision, Moment, Rejection, Request, Undecided, Written, decide, decide_unread};
+use crate::core::flow::Grant;
+use crate::core::intent::{Decision, Moment, Request, Undecided, Written, decide_unread};
 use crate::core::op::{self, EncodedOps, Op, Reply};
 use crate::core::release::RELEASE;
+use crate::core::schedule::steps;
+use crate::core::target::Target;
 use crate::core::task::{Life, TaskView};
 use crate::id::{GroupId, TaskId};
 use crate::raft::{Group, Groups, ProposeError};
@@ -21,16 +23,20 @@ use crate::router::LeaderHints;
 use crate::router::backups::BackupViews;
 use crate::router::dues::Dues;
 use crate::router::fires::read_fires;
-use crate::router::flows::{FlowLedgers, home_of};
+use crate::router::flows::{Asked, FlowLedgers, home_of};
 use crate::router::forecast;
 use crate::router::pages::{Rows, read_tasks};
 use crate::router::quotas::Quotas;
 use crate::router::read::{READS_MAX, look_up};
 use crate::router::refusal::Refusal;
 use crate::router::wire::{self, GroupCall, GroupReply};
+use crate::searches::Searches;
 use crate::space::Space;
 
 mod batch;
+mod directory;
+mod lists;
+mod search;
 
 /// How often a waiting call checks whether this node still has its lease.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -58,35 +64,17 @@ pub struct ReplicaParts {
     /// The quotas of namespaces.
     pub quotas: Quotas,
     pub backups: BackupViews,
+    /// Runs long searches in schedules.
+    pub searches: Searches,
 }
 
-/// The groups of this node, for the calls of clients. The lock lets one edit of the directory be decided at a time.
+/// The groups of this node, for the calls of clients.
 #[derive(Clone)]
-pub struct Replicas(Arc<ReplicaParts>, Arc<tokio::sync::Mutex<()>>);
+pub struct Replicas(Arc<ReplicaParts>, Arc<directory::Editing>);
 
 impl Replicas {
     pub fn new(parts: ReplicaParts) -> Self {
         Self(Arc::new(parts), Arc::default())
-    }
-
-    async fn edit(&self, edit: &Edit) -> Result<GroupReply, Refusal> {
-        let group = self.led(GroupId::DIRECTORY)?;
-        match self.propose(&group, &Op::Edit(edit.clone())).await? {
-            Reply::Done => Ok(GroupReply::Edited),
-            _ => Err(Refusal::Rejected(Rejection::Taken)),
-        }
-    }
-
-    async fn edit_at(&self, edit: &Edit, revision: u64) -> Result<GroupReply, Refusal> {
-        let turn = tokio::time::timeout(self.0.deadline, self.1.lock()).await;
-        let _turn = turn.map_err(|_| Refusal::Failed("too many changes are waiting".to_owned()))?;
-        self.barrier(&self.led(GroupId::DIRECTORY)?).await?;
-        let directory = self.directory().await?;
-        if directory.revision == revision {
-            self.edit(edit).await
-        } else {
-            Ok(GroupReply::Directory(directory))
-        }
     }
 
     pub(super) fn groups(&self) -> &Groups {
@@ -136,6 +124,8 @@ impl Replicas {
             GroupCall::Find(group, facet, from) => {
                 Rows::find(&self.held(*group).await?, *facet, from).map(GroupReply::Page)
             }
+            GroupCall::PageOf(asked) => self.page_of(asked).await.map(GroupReply::Page),
+            GroupCall::PlacesOf(asked) => self.places_of(asked).await.map(GroupReply::Dues),
             GroupCall::FindIds(group, start, from) => {
                 Rows::with_ids(&self.held(*group).await?, start, from).map(GroupReply::Page)
             }
@@ -145,12 +135,12 @@ impl Replicas {
                 before_ms,
                 limit,
             } => Dues::of_failures(self.held(*group).await?.store(), *from, *before_ms, *limit).map(GroupReply::Dues),
-            GroupCall::Edit(edit) => self.edit(edit).await,
-            GroupCall::EditAt(edit, revision) => self.edit_at(edit, *revision).await,
-            GroupCall::ReadDirectory => self.directory().await.map(GroupReply::Directory),
-            GroupCall::ReadNewestDirectory => {
-                self.barrier(&self.led(GroupId::DIRECTORY)?).await?;
-                self.directory().await.map(GroupReply::Directory)
+            GroupCall::Edit(edit) => self.edit(edit, None).await,
+            GroupCall::EditAt(edit, revision) => self.edit(edit, Some(*revision)).await,
+            GroupCall::ReadDirectory => self.read_directory(None, false).await,
+            GroupCall::ReadNewestDirectory => self.read_directory(None, true).await,
+            GroupCall::DirectoryAfter { revision, from_leader } => {
+                self.read_directory(Some(*revision), *from_leader).await
             }
             GroupCall::Backup(group) => {
                 let group = self.led(*group)?;
@@ -158,14 +148,8 @@ impl Replicas {
                 Ok(GroupReply::Backup(self.0.backups.first(self.groups(), &group).await?))
             }
             GroupCall::BackupNext(cursor) => self.0.backups.next(self.groups(), cursor).await.map(GroupReply::Backup),
-            GroupCall::Usage(names) => Ok(GroupReply::Usage(self.quotas().own(names))),
-            GroupCall::Begin(flow, asked) => {
-                let home = self.led(home_of(self.groups(), *flow))?;
-                let lead = home.leads().ok_or(Refusal::NotLeader(None))?;
-                let home = (home.id(), lead.generation);
-                let grant = self.0.flows.grant(home, *flow, *asked, self.0.clock.as_ref());
-                Ok(GroupReply::Granted(grant))
-            }
+            GroupCall::Usage(names) => Ok(GroupReply::Usage(self.quotas().own(self.groups(), names))),
+            GroupCall::Begin(flow, asked) => self.grant(*flow, *asked).map(GroupReply::Granted),
             GroupCall::Dues {
                 group,
                 from,
@@ -176,11 +160,25 @@ impl Replicas {
                 let group = self.led(*group)?;
                 forecast::count(group.store(), *from_ms).await.map(GroupReply::Forecast)
             }
+            GroupCall::ForecastOf(group, namespace, from_ms) => {
+                let group = self.led(*group)?;
+                forecast::count_of(group.store(), namespace, *from_ms)
+                    .await
+                    .map(GroupReply::Forecast)
+            }
             GroupCall::Tasks(group, keys) => {
                 let (tasks, read) = read_tasks(&self.held(*group).await?, keys)?;
                 Ok(GroupReply::Tasks { tasks, read })
             }
         }
+    }
+
+    /// Grants callbacks of a flow, if this node leads its home.
+    fn grant(&self, flow: Target, asked: Asked) -> Result<Grant, Refusal> {
+        let home = self.led(home_of(self.groups(), flow))?;
+        let lead = home.leads().ok_or(Refusal::NotLeader(None))?;
+        let home = (home.id(), lead.generation);
+        Ok(self.0.flows.grant(home, flow, asked, self.0.clock.as_ref()))
     }
 
     /// The group, if this node leads it and has its lease.
@@ -199,11 +197,12 @@ impl Replicas {
         let mut is_settled = false;
         // On a full disk, or in a full namespace, nothing new is proposed, but a repeated create is still a success: it is read.
         let takes_more = self.0.space.takes_more() && !self.quotas().has(request.id.namespace());
-        let mut unread = takes_more.then(|| decide_unread(request, self.moment())).flatten();
+        let quick = || steps::quickly(|| decide_unread(request, self.moment()))?;
+        let mut unread = takes_more.then(quick).flatten();
         for _ in 0..READS_MAX {
             let decided = match unread.take() {
                 Some(decision) => Ok(decision),
-                None => decide(request, group.store().as_ref(), self.moment()),
+                None => self.decide(&group, request).await?,
             };
             let refused = match decided {
                 Ok(Decision::Propose(mut op, written)) => {
@@ -324,11 +323,6 @@ impl Replicas {
             Ok(Some(Err(_))) => Err(Refusal::NotLeader(group.leader())),
             Ok(None) | Err(_) => Err(Refusal::NotLeader(None)),
         }
-    }
-
-    /// The directory from this node's replica.
-    async fn directory(&self) -> Result<Directory, Refusal> {
-        Ok(self.held(GroupId::DIRECTORY).await?.store().directory()?)
     }
 
     /// This node's replica of the group, if it can be read.

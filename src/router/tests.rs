@@ -24,6 +24,9 @@ use crate::raft::testing::{Cluster, Endpoint, GROUP, any_change, create, eventua
 use crate::space::Space;
 
 mod batch;
+mod directory;
+mod lists;
+mod secrets;
 
 /// What gossip shows: the leader, and the release of the oldest node.
 struct Hints(Mutex<Option<NodeId>>, Mutex<u16>);
@@ -70,6 +73,7 @@ fn replicas(groups: &Groups, hints: &Arc<Hints>) -> Replicas {
         flows: FlowLedgers::default(),
         quotas: Quotas::default(),
         backups: BackupViews::default(),
+        searches: crate::searches::Searches::new(groups.blocking().clone()),
         groups: groups.clone(),
         deadline: Duration::from_secs(2),
         hints: Arc::new(hints.clone()),

@@ -13,6 +13,7 @@ use serde_json::json;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 
+use crate::flows::call;
 use crate::harness::client::{CallResult, Client, one_shot};
 use crate::harness::node::{Node, Place};
 use crate::harness::sink::Sink;
@@ -96,6 +97,52 @@ async fn many_hung_targets_delay_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn with_1024_open_files_a_hundred_hosts_that_answered_and_then_hang_delay_no_other() {
+    let (place, quick) = (Place::new(), Sink::start().await);
+    let hung = join_all((0..100).map(|_| Sink::start())).await;
+    let node = place
+        .node()
+        .before("ulimit -n 1024")
+        .set("fire.timeout_ms", FOR_EVER_MS);
+    let node = node.start().await;
+    let mut client = node.client();
+    for (path, each, arrived) in [("/ok", 1, 1), ("/hang", 5, 2)] {
+        let task = |sink: &Sink| json!({"schedule": {"after": "1s"}, "callback": {"url": sink.url(path)}});
+        let tasks: Vec<_> = (0..each).flat_map(|_| hung.iter().map(task)).collect();
+        call(&mut client, Method::POST, "/v1/tasks:batch", json!(tasks)).await;
+        for sink in &hung {
+            sink.wait_for_count(arrived).await;
+        }
+    }
+    create_all(&node, 1, tasks("quick", 50, &quick.url("/ok"))).await;
+    quick.wait_for_count(50).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn more_hanging_flows_than_places_and_windows_hold_delay_no_other_namespace_and_fire_later() {
+    let (place, hung, quick) = (Place::new(), Sink::start().await, Sink::start().await);
+    let node = place.node().set("groups", 2).set("fire.window_tasks_max", 512);
+    let node = node.set("fire.in_flight_max", 64).set("fire.timeout_ms", FOR_EVER_MS);
+    let node = node.start().await;
+    let task =
+        |n| json!({"schedule": {"after": "0s"}, "flow": format!("f{n}"), "callback": {"url": hung.url("/hang")}});
+    let flows: Vec<_> = (0..1_000).map(task).collect();
+    call(
+        &mut node.client(),
+        Method::POST,
+        "/v1/tasks:batch?namespace=a",
+        json!(flows),
+    )
+    .await;
+    hung.wait_for_count(1).await;
+    create_all(&node, 1, tasks("quick", 50, &quick.url("/ok"))).await;
+    quick.wait_for_count(50).await;
+    assert!(hung.count() <= 48, "{} calls hang", hung.count());
+    hung.release();
+    hung.wait_for_count(1_000).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_task_that_is_updated_leaves_the_queue_of_its_old_target() {
     let (place, hung, quick) = (Place::new(), Sink::start().await, Sink::start().await);
     let node = place
@@ -128,14 +175,14 @@ async fn a_task_that_is_updated_leaves_the_queue_of_its_old_target() {
 }
 
 /// A name server in this network namespace. Names that begin with `quick` resolve to loopback, and other queries get no
-/// answer. The receiver shows the number of the other names.
-async fn name_server() -> watch::Receiver<usize> {
+/// answer. The receiver shows the other names.
+async fn name_server() -> watch::Receiver<HashSet<Vec<u8>>> {
     let socket = UdpSocket::bind("127.0.0.1:53")
         .await
         .expect("the port is free in a namespace");
-    let (sender, receiver) = watch::channel(0);
+    let (sender, receiver) = watch::channel(HashSet::new());
     tokio::spawn(async move {
-        let (mut question, mut dead) = ([0; 512], HashSet::new());
+        let mut question = [0; 512];
         while let Ok((length, client)) = socket.recv_from(&mut question).await {
             // One question: a name that ends with a zero byte, its type and its class.
             let end = 12
@@ -145,8 +192,7 @@ async fn name_server() -> watch::Receiver<usize> {
                     .expect("a name ends")
                 + 5;
             if !question[13..].starts_with(b"quick") {
-                dead.insert(question[12..end - 4].to_vec());
-                sender.send_replace(dead.len());
+                sender.send_if_modified(|dead| dead.insert(question[12..end - 4].to_vec()));
                 continue;
             }
             let count = u8::from(question[end - 3] == 1);
@@ -201,7 +247,10 @@ async fn unresolved_target_names_delay_no_other_target() {
     create_all(&node, 1, dead).await;
     let mut client = node.client();
     // More than the limit of requests in flight. Fires that wait for a name do not count for it.
-    dead_names.wait_for(|names| *names >= 200).await.expect("it runs on");
+    dead_names
+        .wait_for(|names| names.len() >= 200)
+        .await
+        .expect("it runs on");
     let names = (0..40).map(|n| (format!("quick{n}"), quick.url_at(&format!("quick{n}.test"), "/ok")));
     create_all(&node, 1, names.collect()).await;
     quick.wait_for_count(40).await;
@@ -215,6 +264,25 @@ async fn unresolved_target_names_delay_no_other_target() {
         (result["retrying"][0]["reason"] == "dns").then_some(())
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_follows_the_variables_of_the_resolver() {
+    if !has_own_name_server("targets::a_node_follows_the_variables_of_the_resolver") {
+        return;
+    }
+    let mut dead_names = name_server().await;
+    let place = Place::new();
+    // Without `ndots`, the name is first asked for as it is, and that question is never answered.
+    let variables = "export LOCALDOMAIN=own.test RES_OPTIONS=ndots:2";
+    let node = place.node().set("groups", 1).before(variables).start().await;
+    create_all(&node, 1, tasks("short", 1, "http://api.shop/")).await;
+    let asked = dead_names
+        .wait_for(|names| !names.is_empty())
+        .await
+        .expect("it runs on")
+        .clone();
+    assert_eq!(asked, HashSet::from([b"\x03api\x04shop\x03own\x04test\0".to_vec()]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -36,6 +36,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("version", &[]),
     ("core", &["id", "limits"]),
     ("blocking", &[]),
+    ("searches", &["blocking", "core"]),
     ("events", &["core"]),
     ("failure", &[]),
     ("readiness", &[]),
@@ -49,6 +50,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
     ("wal", &[]),
     ("signature", &[]),
     ("networks", &[]),
+    ("trust", &[]),
     ("target_rules", &["core"]),
     ("secret", &["core", "signature"]),
     ("net", &["secret"]),
@@ -76,14 +78,16 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "failure",
             "pace",
             "raft",
+            "searches",
             "secret",
             "target_rules",
+            "trust",
             "trusted_clock",
             "store",
         ],
     ),
     ("format1", &["core", "identity", "raft", "space", "store", "wal"]),
-    ("router", &["core", "net", "peer", "raft", "space", "store"]),
+    ("router", &["core", "net", "peer", "raft", "searches", "space", "store"]),
     ("placement", &["core", "membership", "raft", "trusted_clock"]),
     (
         "cluster",
@@ -112,12 +116,15 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "readiness",
             "recent",
             "router",
+            "searches",
+            "secret",
         ],
     ),
     ("config", &["core", "networks", "open_files", "target_rules"]),
     (
         "node",
         &[
+            "trust",
             "api",
             "blocking",
             "cluster",
@@ -135,6 +142,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "raft",
             "readiness",
             "router",
+            "searches",
             "secret",
             "space",
             "target_rules",
@@ -156,6 +164,7 @@ pub const LAYERS: &[(&str, &[&str])] = &[
             "signature",
             "space",
             "store",
+            "trust",
         ],
     ),
 ];
@@ -217,6 +226,7 @@ pub const ONLY: &[Only] = &[
             "src/cli/client",
             "src/fire/deliver",
             "src/node/certificate",
+            "src/trust",
         ],
     },
     Only {
@@ -282,7 +292,8 @@ pub const ONLY: &[Only] = &[
     },
     Only {
         path: "std::env",
-        within: &["src/cli/", "src/main.rs"],
+        // The resolver reads the two variables that glibc's reads.
+        within: &["src/cli/", "src/fire/deliver/names/system.rs", "src/main.rs"],
     },
     Only {
         path: "std::fs",

@@ -98,6 +98,13 @@ pub(super) async fn play(stage: Stage) {
         stage.ready(old).await;
         stage.fixed(3_000);
         stage.until_planned(old, 3, 3).await;
+        // The plan gives the leadership back. That must not happen in the middle of the next round.
+        for _ in 0..600 {
+            if stage.leader(0) == Some(old) {
+                break;
+            }
+            stage.sleep_ms(100).await;
+        }
     }
     let withdrawn = stage.recorder.lock().withdrawn.len();
     stage.demand(withdrawn > 0, "attempts were withdrawn after they had connected");

@@ -2,8 +2,9 @@
 //!
 //! At the limit an idle connection is closed for each new one: first the oldest connection without any request, then the
 //! longest idle one, then the one whose client has stopped in the middle of a body first. So clients that open many
-//! connections and send nothing, or half a request, cannot lock others out. While every connection has a request that is being
-//! done, new ones wait until they are accepted.
+//! connections and send nothing, or half a request, cannot lock others out. While few connections are without a request, the
+//! longest idle one goes before them: otherwise each new connection would close the one before it, which has had no time for its
+//! request. `shares.rs` sees to it that not every connection has a request; if all have one, new ones wait to be accepted.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +20,9 @@ const HAD_REQUEST: u64 = 1 << 63;
 /// Added to the key of a connection that waits for the rest of a body, so that it sorts last.
 const HAS_HALF_BODY: u64 = HAD_REQUEST | 1 << 62;
 
+/// One in so many connections may be new without being the first to be closed.
+const CONNECTIONS_PER_FRESH: usize = 4;
+
 /// The connections of one server.
 #[derive(Debug)]
 pub(super) struct Slots {
@@ -33,8 +37,34 @@ struct Inner {
     open: usize,
     /// Connections that may be closed for new ones, in this order: see [`HAD_REQUEST`] and [`HAS_HALF_BODY`].
     idle: BTreeMap<u64, Arc<CloseSignal>>,
+    /// How many of these have had no request.
+    fresh: usize,
+    /// Up to so many of them are not the first to be closed.
+    fresh_spared: usize,
     /// Connections that were asked to close, and are still open.
     closing: usize,
+}
+
+impl Inner {
+    fn remove(&mut self, number: u64) -> Option<Arc<CloseSignal>> {
+        let removed = self.idle.remove(&number)?;
+        self.fresh -= usize::from(number < HAD_REQUEST);
+        Some(removed)
+    }
+
+    /// Asks the connection that is next to close. `false` if none is idle.
+    fn close_next(&mut self) -> bool {
+        let kept_alive = self.idle.range(HAD_REQUEST..).next();
+        let kept_alive = kept_alive.filter(|_| self.fresh <= self.fresh_spared);
+        let next = kept_alive.or_else(|| self.idle.first_key_value());
+        let Some(next) = next.map(|(number, _)| *number).and_then(|number| self.remove(number)) else {
+            return false;
+        };
+        self.closing += 1;
+        next.is_closing.store(true, Ordering::SeqCst);
+        next.leave.notify_one();
+        true
+    }
 }
 
 /// The signal for a connection to close.
@@ -47,7 +77,10 @@ struct CloseSignal {
 impl Slots {
     pub(super) fn new(limit: usize) -> Self {
         Self {
-            inner: Arc::default(),
+            inner: Arc::new(Mutex::new(Inner {
+                fresh_spared: limit / CONNECTIONS_PER_FRESH,
+                ..Inner::default()
+            })),
             freed: Arc::new(Notify::new()),
             limit: limit.max(1),
         }
@@ -68,12 +101,8 @@ impl Slots {
     /// Counts a new connection. It is idle until its first request. At the limit, it asks an idle one to close.
     pub(super) fn enter(&self) -> Slot {
         let mut inner = self.inner.lock();
-        if inner.open >= self.limit
-            && let Some((_, oldest)) = inner.idle.pop_first()
-        {
-            inner.closing += 1;
-            oldest.is_closing.store(true, Ordering::SeqCst);
-            oldest.leave.notify_one();
+        if inner.open >= self.limit {
+            inner.close_next();
         }
         inner.open += 1;
         drop(inner);
@@ -118,8 +147,7 @@ impl Slot {
     /// More of a body has come.
     pub(super) fn go_on(&self) {
         self.is_stalled.store(false, Ordering::SeqCst);
-        let mut inner = self.inner.lock();
-        inner.idle.remove(&self.number.swap(0, Ordering::SeqCst));
+        self.inner.lock().remove(self.number.swap(0, Ordering::SeqCst));
     }
 
     /// The rest of a body does not come.
@@ -142,14 +170,15 @@ impl Slot {
 
     fn may_leave(&self, class: u64) {
         let mut inner = self.inner.lock();
-        inner.idle.remove(&self.number.swap(0, Ordering::SeqCst));
-        if self.close.is_closing.load(Ordering::SeqCst) {
+        inner.remove(self.number.swap(0, Ordering::SeqCst));
+        if self.is_closing() {
             return;
         }
         inner.last += 1;
         let number = inner.last | class;
         self.number.store(number, Ordering::SeqCst);
         inner.idle.insert(number, self.close.clone());
+        inner.fresh += usize::from(number < HAD_REQUEST);
         drop(inner);
         self.freed.notify_one();
     }
@@ -163,6 +192,20 @@ impl Slot {
         self.is_stalled.load(Ordering::SeqCst)
     }
 
+    /// A request has come just as it was asked to close for a new one. Its answer may never end, so another one closes in its place.
+    pub(super) fn pass_on(&self) {
+        let mut inner = self.inner.lock();
+        if self.is_closing() && inner.close_next() {
+            inner.closing -= 1;
+            self.close.is_closing.store(false, Ordering::SeqCst);
+        }
+    }
+
+    /// Whether it was asked to close for a new one.
+    pub(super) fn is_closing(&self) -> bool {
+        self.close.is_closing.load(Ordering::SeqCst)
+    }
+
     /// Completes when the connection is asked to close.
     pub(super) async fn asked_to_close(&self) {
         self.close.leave.notified().await;
@@ -173,7 +216,7 @@ impl Drop for Slot {
     fn drop(&mut self) {
         let mut inner = self.inner.lock();
         inner.open -= 1;
-        inner.idle.remove(&self.number.load(Ordering::SeqCst));
+        inner.remove(self.number.load(Ordering::SeqCst));
         if self.close.is_closing.load(Ordering::SeqCst) {
             inner.closing -= 1;
         }
@@ -232,6 +275,33 @@ mod tests {
             is_told(&client) && !is_told(&third),
             "then the longest idle one is closed"
         );
+    }
+
+    #[test]
+    fn a_new_connection_has_time_for_its_request_while_others_come() {
+        let slots = Slots::new(8);
+        let kept_alive = [(); 8].map(|()| slots.enter());
+        for slot in &kept_alive {
+            slot.set_busy();
+            slot.set_idle();
+        }
+        let fresh = [(); 3].map(|()| slots.enter());
+        assert!(!fresh.iter().any(Slot::is_closing) && kept_alive[2].is_closing());
+        let _fourth = slots.enter();
+        assert!(fresh[0].is_closing() && !kept_alive[3].is_closing());
+    }
+
+    #[test]
+    fn another_connection_closes_for_one_that_has_become_busy() {
+        let slots = Slots::new(2);
+        let [stream, idle, _new] = [(); 3].map(|()| slots.enter());
+        stream.set_busy();
+        assert!(stream.is_closing() && !idle.is_closing());
+        stream.pass_on();
+        assert!(!stream.is_closing() && is_told(&idle));
+        drop(idle);
+        let inner = slots.inner.lock();
+        assert_eq!((inner.open, inner.closing), (2, 0));
     }
 
     #[test]

@@ -13,14 +13,15 @@ use crate::api::call::{timed_out, within};
 use crate::api::context::Context;
 use crate::api::envelope::respond;
 use crate::api::error::{ApiError, read_error};
+use crate::api::page_tokens::PageTokens;
 use crate::api::problem::codes;
 use crate::api::reference::{Answer, Call, NAMESPACE, NEXT_PAGE, PAGE_SIZE, PAGE_TOKEN, READS, TASK_ID};
-use crate::api::v1::paging::{foreign_token, link_next, page_size, parameters, unknown};
+use crate::api::v1::paging::{link_next, page_size, parameters, unknown};
 use crate::api::v1::{Shared, TaskInPath, answer};
 use crate::core::form::OutcomeForm;
 use crate::core::instant::rfc3339_ms;
 use crate::core::task::AttemptRecord;
-use crate::id::{NodeHex, TaskId, TaskKey};
+use crate::id::{NodeHex, TaskKey};
 use crate::limits::LIST_TASKS_DEFAULT;
 use crate::router::EndedFire;
 
@@ -57,6 +58,9 @@ struct AttemptFields {
     started_at: String,
     took_ms: u64,
     reason: String,
+    /// What was wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cause: Option<&'static str>,
     /// Whether a byte of it may have left the node.
     #[serde(rename = "sent")]
     is_sent: bool,
@@ -77,6 +81,7 @@ pub(super) async fn fires(State(api): Shared, id: TaskInPath, request: Request) 
 
 async fn page(api: &ApiState, limit: Option<Duration>, id: TaskInPath, query: &str) -> Result<Response, ApiError> {
     let id = id.0?;
+    let tokens = PageTokens::new(api, format!("{:x} {id}", api.cluster.id()));
     let (mut size, mut before) = (LIST_TASKS_DEFAULT, u64::MAX);
     for (name, value) in parameters(query, &FIRES)? {
         match name.as_str() {
@@ -84,14 +89,14 @@ async fn page(api: &ApiState, limit: Option<Duration>, id: TaskInPath, query: &s
             "namespace" => {}
             "page_size" => size = page_size(&value)?,
             "page_token" if value.is_empty() => {}
-            "page_token" => before = read_token(&value, check(api, &id)).ok_or_else(foreign_token)?,
+            "page_token" => before = tokens.read(&value, |before| before.parse().ok())?,
             other => return Err(unknown(other, &FIRES)),
         }
     }
     let found = within(limit, api.tasks.fires(id.clone(), before, size)).await;
     let found = found.ok_or_else(|| timed_out(limit, "the history was not read", "try again"))?;
     let found = found.map_err(|failed| read_error(failed, "id"))?;
-    let token = found.next.map(|before| format!("{:08x}.{before}", check(api, &id)));
+    let token = found.next.map(|before| tokens.token(&before.to_string()));
     let page = Page {
         fires: found.fires.iter().map(|fire| fields(fire, id.key())).collect(),
         next_page_token: token.as_deref(),
@@ -102,16 +107,6 @@ async fn page(api: &ApiState, limit: Option<Duration>, id: TaskInPath, query: &s
         link_next(&mut response, &format!("/v1/tasks/{}/fires", id.id()), query, token);
     }
     Ok(response)
-}
-
-/// Identifies the cluster and the task. A page token is valid only for them.
-fn check(api: &ApiState, id: &TaskId) -> u32 {
-    crc32fast::hash(format!("{:x} {id}", api.cluster.id()).as_bytes())
-}
-
-fn read_token(token: &str, check: u32) -> Option<u64> {
-    let (told, before) = token.split_once('.')?;
-    before.parse().ok().filter(|_| told == format!("{check:08x}"))
 }
 
 fn fields(fire: &EndedFire, task: TaskKey) -> FireFields {
@@ -127,6 +122,7 @@ fn attempt(attempt: &AttemptRecord) -> AttemptFields {
         started_at: rfc3339_ms(attempt.at_ms.saturating_sub(attempt.took_ms)),
         took_ms: attempt.took_ms,
         reason: attempt.reason.name().into_owned(),
+        cause: attempt.reason.cause(),
         is_sent: attempt.is_sent,
         node: NodeHex(attempt.node).to_string(),
         generation: attempt.generation,

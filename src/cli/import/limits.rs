@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::cli::import::requests::send;
 use crate::cli::online::Api;
 use crate::core::export::{FlowLine, QuotaLine};
-use crate::core::quota::Quota;
+use crate::limits::FLOW_NAME_BYTES_MAX;
 
 /// Every node knows the new limits of a flow after this time: each reads them once a second.
 pub(super) const SPREAD: Duration = Duration::from_secs(2);
@@ -24,15 +24,21 @@ fn escaped(text: &str) -> String {
 /// A pause is imported even if the flow has other limits here. It is an error if that fails: the flow's tasks would fire.
 pub(super) async fn import_flow(api: &Api, flow: &FlowLine) -> anyhow::Result<Outcome> {
     let (name, namespace) = (escaped(&flow.name), escaped(&flow.namespace));
-    let path = |call: &str| format!("/v1/flows/{name}{call}?namespace={namespace}");
+    let path = |method: &Method, call: &str| {
+        // Release 0.1.0 has stored names of any length.
+        let is_long = *method != Method::GET && flow.name.len() > FLOW_NAME_BYTES_MAX;
+        let imported = if is_long { "&imported=true" } else { "" };
+        format!("/v1/flows/{name}{call}?namespace={namespace}{imported}")
+    };
     let failed = |why: String| {
         anyhow::anyhow!(
             "flow {:?} cannot be imported, so the tasks after it are not: {why}",
             flow.name
         )
     };
-    let request = async |method, call: &str, body: String| {
-        send(api, method, &path(call), &body)
+    let request = async |method: Method, call: &str, body: String| {
+        let path = path(&method, call);
+        send(api, method, &path, &body)
             .await?
             .map_err(|refused| failed(refused.detail))
     };
@@ -56,9 +62,12 @@ pub(super) async fn import_flow(api: &Api, flow: &FlowLine) -> anyhow::Result<Ou
 }
 
 pub(super) async fn import_quota(api: &Api, line: &QuotaLine) -> anyhow::Result<Outcome> {
-    let path = format!("/v1/namespaces/{}", escaped(&line.namespace));
+    let path = match line.namespace.as_str() {
+        QuotaLine::DEFAULT => "/v1/default-quota".to_owned(),
+        name => format!("/v1/namespaces/{}", escaped(name)),
+    };
     let done = match send(api, Method::GET, &path, "").await? {
-        Ok(found) if found.quota == Quota::default() => {
+        Ok(found) if found.quota.is_free() => {
             send(api, Method::PUT, &path, &serde_json::to_string(&line.quota)?).await?
         }
         Ok(found) if found.quota != line.quota => return Ok(Err("it has another quota in this cluster".to_owned())),

@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use hyper::Method;
-use hyper::header::HeaderMap;
+use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -15,8 +15,8 @@ use crate::core::export::PlannedTask;
 use crate::core::form::json::JsonMembers;
 use crate::core::form::merge::merge;
 use crate::core::instant::rfc3339_ms;
-use crate::core::quota::Quota;
-use crate::limits::BATCH_ITEM_BYTES_MAX;
+use crate::core::quota::FullQuota;
+use crate::limits::{BATCH_ITEM_BYTES_MAX, IMPORT_REQUEST_BYTES_MAX};
 
 /// Single tasks of one part that are created at the same time.
 const SINGLE_AT_ONCE: usize = 8;
@@ -54,7 +54,7 @@ pub(super) struct Found {
     pub(super) paused: Value,
     pub(super) rate: Option<String>,
     pub(super) concurrency: Option<u32>,
-    pub(super) quota: Quota,
+    pub(super) quota: FullQuota,
 }
 
 #[derive(Deserialize)]
@@ -74,7 +74,7 @@ type Imported = (String, Result<(), Refused>);
 pub(super) async fn create_tasks(api: &Api, tasks: Vec<(String, PlannedTask)>) -> anyhow::Result<Vec<Imported>> {
     let (mut plain, single): (Vec<_>, Vec<_>) = tasks
         .into_iter()
-        .partition(|(_, task)| !is_staged(task) && task.definition.len() < BATCH_ITEM_BYTES_MAX);
+        .partition(|(_, task)| !is_staged(task) && !task.is_oversize() && task.definition.len() < BATCH_ITEM_BYTES_MAX);
     // One request takes the tasks of one namespace.
     plain.sort_by(|(_, one), (_, other)| one.namespace.cmp(&other.namespace));
     let single = stream::iter(single).map(|(name, task)| async move { anyhow::Ok((name, create(api, task).await?)) });
@@ -116,10 +116,25 @@ fn make_due_now(task: &mut PlannedTask, refused: &Refused) -> bool {
 
 async fn create_all(api: &Api, tasks: &[(String, PlannedTask)]) -> anyhow::Result<Vec<ItemResult>> {
     let mut results = Vec::with_capacity(tasks.len());
-    for alike in tasks.chunk_by(|(_, one), (_, next)| one.namespace == next.namespace) {
-        results.extend(create_batch(api, alike).await?);
+    for mut alike in tasks.chunk_by(|(_, one), (_, next)| one.namespace == next.namespace) {
+        while !alike.is_empty() {
+            let batch;
+            (batch, alike) = alike.split_at(fitting(alike.iter().map(|(_, task)| task.definition.len())));
+            results.extend(create_batch(api, batch).await?);
+        }
     }
     Ok(results)
+}
+
+/// How many items with these lengths the next batch takes: at least one.
+fn fitting(lengths: impl Iterator<Item = usize>) -> usize {
+    // The opening bracket, and behind each item a comma or the closing one.
+    let mut bytes = 1;
+    let fits = |length: &usize| {
+        bytes += length + 1;
+        bytes <= IMPORT_REQUEST_BYTES_MAX
+    };
+    lengths.take_while(fits).count().max(1)
 }
 
 /// Creates tasks of one namespace.
@@ -239,11 +254,16 @@ async fn act(api: &Api, task: &PlannedTask, call: &str, body: &str) -> anyhow::R
 /// Sends a request that is safe to repeat, and repeats it while the cluster cannot take it.
 pub(super) async fn send(api: &Api, method: Method, path: &str, body: &str) -> anyhow::Result<Result<Found, Refused>> {
     let (url, body) = (api.url(path), Bytes::copy_from_slice(body.as_bytes()));
+    // With it a task may exceed the limits that its release did not have.
+    let headers = HeaderMap::from_iter([(
+        HeaderName::from_static("xcron-import"),
+        HeaderValue::from_static("true"),
+    )]);
     let mut tries = 1;
     loop {
         let asked = api
             .client()
-            .ask(&url, method.clone(), HeaderMap::new(), body.clone())
+            .ask(&url, method.clone(), headers.clone(), body.clone())
             .await;
         let (status, _, answer) = asked.context("the outcome is unknown; import again")?;
         let is_node = || format!("{url} answered {status}: is that the API of a node?");
@@ -256,5 +276,18 @@ pub(super) async fn send(api: &Api, method: Method, path: &str, body: &str) -> a
         }
         tries += 1;
         tokio::time::sleep(PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_with_its_brackets_and_commas_is_no_larger_than_the_limit() {
+        let rest = IMPORT_REQUEST_BYTES_MAX - "[1234567,]".len();
+        assert_eq!(fitting([7, rest, 1].into_iter()), 2);
+        assert_eq!(fitting([7, rest + 1, 1].into_iter()), 1);
+        assert_eq!(fitting([10 * IMPORT_REQUEST_BYTES_MAX].into_iter()), 1);
     }
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::core::directory::Directory;
 use crate::core::export::LINE_V1;
 use crate::core::flow::parts_of;
-use crate::core::quota::Quota;
+use crate::core::quota::FullQuota;
 
 /// One line. It has a flow or a quota.
 #[derive(Debug, Serialize, Deserialize)]
@@ -34,15 +34,28 @@ pub struct FlowPauseLine {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct QuotaLine {
+    /// A name, or [`Self::DEFAULT`].
     pub namespace: String,
     #[serde(flatten)]
-    pub quota: Quota,
+    pub quota: FullQuota,
+}
+
+impl QuotaLine {
+    /// Stands for the namespace in the line of the default quota.
+    pub const DEFAULT: &str = "*";
 }
 
 /// The lines of all flows and quotas, each with its end.
 pub fn limit_lines(directory: &Directory) -> String {
+    limit_lines_of(directory, None)
+}
+
+/// The same for one namespace, if there is one. The default quota belongs to none.
+pub fn limit_lines_of(directory: &Directory, only: Option<&str>) -> String {
     let v = LINE_V1;
-    let flows = directory.user_flows().map(|(key, limits)| {
+    let is_wanted = |namespace: &str| only.is_none_or(|only| only == namespace);
+    let flows = directory.user_flows().filter(|(key, _)| is_wanted(parts_of(key).0));
+    let flows = flows.map(|(key, limits)| {
         let (namespace, name) = parts_of(key);
         let flow = Some(FlowLine {
             namespace: namespace.to_owned(),
@@ -53,11 +66,13 @@ pub fn limit_lines(directory: &Directory) -> String {
         });
         LimitLine { v, flow, quota: None }
     });
-    let quotas = directory.quotas.iter().map(|(namespace, quota)| {
-        let quota = Some(QuotaLine {
-            namespace: namespace.clone(),
-            quota: *quota,
-        });
+    let own = directory.with_quotas().into_iter();
+    let own = own.map(|namespace| (namespace.as_str(), directory.own_quota(namespace)));
+    let default = (!directory.default_quota.is_free()).then_some((QuotaLine::DEFAULT, directory.default_quota));
+    let quotas = own.chain(default).filter(|(namespace, _)| is_wanted(namespace));
+    let quotas = quotas.map(|(namespace, quota)| {
+        let namespace = namespace.to_owned();
+        let quota = Some(QuotaLine { namespace, quota });
         LimitLine { v, flow: None, quota }
     });
     let text = |line| serde_json::to_string(&line).expect("plain structs always encode") + "\n";

@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::hostile_target::HostileTarget;
+use super::names::{Asked, Found};
 use super::*;
 use crate::clock::SystemClock;
 use crate::core::retry::Wish;
@@ -40,6 +41,34 @@ pub(super) fn secret() -> ClusterSecret {
 pub(super) fn made(options: &DeliverOptions) -> Result<HttpDeliver, DeliverBuildError> {
     let (clock, entropy) = (SystemClock::default(), SystemEntropy::default());
     HttpDeliver::new(options, secret(), Arc::new(clock), Arc::new(entropy))
+}
+
+/// Every name has these addresses.
+#[derive(Debug)]
+struct Fixed(Found);
+
+impl Lookup for Fixed {
+    fn lookup(&self, _name: &str) -> Asked {
+        Box::pin(std::future::ready(Ok(self.0.clone())))
+    }
+}
+
+/// A client for which every name has these addresses, which are separated by spaces.
+pub(super) fn resolving(options: &DeliverOptions, addresses: &str) -> HttpDeliver {
+    let lookup = Arc::new(Fixed(Found {
+        addresses: addresses.split(' ').map(|one| one.parse().expect(one)).collect(),
+        ttl: Duration::from_hours(1),
+    }));
+    let (clock, entropy) = (Arc::new(SystemClock::default()), Arc::new(SystemEntropy::default()));
+    HttpDeliver::with_lookup(options, lookup, secret(), clock, entropy).expect("a client")
+}
+
+/// An attempt that has failed before its first byte.
+pub(super) fn unsent(kind: NoAnswer) -> Delivered {
+    Delivered::Ended {
+        answer: none(kind),
+        is_sent: false,
+    }
 }
 
 pub(super) fn deliver(connect_timeout_ms: u64, timeout_ms: u64) -> HttpDeliver {
@@ -313,11 +342,6 @@ fn forms(address: [u8; 4]) -> Vec<String> {
 #[tokio::test]
 async fn no_form_of_a_refused_address_is_called() {
     let target = HostileTarget::start().await;
-    let port = target
-        .url("/")
-        .rsplit_once(':')
-        .map(|(_, rest)| rest.trim_end_matches('/').to_owned());
-    let port = port.expect("a port");
     let strict = made(&DeliverOptions {
         targets: TargetRules::default(),
         ..DeliverOptions::default()
@@ -330,24 +354,18 @@ async fn no_form_of_a_refused_address_is_called() {
         [169, 254, 169, 254],
         [100, 100, 100, 200],
     ];
-    let names = [
-        "localhost",
-        "LocalHost.",
-        "[::1]",
-        "[::]",
-        "[fe80::1]",
-        "[fd00:ec2::254]",
-    ]
-    .map(str::to_owned);
-    let hosts: Vec<_> = refused.into_iter().flat_map(forms).chain(names).collect();
+    let literals = ["[::1]", "[::]", "[fe80::1]", "[fd00:ec2::254]"].map(str::to_owned);
+    let hosts: Vec<_> = refused.into_iter().flat_map(forms).chain(literals).collect();
     assert!(hosts.len() >= 60, "{}", hosts.len());
+    // Only the rule is asked: if it were broken, an attempt would reach these addresses.
     for host in hosts {
-        let url = format!("http://{host}:{port}/status/200");
-        assert_eq!(
-            answer_of(&strict, url.as_str().into()).await,
-            none(NoAnswer::NotAllowed),
-            "{url}"
-        );
+        let url = url_of(&format!("http://{host}/")).expect("a URL");
+        assert!(!strict.0.clients.permits(&url), "{host}");
+    }
+    for host in ["127.0.0.1", "0x7f.1", "[::ffff:127.0.0.1]", "localhost", "LocalHost."] {
+        let url = format!("http://{host}:{}/status/200", target.address().port());
+        let answer = answer_of(&strict, url.into()).await;
+        assert_eq!(answer, none(NoAnswer::NotAllowed), "{host}");
     }
     assert_eq!(target.connections(), 0);
     assert_eq!(answer_of(&patient(), target.url("/status/200")).await, status(200));

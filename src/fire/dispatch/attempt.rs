@@ -38,7 +38,7 @@ impl Dispatcher {
             let Some(firing_since_ms) = self.firing_since_ms(fire) else {
                 return Ok(Made::default());
             };
-            let Some((task, due)) = self.read(group, fire, firing_since_ms)? else {
+            let Some((task, due)) = self.read(group, fire, firing_since_ms).await? else {
                 return Ok(Made::default());
             };
             if let Some(claim) = task.state.claimed().filter(|_| !fire.is_result) {
@@ -89,6 +89,9 @@ impl Dispatcher {
             }
             if !self.report(group, fire, Some(&settle)).await {
                 return Err(Requeue);
+            }
+            if attempt.skip.is_none() && self.0.queues.lock().is_metered(fire.target) {
+                break;
             }
         }
         // Other tasks wait for their turn too. This one goes to the end of the queue, without a pause.
@@ -165,6 +168,9 @@ impl Dispatcher {
     fn may_send(&self, group: &Group, fire: Queued, task: &Fired, attempt: DueAttempt) -> MaySend {
         let (dispatcher, group, is_once) = (self.clone(), group.clone(), task.is_once);
         Box::new(move || {
+            if dispatcher.note_connected(fire) {
+                dispatcher.start_allowed();
+            }
             // A claimed fire is attempted even while the node stops or transfers leadership: no other leadership may do it.
             let may_lead = || {
                 if is_once {
@@ -181,7 +187,7 @@ impl Dispatcher {
     async fn attempt(&self, group: &Group, fire: Queued, task: &Fired, attempt: DueAttempt) -> Result<Settle, Then> {
         // This comes before the claim. While a name server has not answered, the task leaves its place to others and comes back
         // later.
-        if !self.0.parts.deliver.is_ready(&task.url).await {
+        if !self.0.parts.deliver.is_ready_for(&task.id, &task.url).await {
             return Err(Then::Requeue);
         }
         let mut now_ms = self.admit(group, fire, task, attempt).await?;
@@ -272,7 +278,12 @@ impl Dispatcher {
     }
 
     /// Reads the task and its due attempts; `None` if the task was deleted.
-    fn read(&self, group: &Group, fire: Queued, firing_since_ms: u64) -> Result<Option<(Fired, DueNow)>, Requeue> {
+    async fn read(
+        &self,
+        group: &Group,
+        fire: Queued,
+        firing_since_ms: u64,
+    ) -> Result<Option<(Fired, DueNow)>, Requeue> {
         let parts = &self.0.parts;
         let now_ms = parts.trusted_clock.wall_ms().ok_or(Requeue)?;
         let fault = |error: crate::store::StoreError| {
@@ -303,7 +314,9 @@ impl Dispatcher {
         let due = if fire.is_result {
             due_results(&state, now_ms)
         } else {
-            due_attempts(&state, &rules, firing_since_ms, now_ms)
+            let due = move |state: &TaskState, rules: &Rules| due_attempts(state, rules, firing_since_ms, now_ms);
+            let namespace = stored.id.namespace();
+            self.searches().patiently(namespace, (&state, &rules), due).await
         };
         let definition = stored.definition;
         let mut headers = definition.callback.headers.clone();

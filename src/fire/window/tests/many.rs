@@ -199,3 +199,101 @@ proptest! {
         prop_assert_eq!((group.window.held_entries(), group.window.lanes.count()), (0, 0));
     }
 }
+
+/// Each task has a flow of its own.
+fn of_own_flow(n: usize) -> (DuePosition, DueEntry) {
+    let target = Target(numbered(n).0);
+    ((10, numbered(n)), DueEntry { target, ..ENTRY })
+}
+
+impl Loop {
+    /// One round with two namespaces, as in `fire/dispatch/enqueue.rs`. No fire of the first one can start while it `hangs`.
+    fn step_with_namespaces(&mut self, now_ms: u64, hangs: bool) {
+        if let Some(refill) = self.window.begin_refill(now_ms + 1) {
+            self.window.end_refill(refill, read(&self.index, refill).into_iter());
+        }
+        if let Some((namespace, refill)) = self.window.begin_dropped(now_ms) {
+            let found = read(&self.index, refill);
+            self.rows += found.len();
+            self.window.end_dropped(&namespace, refill, &found);
+        }
+        for (at_ms, entry, ticket) in self.window.take_due(now_ms, 256, |_| 8) {
+            let is_first = at_ms == 10;
+            let namespace = if is_first { "a" } else { "b" }.into();
+            let is_admitted = self.window.admit(ticket.target, &namespace);
+            if !(is_first && hangs) {
+                self.delivered.push((at_ms, ticket.work.key));
+                self.end(at_ms, entry, &ticket);
+            } else if is_admitted {
+                self.hung.push((at_ms, entry, ticket));
+            } else {
+                self.window.drop_waiting(&ticket, &namespace);
+                self.window.released(&ticket, Next::Nothing);
+            }
+        }
+        assert!(self.window.held_entries() <= MAX);
+    }
+}
+
+#[test]
+fn the_waiting_flows_of_one_namespace_leave_room_for_another_and_all_fire_later() {
+    let mut index: Index = (0..10 * MAX).map(of_own_flow).collect();
+    let others: Vec<DuePosition> = (0..100).map(|n| (20, numbered(100_000 + n))).collect();
+    index.extend(others.iter().map(|at| (*at, fire_of(200))));
+    let mut group = Loop::new(index);
+    (0..200).for_each(|_| group.step_with_namespaces(100, true));
+    assert!(
+        group.delivered == others,
+        "{} of the other namespace",
+        group.delivered.len()
+    );
+    assert_eq!(group.hung.len(), MAX / 8);
+    assert_eq!(group.window.finished_before_ms(), Some(10));
+    (1..=10).for_each(|second| group.step_with_namespaces(second * 1_000, true));
+    assert_eq!(group.rows, 10 * 16, "a few dropped fires are tried each second");
+    while !group.hung.is_empty() {
+        group.recover();
+    }
+    assert!(group.window.has_work(10_000));
+    assert_eq!(
+        group.window.finished_before_ms(),
+        Some(10),
+        "the dropped fires are still owed"
+    );
+    (0..200).for_each(|_| group.step_with_namespaces(10_000, false));
+    assert_eq!(
+        (group.index.len(), group.delivered.len()),
+        (0, 10 * MAX + 100 - MAX / 8)
+    );
+}
+
+#[test]
+fn the_many_flows_of_one_namespace_do_not_narrow_the_lane_of_another() {
+    let mut index: Index = (0..MAX / 2).map(of_own_flow).collect();
+    index.extend((0..100).map(|n| ((5, numbered(100_000 + n)), fire_of(200))));
+    let mut window = opened(1, &index, 11, MAX);
+    let first = window.take_due(5, usize::MAX, |_| usize::MAX);
+    assert_eq!(first.len(), 1, "its namespace is not known yet");
+    assert!(window.admit(first[0].2.target, &"b".into()));
+    assert_eq!(window.take_due(5, usize::MAX, |_| usize::MAX).len(), MAX / 8 - 1);
+}
+
+#[test]
+fn a_few_dropped_fires_are_read_once_a_second_and_not_in_every_round() {
+    let mut group = Loop::new((0..MAX / 8 + 3).map(of_own_flow).collect());
+    (0..100).for_each(|_| group.step_with_namespaces(5_000, true));
+    let rows = group.rows;
+    (0..100).for_each(|_| group.step_with_namespaces(5_999, true));
+    assert_eq!(group.rows, rows);
+    group.step_with_namespaces(6_000, true);
+    assert_eq!(group.rows, rows + 3);
+}
+
+#[test]
+fn a_lane_that_is_admitted_takes_no_more_than_its_quota() {
+    let index: Index = (0..9).map(|n| ((1, numbered(n)), ENTRY)).collect();
+    let mut window = opened(1, &index, 2, MAX);
+    assert_eq!(window.take_due(1, usize::MAX, |_| 2).len(), 2);
+    assert!(window.admit(ENTRY.target, &"a".into()));
+    assert_eq!(window.take_due(1, usize::MAX, |_| 2), []);
+}
