@@ -97,16 +97,20 @@ pub(super) async fn play(stage: Stage) {
         stage.restart(old).await;
         stage.ready(old).await;
         stage.fixed(3_000);
-        stage.until_planned(old, 3, 3).await;
-        // The plan gives the leadership back. That must not happen in the middle of the next round.
-        for _ in 0..600 {
-            if stage.leader(0) == Some(old) {
-                break;
-            }
-            stage.sleep_ms(100).await;
-        }
+        until_it_leads(&stage, old).await;
     }
     let withdrawn = stage.recorder.lock().withdrawn.len();
     stage.demand(withdrawn > 0, "attempts were withdrawn after they had connected");
     stage.recover(10_000).await;
+}
+
+/// The plan gives the leadership back. That must not happen in the middle of the next round.
+async fn until_it_leads(stage: &Stage, node: usize) {
+    stage.until_planned(node, 3, 3).await;
+    for _ in 0..600 {
+        if stage.leader(0) == Some(node) {
+            break;
+        }
+        stage.sleep_ms(100).await;
+    }
 }
