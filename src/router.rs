@@ -172,8 +172,17 @@ pub trait Tasks: Send + Sync + 'static {
     /// Pending tasks of a namespace with a quota, about a second ago.
     fn pending_of(&self, namespace: &str) -> Option<u64>;
 
-    /// The fires of the day that begins at `from_ms`: of one namespace, or of all.
-    fn forecast(&self, from_ms: u64, namespace: Option<Namespace>) -> BoxFuture<'_, Outlook>;
+    /// The fires of the day that begins at `from_ms`.
+    fn forecast(&self, from_ms: u64) -> BoxFuture<'_, Outlook>;
+
+    /// The same for one namespace. An implementation that cannot tell namespaces apart must show none of the fires.
+    fn forecast_of(&self, _namespace: Namespace, _from_ms: u64) -> BoxFuture<'_, Outlook> {
+        let (group, reason) = (GroupId(0), "it has no forecast for a namespace".to_owned());
+        Box::pin(std::future::ready(Outlook {
+            missing: vec![Missing { group, reason }],
+            ..Outlook::default()
+        }))
+    }
 }
 
 /// What gossip shows of leaders and other nodes.

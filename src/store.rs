@@ -20,6 +20,7 @@ pub mod snapshot;
 pub mod spool;
 #[cfg(test)]
 pub mod testing;
+mod unbounded;
 mod verify;
 
 pub use backup::BackupView;

@@ -254,7 +254,7 @@ impl Tasks for FakeTasks {
         Some(3)
     }
 
-    fn forecast(&self, _: u64, _: Option<crate::id::Namespace>) -> BoxFuture<'_, Outlook> {
+    fn forecast(&self, _: u64) -> BoxFuture<'_, Outlook> {
         Box::pin(async { forecast::outlook() })
     }
 }

@@ -230,7 +230,7 @@ impl GroupFiring {
         }
         let queued = |(.., ticket): (_, _, Ticket)| Queued::new(self.group.id(), ticket);
         self.dispatcher
-            .queue(&self.group, taken.into_iter().map(queued).collect())?;
+            .queue_of(&self.group, taken.into_iter().map(queued).collect())?;
         Ok(true)
     }
 

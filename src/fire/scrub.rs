@@ -112,7 +112,7 @@ impl Scrub {
     async fn look(&self, group: &Group, round: &mut Round, now_ms: u64) -> Result<u64, StoreError> {
         let Ok(from) = &round.next else { return Ok(0) };
         let store = group.store();
-        let (states, next) = store.states(from, BATCH_TASKS)?;
+        let (states, next) = store.states_bounded(from, BATCH_TASKS)?;
         let mut ops = Vec::new();
         for (_, key, state) in &states {
             // Only future due times can be wrong here, so most tasks need not be read.

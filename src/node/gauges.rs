@@ -78,7 +78,7 @@ impl GaugeSources {
         let paused = |group: &Group| {
             group
                 .store()
-                .with_facet(Facet::Paused, &[], AHEAD_ROWS_MAX / led.len())
+                .with_facet_bounded(Facet::Paused, &[], AHEAD_ROWS_MAX / led.len())
                 .ok()?
         };
         fire.tasks_paused

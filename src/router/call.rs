@@ -393,11 +393,12 @@ impl Tasks for Router {
         self.0.replicas.quotas().pending(namespace)
     }
 
-    fn forecast(&self, from_ms: u64, namespace: Option<Namespace>) -> BoxFuture<'_, Outlook> {
-        Box::pin(self.forecast(move |group| match &namespace {
-            Some(namespace) => GroupCall::ForecastOf(group, namespace.to_string(), from_ms),
-            None => GroupCall::Forecast { group, from_ms },
-        }))
+    fn forecast(&self, from_ms: u64) -> BoxFuture<'_, Outlook> {
+        Box::pin(self.forecast(move |group| GroupCall::Forecast { group, from_ms }))
+    }
+
+    fn forecast_of(&self, namespace: Namespace, from_ms: u64) -> BoxFuture<'_, Outlook> {
+        Box::pin(self.forecast(move |group| GroupCall::ForecastOf(group, namespace.to_string(), from_ms)))
     }
 }
 

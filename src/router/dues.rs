@@ -127,7 +127,7 @@ impl Dues {
         before_ms: u64,
         limit: usize,
     ) -> Result<Self, Refusal> {
-        let rows = store.failed_fires((from.at_ms, from.key), before_ms, limit + 1)?;
+        let rows = store.failed_fires_bounded((from.at_ms, from.key), before_ms, limit + 1)?;
         let mut dues: Vec<_> = rows.found.into_iter().map(DueCursor::of).collect();
         let known_to = dues.get(limit).copied().or(rows.stopped_at.map(DueCursor::of));
         dues.truncate(limit);

@@ -154,7 +154,7 @@ impl Rows {
 
     /// Reads the tasks of the group with a facet. From the index, unless most tasks have this facet.
     pub(super) fn find(group: &Group, facet: Facet, from: &[u8]) -> Result<Self, Refusal> {
-        let Some(indexed) = group.store().with_facet(facet, from, PAGE_ROWS_MAX)? else {
+        let Some(indexed) = group.store().with_facet_bounded(facet, from, PAGE_ROWS_MAX)? else {
             let has = |state: &TaskState| facets_of(state).any(|own| own == facet);
             return Self::walk(group, from, WALKED_ROWS_MAX, has);
         };
@@ -163,7 +163,7 @@ impl Rows {
 
     /// Reads the tasks of the group whose ids begin with `start` (`core::facet::id_text`), from the index.
     pub(super) fn with_ids(group: &Group, start: &str, from: &[u8]) -> Result<Self, Refusal> {
-        Self::found(group, group.store().with_ids(start, from, PAGE_ROWS_MAX)?)
+        Self::found(group, group.store().with_ids_bounded(start, from, PAGE_ROWS_MAX)?)
     }
 
     /// Reads the tasks of these rows of an index.
@@ -186,7 +186,7 @@ impl Rows {
         rows_max: usize,
         is_wanted: impl Fn(&TaskState) -> bool,
     ) -> Result<Self, Refusal> {
-        let (mut states, next) = group.store().states(from, rows_max)?;
+        let (mut states, next) = group.store().states_bounded(from, rows_max)?;
         states.retain(|(_, _, state)| state.life != Life::Deleted && is_wanted(state));
         Self::of_states(group.store(), states, next)
     }

@@ -73,7 +73,7 @@ fn is_in(state: &TaskState, namespace: &str) -> bool {
 /// The keys of all tasks of the namespace in the group. `None` if there are more than `tasks_max`.
 fn own_keys(store: &GroupStore, namespace: &str, tasks_max: usize) -> Result<Option<Vec<TaskKey>>, StoreError> {
     let start = id_text(Some(namespace).filter(|name| *name != DEFAULT), "");
-    let Scanned { found, stopped_at } = store.with_ids(&start, &[], tasks_max + 1)?;
+    let Scanned { found, stopped_at } = store.with_ids_bounded(&start, &[], tasks_max + 1)?;
     let is_all = found.len() <= tasks_max && stopped_at.is_none();
     Ok(is_all.then(|| found.into_iter().map(|(_, key)| key).collect()))
 }
@@ -116,13 +116,13 @@ impl PageOf {
     /// Looks at `rows` rows of the best index that has any, or else of the states.
     async fn shared(&self, store: &GroupStore, from: &[u8], rows: usize) -> Result<Found, StoreError> {
         for facet in [self.facet, facet_of(&self.namespace)].into_iter().flatten() {
-            if let Some(Scanned { mut found, stopped_at }) = store.with_facet(facet, from, rows + 1)? {
+            if let Some(Scanned { mut found, stopped_at }) = store.with_facet_bounded(facet, from, rows + 1)? {
                 let next = found.split_off(found.len().min(rows)).pop().map(|(row, _)| row);
                 let keys = found.into_iter().map(|(_, key)| key).collect();
                 return self.among(store, keys, next.or(stopped_at)).await;
             }
         }
-        let (mut states, next) = store.states(from, rows)?;
+        let (mut states, next) = store.states_bounded(from, rows)?;
         states.retain(|(_, _, state)| self.wants(state));
         Ok((states, next))
     }
@@ -213,7 +213,7 @@ impl PlacesOf {
                 (found.collect(), scanned.stopped_at)
             }
             Timeline::Failures => {
-                let scanned = store.failed_fires((from.at_ms, from.key), self.before_ms, rows + 1)?;
+                let scanned = store.failed_fires_bounded((from.at_ms, from.key), self.before_ms, rows + 1)?;
                 let found = scanned.found.into_iter().map(|at| (place(at), true));
                 (found.collect(), scanned.stopped_at)
             }

@@ -57,7 +57,7 @@ impl GroupStore {
 
     /// Up to `limit` tasks with this facet, in the order of their states. `from` is the key of a state, from which on they are read.
     /// `None`: there are too many for the index, so all tasks must be read.
-    pub fn with_facet(&self, facet: Facet, from: &[u8], limit: usize) -> Result<Option<Indexed>, StoreError> {
+    pub fn with_facet_bounded(&self, facet: Facet, from: &[u8], limit: usize) -> Result<Option<Indexed>, StoreError> {
         let (start, end) = self.facet_range(facet);
         let rows = self
             .kv()
@@ -79,7 +79,7 @@ impl GroupStore {
 
     /// Up to `limit` tasks whose ids begin with `start` (`core::facet::id_text`), in order, each with its whole text. `from` is the text
     /// from which on they are read.
-    pub fn with_ids(&self, start: &str, from: &[u8], limit: usize) -> Result<Indexed, StoreError> {
+    pub fn with_ids_bounded(&self, start: &str, from: &[u8], limit: usize) -> Result<Indexed, StoreError> {
         let first = key::id_start(self.group(), start.as_bytes().max(from));
         // Above every character of an id.
         let end = [&key::id_start(self.group(), start.as_bytes())[..], &[0xff]].concat();
@@ -90,7 +90,7 @@ impl GroupStore {
     }
 
     /// The instants at which fires have failed, each with its task, from `from` on and before `to_ms`, at most `limit`.
-    pub fn failed_fires(
+    pub fn failed_fires_bounded(
         &self,
         from: (u64, TaskKey),
         to_ms: u64,

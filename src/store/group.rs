@@ -210,7 +210,7 @@ impl GroupStore {
 
     /// Up to `limit` states of the group's tasks with their stored keys, from the key `from` on. If `from` is empty,
     /// starts at the first one. Also returns the key from which to continue, unless the last state was read.
-    pub fn states(&self, from: &[u8], limit: usize) -> Result<(Vec<TaskRow>, Option<Vec<u8>>), StoreError> {
+    pub fn states_bounded(&self, from: &[u8], limit: usize) -> Result<(Vec<TaskRow>, Option<Vec<u8>>), StoreError> {
         let Scanned { found, stopped_at } = self.task_rows(Table::State, from, limit)?;
         let last = found.last().filter(|_| found.len() == limit);
         let next = last

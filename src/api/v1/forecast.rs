@@ -170,7 +170,10 @@ pub(super) async fn forecast(State(api): State<Arc<ApiState>>, request: Request)
 /// The forecast from now on, and how long it may be cached.
 async fn count(api: &ApiState, only: Option<Namespace>) -> ((u64, router::Outlook), Duration) {
     let (from_ms, began) = (api.clock.wall_ms(), api.clock.monotonic());
-    let outlook = api.tasks.forecast(from_ms, only).await;
+    let outlook = match only {
+        Some(namespace) => api.tasks.forecast_of(namespace, from_ms).await,
+        None => api.tasks.forecast(from_ms).await,
+    };
     let took = api.clock.monotonic().saturating_sub(began);
     // With missing groups the time was spent waiting, and they may be back soon.
     let longest = if outlook.missing.is_empty() {

@@ -13,8 +13,22 @@ use crate::raft::Group;
 use crate::store::StoreError;
 
 impl Dispatcher {
-    /// Queues fires, and starts as many as the limits allow.
-    pub fn queue(&self, group: &Group, mut fires: Vec<Queued>) -> Result<(), StoreError> {
+    /// [`Self::queue_of`] for the fires of any groups. A fault of the store stops the node.
+    pub fn queue(&self, fires: impl Iterator<Item = (Target, Queued)>) {
+        let mut by_group = BTreeMap::<_, Vec<_>>::new();
+        for (target, fire) in fires {
+            by_group.entry(fire.group).or_default().push(Queued { target, ..fire });
+        }
+        for (id, fires) in by_group {
+            // A group that has left this node has no window that waits for them.
+            if let Some(Err(fault)) = self.0.parts.groups.get(id).map(|group| self.queue_of(&group, fires)) {
+                self.0.parts.failure.report(fault.to_string());
+            }
+        }
+    }
+
+    /// Queues fires of one group, and starts as many as the limits allow.
+    pub fn queue_of(&self, group: &Group, mut fires: Vec<Queued>) -> Result<(), StoreError> {
         let (window, now_ms) = (
             self.0.parts.windows.of(group.id()),
             self.0.parts.trusted_clock.best_ms(),
@@ -55,7 +69,7 @@ impl Dispatcher {
         let mut throttled = 0;
         for &fire in fires {
             let (target, owner) = (fire.target, &owners[&fire.target]);
-            queues.push(target, owner, fire);
+            queues.push_for(target, owner, fire);
             throttled += u64::from(queues.needs_permit(target));
         }
         if throttled > 0 {

@@ -53,7 +53,7 @@ impl Dispatcher {
     fn pop(&self) -> Option<Queued> {
         let now = self.0.parts.clock.monotonic();
         let mut queues = self.0.queues.lock();
-        if let Some((_, fire)) = queues.pop(now) {
+        if let Some((_, fire)) = queues.pop_at(now) {
             if self.0.parts.lacks_files {
                 self.0.connecting.lock().insert(fire.id());
             }

@@ -16,18 +16,6 @@ const LIMITS: QueueLimits = QueueLimits {
     in_flight_per_target_max: 8,
 };
 
-impl<K: Copy + Ord + Hash, T> Queues<K, T> {
-    /// Adds an item without a named flow.
-    fn add(&mut self, host: K, item: T) {
-        let namespace = "shop".into();
-        self.push(host, &FlowOwner { namespace, host }, item);
-    }
-
-    fn start(&mut self) -> Option<(K, T)> {
-        self.pop(Duration::ZERO)
-    }
-}
-
 /// Attempts end in the order in which they began.
 fn end<K: Copy + Ord + Hash, T>(queues: &mut Queues<K, T>, target: K, reaction: Option<Reaction>) {
     static ENDED: AtomicU64 = AtomicU64::new(0);
@@ -39,14 +27,14 @@ fn end<K: Copy + Ord + Hash, T>(queues: &mut Queues<K, T>, target: K, reaction: 
 }
 
 fn drain<K: Copy + Ord + Hash, T>(queues: &mut Queues<K, T>) -> Vec<(K, T)> {
-    std::iter::from_fn(|| queues.start()).collect()
+    std::iter::from_fn(|| queues.pop()).collect()
 }
 
 /// The target answers so many single requests.
 fn answer<K: Copy + Ord + Hash, T: Default>(queues: &mut Queues<K, T>, target: K, times: u32) {
     for _ in 0..times {
-        queues.add(target, T::default());
-        assert!(queues.start().is_some_and(|(started, _)| started == target));
+        queues.push(target, T::default());
+        assert!(queues.pop().is_some_and(|(started, _)| started == target));
         end(queues, target, Some(Reaction::Answer));
     }
 }
@@ -54,11 +42,11 @@ fn answer<K: Copy + Ord + Hash, T: Default>(queues: &mut Queues<K, T>, target: K
 #[test]
 fn a_hanging_target_leaves_places_for_others() {
     let mut queues = Queues::new(LIMITS);
-    (0..100).for_each(|n| queues.add("hangs", n));
+    (0..100).for_each(|n| queues.push("hangs", n));
     assert_eq!(drain(&mut queues).len(), 2, "a ninth of the places for unknown targets");
     for other in ["a", "b", "c", "d"] {
-        queues.add(other, 0);
-        assert_eq!(queues.start(), Some((other, 0)), "{other} has nothing in flight");
+        queues.push(other, 0);
+        assert_eq!(queues.pop(), Some((other, 0)), "{other} has nothing in flight");
     }
 }
 
@@ -66,7 +54,7 @@ fn a_hanging_target_leaves_places_for_others() {
 fn a_timeout_counts_against_its_target_only_if_no_later_request_was_answered() {
     for (hung_at_secs, is_silent, places) in [(4, false, 4), (5, false, 4), (6, true, 2)] {
         let mut queues = Queues::new(LIMITS);
-        (0..100).for_each(|n| queues.add("shop", n));
+        (0..100).for_each(|n| queues.push("shop", n));
         // The answer that comes last is not that of the latest request.
         for began_secs in [5, 1] {
             queues.record_reaction("shop", Reaction::Answer, Duration::from_secs(began_secs));
@@ -85,7 +73,7 @@ fn a_timeout_counts_against_its_target_only_if_no_later_request_was_answered() {
 fn the_timeouts_of_retries_count_only_against_a_target_that_has_never_answered() {
     let mut queues = Queues::new(LIMITS);
     for target in ["answers", "new"] {
-        queues.add(target, 0);
+        queues.push(target, 0);
     }
     end(&mut queues, "answers", Some(Reaction::Answer));
     for target in ["answers", "new"] {
@@ -98,15 +86,15 @@ fn the_timeouts_of_retries_count_only_against_a_target_that_has_never_answered()
 fn targets_whose_requests_often_hang_share_half_of_the_places_until_they_answer_again() {
     let mut queues = Queues::new(LIMITS);
     for target in 0..20 {
-        (0..100).for_each(|n| queues.add(target, n));
+        (0..100).for_each(|n| queues.push(target, n));
         end(&mut queues, target, Some(Reaction::Answer));
         (0..100).for_each(|_| end(&mut queues, target, Some(Reaction::RetryTimeout)));
     }
     assert_eq!(drain(&mut queues).len(), 8);
-    queues.add(99, 0);
+    queues.push(99, 0);
     assert_eq!(drain(&mut queues), [(99, 0)], "a new target");
     (0..HUNG_MAX).for_each(|_| end(&mut queues, 19, Some(Reaction::Answer)));
-    assert_eq!(queues.start(), Some((19, 0)));
+    assert_eq!(queues.pop(), Some((19, 0)));
 }
 
 #[test]
@@ -116,7 +104,7 @@ fn hanging_targets_leave_a_place_for_the_next_target() {
         in_flight_per_target_max: 64,
     });
     for target in 0..16 {
-        (0..100).for_each(|n| queues.add(target, n));
+        (0..100).for_each(|n| queues.push(target, n));
         assert!(!drain(&mut queues).is_empty(), "{target} has nothing in flight");
     }
 }
@@ -124,7 +112,7 @@ fn hanging_targets_leave_a_place_for_the_next_target() {
 #[test]
 fn the_first_answer_opens_half_of_the_places() {
     let mut queues = Queues::new(LIMITS);
-    (0..100).for_each(|n| queues.add("t", n));
+    (0..100).for_each(|n| queues.push("t", n));
     drain(&mut queues);
     end(&mut queues, "t", Some(Reaction::Answer));
     drain(&mut queues);
@@ -134,16 +122,16 @@ fn the_first_answer_opens_half_of_the_places() {
 #[test]
 fn the_items_of_a_limited_target_begin_with_permits_alone() {
     let mut queues = Queues::new(LIMITS);
-    queues.add("t", 0);
+    queues.push("t", 0);
     queues.limit(&["t", "u"].into());
-    (1..5).for_each(|n| queues.add("t", n));
-    queues.add("free", 9);
+    (1..5).for_each(|n| queues.push("t", n));
+    queues.push("free", 9);
     assert_eq!(drain(&mut queues), [("free", 9)], "others are not held back");
     assert_eq!(queues.load("t"), TargetLoad { wanting: 5, held: 0 });
     queues.permit("t", 2);
     queues.permit("u", 7);
     assert_eq!(drain(&mut queues), [("t", 0), ("t", 1)]);
-    queues.add("u", 0);
+    queues.push("u", 0);
     assert_eq!(
         queues.load("u"),
         TargetLoad { wanting: 1, held: 0 },
@@ -163,7 +151,7 @@ fn the_items_of_a_limited_target_begin_with_permits_alone() {
 #[test]
 fn a_target_that_gets_too_much_gets_less_and_then_more_again() {
     let mut queues = Queues::new(LIMITS);
-    (0..100).for_each(|n| queues.add("t", n));
+    (0..100).for_each(|n| queues.push("t", n));
     drain(&mut queues);
     end(&mut queues, "t", Some(Reaction::Answer));
     drain(&mut queues);
@@ -180,13 +168,13 @@ fn a_target_that_gets_too_much_gets_less_and_then_more_again() {
 fn many_hanging_targets_leave_a_place_for_one_that_answers() {
     let mut queues = Queues::new(LIMITS);
     answer(&mut queues, 0, ANSWERS_TRUSTED);
-    (1..1_000).for_each(|target| (0..10).for_each(|n| queues.add(target, n)));
+    (1..1_000).for_each(|target| (0..10).for_each(|n| queues.push(target, n)));
     assert_eq!(
         drain(&mut queues).len(),
         14,
         "two places are reserved for targets that answer"
     );
-    (0..5).for_each(|n| queues.add(0, n));
+    (0..5).for_each(|n| queues.push(0, n));
     assert_eq!(drain(&mut queues), [(0, 0)]);
     end(&mut queues, 0, Some(Reaction::Answer));
     assert_eq!(drain(&mut queues), [(0, 1)]);
@@ -195,9 +183,9 @@ fn many_hanging_targets_leave_a_place_for_one_that_answers() {
 #[test]
 fn a_silent_target_gets_only_probes_until_it_answers() {
     let mut queues = Queues::new(LIMITS);
-    (0..500).for_each(|n| queues.add("t", n));
+    (0..500).for_each(|n| queues.push("t", n));
     for _ in 0..SILENCES {
-        queues.start();
+        queues.pop();
         end(&mut queues, "t", Some(Reaction::Silence));
     }
     assert!(queues.is_silent("t"));
@@ -222,8 +210,8 @@ fn a_silent_target_gets_only_probes_until_it_answers() {
 fn the_number_of_remembered_idle_targets_is_limited() {
     let mut queues = Queues::new(LIMITS);
     for target in 0..3 * REMEMBERED_MAX {
-        queues.add(target, ());
-        assert_eq!(queues.start(), Some((target, ())));
+        queues.push(target, ());
+        assert_eq!(queues.pop(), Some((target, ())));
         let reaction = [None, Some(Reaction::Answer), Some(Reaction::Silence)][target % 3];
         end(&mut queues, target, reaction);
     }
@@ -236,7 +224,7 @@ fn the_number_of_remembered_idle_targets_is_limited() {
 #[test]
 fn dropped_items_do_not_start() {
     let mut queues = Queues::new(LIMITS);
-    (0..6).for_each(|n| queues.add(n, n));
+    (0..6).for_each(|n| queues.push(n, n));
     queues.retain(|n| n % 2 == 0);
     assert_eq!(queues.waiting(), 3);
     assert_eq!(drain(&mut queues), [(0, 0), (2, 2), (4, 4)]);
@@ -257,12 +245,12 @@ proptest! {
         for (kind, other) in steps {
             let other = 1 + other % others;
             match kind {
-                0 | 1 => (0..4).for_each(|_| queues.add(other, ())),
+                0 | 1 => (0..4).for_each(|_| queues.push(other, ())),
                 2 => if let Some(count) = flying.get_mut(&other).filter(|count| **count > 0) {
                     *count -= 1;
                     end(&mut queues, other, Some(Reaction::Silence));
                 },
-                _ => queues.add(0, ()),
+                _ => queues.push(0, ()),
             }
             let mut healthy = 0;
             for (target, ()) in drain(&mut queues) {
@@ -291,7 +279,7 @@ proptest! {
     fn places_are_shared_fairly(others in 1..13_usize, each in 1..30_usize) {
         let mut queues = Queues::new(LIMITS);
         for target in 0..others {
-            (0..each).for_each(|_| queues.add(target, ()));
+            (0..each).for_each(|_| queues.push(target, ()));
         }
         let mut places = vec![0_usize; others];
         for (target, ()) in drain(&mut queues) {
@@ -299,8 +287,8 @@ proptest! {
         }
         let (least, most) = (places.iter().min().expect("some"), places.iter().max().expect("some"));
         prop_assert!(most - least <= 1, "{places:?}");
-        queues.add(usize::MAX, ());
-        prop_assert_eq!(queues.start(), Some((usize::MAX, ())), "a new target starts immediately");
+        queues.push(usize::MAX, ());
+        prop_assert_eq!(queues.pop(), Some((usize::MAX, ())), "a new target starts immediately");
     }
 
     /// A target with something waiting is served within one round of the others.
@@ -309,12 +297,12 @@ proptest! {
         let limits = QueueLimits { in_flight_max: 1, in_flight_per_target_max: 1 };
         let mut queues = Queues::new(limits);
         for target in 0..others {
-            (0..10).for_each(|_| queues.add(target, ()));
+            (0..10).for_each(|_| queues.push(target, ()));
         }
-        queues.add(usize::MAX, ());
+        queues.push(usize::MAX, ());
         let mut served = Vec::new();
         for _ in 0..=others {
-            let (target, ()) = queues.start().expect("one place is free");
+            let (target, ()) = queues.pop().expect("one place is free");
             end(&mut queues, target, None);
             served.push(target);
         }

@@ -106,7 +106,7 @@ async fn lists_and_the_forecast_find_a_task_behind_many_removed_rows() {
         assert_eq!(sizes, [0, 0, 1], "{index:?}");
     }
     assert_eq!(tasks.next_dues(DueCursor::at(0), u64::MAX, 5).await.tasks.len(), 1);
-    assert_eq!(tasks.forecast(fixture.now_ms(), None).await.targets.len(), 1);
+    assert_eq!(tasks.forecast(fixture.now_ms()).await.targets.len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

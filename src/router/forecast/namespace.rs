@@ -75,10 +75,11 @@ async fn keys(store: &GroupStore, namespace: &str) -> Result<(Vec<TaskKey>, bool
     let other = Some(namespace).filter(|name| *name != DEFAULT);
     for _ in 0..FORECAST_KEYS_MAX / INDEX_ROWS {
         // The order of a facet is that of hashes, which is fairer than that of the ids. `default` has no facet.
-        let by_facet = other.map(|name| store.with_facet(Facet::Label(facet::namespace(name)), &from, INDEX_ROWS));
+        let by_facet =
+            other.map(|name| store.with_facet_bounded(Facet::Label(facet::namespace(name)), &from, INDEX_ROWS));
         let rows = match by_facet.transpose()?.flatten() {
             Some(rows) => rows,
-            None => store.with_ids(&id_text(other, ""), &from, INDEX_ROWS)?,
+            None => store.with_ids_bounded(&id_text(other, ""), &from, INDEX_ROWS)?,
         };
         keys.extend(rows.found.iter().map(|(_, key)| *key));
         from = match (rows.found.get(INDEX_ROWS - 1), rows.stopped_at) {

@@ -31,7 +31,7 @@ fn change(store: &GroupStore, facet: Facet, keys: impl Iterator<Item = TaskKey>,
 }
 
 fn found(store: &GroupStore, facet: Facet) -> Option<usize> {
-    let found = store.with_facet(facet, &[], usize::MAX).expect("readable");
+    let found = store.with_facet_bounded(facet, &[], usize::MAX).expect("readable");
     found.map(|keys| keys.found.len())
 }
 
@@ -46,7 +46,7 @@ fn the_tasks_of_a_label_are_paged_in_the_order_of_their_states() {
     wanted.sort_unstable();
     let (mut seen, mut from) = (Vec::new(), Vec::new());
     loop {
-        let page = store.with_facet(Facet::Label(1), &from, 3).expect("readable");
+        let page = store.with_facet_bounded(Facet::Label(1), &from, 3).expect("readable");
         let page = page.expect("labels always have rows").found;
         let Some((last, _)) = page.last() else { break };
         from = [&last[..], &[0]].concat();
@@ -84,7 +84,7 @@ fn failed_fires_are_in_the_order_of_their_instants() {
         change(&store, Facet::FailedAt(at_ms), [key].into_iter(), true);
     }
     let instants = |from_ms, to_ms, limit| -> Vec<u64> {
-        let found = store.failed_fires((from_ms, TaskKey([0; 16])), to_ms, limit);
+        let found = store.failed_fires_bounded((from_ms, TaskKey([0; 16])), to_ms, limit);
         found
             .expect("readable")
             .found

@@ -14,7 +14,7 @@ fn owner(namespace: &str, host: u32) -> FlowOwner<u32> {
 
 /// Gives a flow so many items, which never end. Its target has answered often.
 fn hang(queues: &mut Queues<u32, ()>, flow: u32, owner: &FlowOwner<u32>, items: usize) -> usize {
-    (0..items).for_each(|_| queues.push(flow, owner, ()));
+    (0..items).for_each(|_| queues.push_for(flow, owner, ()));
     (0..ANSWERS_TRUSTED).for_each(|_| queues.record_reaction(flow, Reaction::Answer, Duration::ZERO));
     drain(queues).len()
 }
@@ -45,10 +45,10 @@ fn namespaces_come_before_hosts_and_hosts_before_flows() {
     let mut queues = Queues::new(DEFAULTS);
     let flows = [(1, "a", 1), (2, "b", 2), (3, "b", 3), (4, "b", 3)];
     for (flow, namespace, host) in flows {
-        (0..20).for_each(|_| queues.push(flow, &owner(namespace, host), ()));
+        (0..20).for_each(|_| queues.push_for(flow, &owner(namespace, host), ()));
     }
     let mut places = [0; 4];
-    for (flow, ()) in std::iter::from_fn(|| queues.start()).take(32) {
+    for (flow, ()) in std::iter::from_fn(|| queues.pop()).take(32) {
         places[flow as usize - 1] += 1;
     }
     assert_eq!(places, [16, 8, 4, 4]);
@@ -62,7 +62,7 @@ fn a_hundred_hosts_that_answered_and_then_hang_leave_a_place_for_a_healthy_one()
         in_flight_per_target_max: 176,
     };
     let connect_all = |queues: &mut Queues<u32, ()>| {
-        while let Some((host, ())) = queues.start() {
+        while let Some((host, ())) = queues.pop() {
             queues.connected(host);
         }
     };
@@ -70,13 +70,13 @@ fn a_hundred_hosts_that_answered_and_then_hang_leave_a_place_for_a_healthy_one()
         let mut queues = Queues::new(limits).counting_connects(true);
         for (host, times) in (1..=100).map(|host| (host, answers)).chain([(0, ANSWERS_TRUSTED)]) {
             for _ in 0..times {
-                queues.add(host, ());
+                queues.push(host, ());
                 connect_all(&mut queues);
                 end(&mut queues, host, Some(Reaction::Answer));
             }
         }
         for host in 1..=100 {
-            (0..50).for_each(|_| queues.add(host, ()));
+            (0..50).for_each(|_| queues.push(host, ()));
             if !are_together {
                 connect_all(&mut queues);
             }
@@ -84,8 +84,8 @@ fn a_hundred_hosts_that_answered_and_then_hang_leave_a_place_for_a_healthy_one()
         connect_all(&mut queues);
         // The second has never been called.
         for host in [0, 101].into_iter().take(1 + usize::from(are_together)) {
-            queues.add(host, ());
-            assert_eq!(queues.start(), Some((host, ())), "{answers} {are_together}");
+            queues.push(host, ());
+            assert_eq!(queues.pop(), Some((host, ())), "{answers} {are_together}");
         }
     }
 }
@@ -94,10 +94,10 @@ fn a_hundred_hosts_that_answered_and_then_hang_leave_a_place_for_a_healthy_one()
 fn while_places_are_scarce_a_flow_doubles_its_requests_with_each_round_of_answers() {
     let mut queues = Queues::new(DEFAULTS);
     for host in 1..=400 {
-        queues.add(host, ());
+        queues.push(host, ());
     }
     drain(&mut queues);
-    (0..1_000).for_each(|_| queues.add(0, ()));
+    (0..1_000).for_each(|_| queues.push(0, ()));
     let mut in_flight = drain(&mut queues).len();
     for wanted in [1, 2, 4, 8, 16, 32] {
         assert_eq!(in_flight, wanted);
@@ -112,7 +112,7 @@ fn while_places_are_scarce_a_flow_doubles_its_requests_with_each_round_of_answer
 #[test]
 fn a_request_that_connects_takes_two_places_if_files_are_scarce() {
     let mut queues = Queues::new(LIMITS).counting_connects(true);
-    (0..100).for_each(|host| queues.add(host, ()));
+    (0..100).for_each(|host| queues.push(host, ()));
     let connecting = drain(&mut queues);
     assert_eq!(connecting.len(), 7);
     for (host, ()) in connecting {
@@ -134,7 +134,7 @@ fn limit(queues: &mut Queues<u32, ()>, attempts_per_second: Option<u32>, callbac
 fn a_node_takes_its_part_of_a_quota_of_callbacks_in_flight() {
     let mut queues = Queues::new(DEFAULTS);
     limit(&mut queues, None, Some(37));
-    (0..100).for_each(|host| queues.push(host, &owner("a", host), ()));
+    (0..100).for_each(|host| queues.push_for(host, &owner("a", host), ()));
     assert_eq!(drain(&mut queues).len(), 10, "a quarter, rounded up");
     assert_eq!(hang(&mut queues, 100, &owner("b", 100), 50), 50);
     queues.finish(0);
@@ -153,9 +153,9 @@ fn a_node_takes_its_part_of_a_rate_and_the_attempts_of_a_second_may_begin_togeth
         loop {
             queues.set_quotas(queues.quotas.clone(), now);
             if queues.waiting() == 0 {
-                queues.push(1, &owner("a", 1), ());
+                queues.push_for(1, &owner("a", 1), ());
             }
-            if queues.pop(now).is_none() {
+            if queues.pop_at(now).is_none() {
                 return (begun, queues.next_turn(now).map(|at| at.as_millis()));
             }
             queues.finish(1);
@@ -196,10 +196,10 @@ proptest! {
             let free = LIMITS.in_flight_max - flying.iter().sum::<usize>();
             match step {
                 Step::Push(flow) => {
-                    queues.push(flow, &owner(&(flow / 8).to_string(), flow / 2), n);
+                    queues.push_for(flow, &owner(&(flow / 8).to_string(), flow / 2), n);
                     waiting[flow as usize].push_back(n);
                 }
-                Step::Pop => if let Some((flow, item)) = queues.start() {
+                Step::Pop => if let Some((flow, item)) = queues.pop() {
                     prop_assert_eq!(waiting[flow as usize].pop_front(), Some(item));
                     prop_assert!(of_space(&flying, flow as usize) < 3 * free);
                     flying[flow as usize] += 1;
@@ -220,7 +220,7 @@ proptest! {
         for (flow, count) in (0..).zip(flying) {
             (0..count).for_each(|_| queues.finish(flow));
         }
-        while let Some((flow, item)) = queues.start() {
+        while let Some((flow, item)) = queues.pop() {
             prop_assert_eq!(waiting[flow as usize].pop_front(), Some(item));
             queues.finish(flow);
         }
