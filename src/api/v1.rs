@@ -356,19 +356,7 @@ async fn put(State(api): Shared, id: TaskInPath, request: Request) -> Response {
             sizes::check(&api, limit, Some(&id), &definition.callback).await?;
         }
         let intent = Intent::Put(definition, condition);
-        if is_dry_run {
-            return Box::pin(dry_run::answer(
-                &api,
-                limit,
-                id.namespace(),
-                Some(id.clone()),
-                intent,
-                &words("changed"),
-            ))
-            .await;
-        }
-        let written = write(&api, limit, key, id.clone(), intent, &words("changed")).await?;
-        Ok(Success::written(&id, written).into())
+        change(&api, limit, key, id, intent, is_dry_run).await
     })
     .await
 }
@@ -389,21 +377,34 @@ async fn patch(State(api): Shared, id: TaskInPath, request: Request) -> Response
         let key = headers::request_key(key, "PATCH", condition, &bytes);
         let intent = Intent::Patch(form::check_patch(&bytes, id.namespace())?, condition);
         drop(bytes);
-        if is_dry_run {
-            return Box::pin(dry_run::answer(
-                &api,
-                limit,
-                id.namespace(),
-                Some(id.clone()),
-                intent,
-                &words("changed"),
-            ))
-            .await;
-        }
-        let written = write(&api, limit, key, id.clone(), intent, &words("changed")).await?;
-        Ok(Success::written(&id, written).into())
+        change(&api, limit, key, id, intent, is_dry_run).await
     })
     .await
+}
+
+/// Does the write of a `PUT` or a `PATCH`, or its dry run.
+async fn change(
+    api: &ApiState,
+    limit: Option<Duration>,
+    key: Option<u128>,
+    id: TaskId,
+    intent: Intent,
+    is_dry_run: bool,
+) -> Result<Response, ApiError> {
+    let words = words("changed");
+    if is_dry_run {
+        return Box::pin(dry_run::answer(
+            api,
+            limit,
+            id.namespace(),
+            Some(id.clone()),
+            intent,
+            &words,
+        ))
+        .await;
+    }
+    let written = write(api, limit, key, id.clone(), intent, &words).await?;
+    Ok(Success::written(&id, written).into())
 }
 
 /// `DELETE /v1/tasks/{id}`.
