@@ -131,7 +131,11 @@ fn summary(survey: &Survey) -> String {
 /// What this node has no replica of, and how to bring it from the data directories of the others.
 fn lacks(survey: &Survey, holds_firing: bool) -> String {
     let (missing, has_directory) = (survey.missing(), survey.holds(GroupId::DIRECTORY));
-    if missing.is_empty() && has_directory {
+    // A replica that has moved away stays for some seconds, and lacks all that was written since.
+    let votes =
+        |group: &GroupId| (survey.held.iter()).any(|held| held.group == *group && held.voters.contains(&survey.node));
+    let to_import: GroupSet = survey.groups.iter().filter(|group| !votes(group)).collect();
+    if to_import.is_empty() && has_directory {
         return String::new();
     }
     let mut lines = vec![String::new()];
@@ -155,14 +159,10 @@ fn lacks(survey: &Survey, holds_firing: bool) -> String {
             "  Tokens cannot be imported. To keep them, recover a node that has them instead; otherwise create new ones.".to_owned(),
         );
     }
-    // A replica that has moved away stays for some seconds, and lacks all that was written since.
-    let votes =
-        |group: &GroupId| (survey.held.iter()).any(|held| held.group == *group && held.voters.contains(&survey.node));
-    let missing: GroupSet = survey.groups.iter().filter(|group| !votes(group)).collect();
     let all = if has_directory { "" } else { " --all" };
     lines.extend([
         "To bring what is missing, start this node, and run this for each other node's data directory that can still be read:".to_owned(),
-        format!("  xcron export --data DIR --only-groups {missing}{all} | xcron import --overdue fire"),
+        format!("  xcron export --data DIR --only-groups {to_import}{all} | xcron import --overdue fire"),
     ]);
     lines.join("\n") + "\n"
 }
@@ -171,6 +171,29 @@ fn lacks(survey: &Survey, holds_firing: bool) -> String {
 mod tests {
     use super::*;
     use crate::id::{GroupCount, NodeId};
+    use crate::raft::recover::FoundGroup;
+
+    #[test]
+    fn the_advice_imports_the_groups_in_which_the_node_had_no_vote() {
+        let held = |group, voter| FoundGroup::with_voter(group, voter);
+        let advice = |voter| {
+            let survey = Survey {
+                cluster: 7,
+                node: 1,
+                groups: GroupCount::new(2).expect("a divisor"),
+                is_superseded: false,
+                held: vec![
+                    held(GroupId(0), 1),
+                    held(GroupId(1), voter),
+                    held(GroupId::DIRECTORY, 1),
+                ],
+                others: [2].into(),
+            };
+            lacks(&survey, false)
+        };
+        assert_eq!(advice(1), "");
+        assert!(advice(2).contains("--only-groups 1 |"), "{}", advice(2));
+    }
 
     #[test]
     fn other_voters_are_mentioned_only_if_there_are_any() {

@@ -30,6 +30,19 @@ pub struct FoundGroup {
     position: AppliedPosition,
 }
 
+#[cfg(test)]
+impl FoundGroup {
+    pub fn with_voter(group: GroupId, voter: NodeId) -> Self {
+        let (voters, position) = ([voter].into(), AppliedPosition::default());
+        Self {
+            group,
+            voters,
+            last: 1,
+            position,
+        }
+    }
+}
+
 /// A hook that does nothing: no tasks are fired offline.
 #[derive(Debug)]
 pub(super) struct NoHook;
