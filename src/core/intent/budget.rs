@@ -33,3 +33,26 @@ pub fn dues_to_backfill(task: &Task, from_ms: u64, to_ms: u64) -> Result<Vec<u64
 pub fn too_many_steps(advice: &str) -> String {
     format!("the search for these due times takes more than {REQUEST_STEPS_MAX} steps: {advice}")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::instant::instant_ms;
+    use crate::core::task::Exclusion;
+    use crate::core::task::testing::{cron, task};
+
+    #[test]
+    fn a_backfill_has_one_budget_for_all_its_due_times() {
+        let mut leap_days = cron("0 9 * * *", "http://h/");
+        let lines = ["* * * 1,3-12 *", "* * 1-28 * *", "* * L-1 * *"];
+        let exclusion = |line: &&str| Exclusion::Cron {
+            expression: (*line).to_owned(),
+            timezone: "Europe/Berlin".to_owned(),
+        };
+        leap_days.bounds.exclude = lines.iter().cycle().take(30).map(exclusion).collect();
+        let at = |year: u32| instant_ms(&format!("{year}-01-01T00:00:00Z")).expect("an instant");
+        let until = |year| dues_to_backfill(&task("t", leap_days.clone()), at(2000), at(year));
+        assert_eq!(until(2010).map(|dues| dues.len()), Ok(3));
+        assert_eq!(until(2400), Err(too_many_steps("give a shorter span")));
+    }
+}
