@@ -19,6 +19,7 @@ use crate::entropy::Entropy;
 use crate::id::{GroupCount, NodeId, NodeKey, Start};
 use crate::store::DirSpools;
 use crate::wal::DirFiles;
+use crate::wal::HeldLock;
 
 pub use peers::{KNOWN_PEERS_MAX, KnownPeer};
 
@@ -208,7 +209,7 @@ pub trait IdentityStore: Debug + Send + Sync + 'static {
 pub struct DataDirectory {
     path: PathBuf,
     /// The open file holds the lock.
-    _lock: File,
+    _lock: HeldLock,
 }
 
 impl DataDirectory {
@@ -230,7 +231,7 @@ impl DataDirectory {
             Ok(()) if path.join(RESTORING_FILE).exists() => Err(IdentityError::HalfRestored(path.to_owned())),
             Ok(()) => Ok(Self {
                 path: path.to_owned(),
-                _lock: lock,
+                _lock: HeldLock(lock),
             }),
             Err(TryLockError::WouldBlock) => Err(IdentityError::InUse(path.to_owned())),
             Err(TryLockError::Error(error)) => Err(io_error(&lock_path, "cannot be locked", error)),

@@ -86,6 +86,7 @@ pub mod frame;
 mod group;
 mod index;
 mod ledger;
+mod lock;
 mod metrics;
 mod position;
 mod read;
@@ -113,6 +114,7 @@ pub use self::index::VALUE_BYTES_MAX;
 pub use self::metrics::Metrics;
 pub use self::run::{Ended, OwnThread, RunWriter};
 pub use self::writer::{Done, Writer, WriterStep};
+pub(crate) use lock::HeldLock;
 
 use self::group::RecoveredGroup;
 use self::index::{Index, Limits};

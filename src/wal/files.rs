@@ -14,6 +14,8 @@ use std::sync::Arc;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
+use crate::wal::lock::HeldLock;
+
 /// A flat directory of files with plain names.
 pub trait Files: Debug + Send + Sync {
     /// Names of all files, in any order.
@@ -55,7 +57,7 @@ const LOCK: &str = "lock";
 pub struct DirFiles {
     path: PathBuf,
     dir: File,
-    _lock: File,
+    _lock: HeldLock,
 }
 
 impl DirFiles {
@@ -78,7 +80,7 @@ impl DirFiles {
         Ok(Self {
             path: path.to_owned(),
             dir,
-            _lock: lock,
+            _lock: HeldLock(lock),
         })
     }
 
