@@ -308,6 +308,7 @@ pub const ONLY: &[Only] = &[
             "src/node",
             "src/store/",
             "src/wal/files",
+            "src/wal/lock",
         ],
     },
     Only {
