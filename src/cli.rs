@@ -44,14 +44,14 @@ use std::sync::Arc;
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser, Subcommand};
 
-use crate::clock::SystemClock;
+use xcron_runtime::clock::SystemClock;
 
 /// Exit code for invalid flags or settings. clap uses the same one.
 const EXIT_USAGE: u8 = 2;
 
 /// A timer service: post a task to any node, and its body is posted to its URL at the due time.
 #[derive(Debug, Parser)]
-#[command(name = "xcron", version = crate::version::own(), after_help = EXAMPLES)]
+#[command(name = "xcron", version = xcron_runtime::version::own(), after_help = EXAMPLES)]
 struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
@@ -77,7 +77,7 @@ enum Command {
     /// Say in one line, and by the exit code, whether the cluster is well: for monitors
     Check(check::Args),
     /// Check disk, clock, limits and ports before a start; takes the settings of `serve`
-    Doctor(crate::config::Flags),
+    Doctor(xcron_server::config::Flags),
     /// Write the tasks of a cluster or of a data directory, one line of JSON each
     Export(export::Args),
     /// Show how many callbacks the next 24 hours have, and when most of them are due

@@ -1,47 +1,35 @@
 //! xcron, a timer service.
 //!
-//! # Map
-//! `api` takes requests, `router` finds the task's group, `raft` commits through `wal`, `core` decides, `store` keeps the
-//! state, `fire` delivers. `node` puts them together, `cli` is the program.
-//!
-//! Layer rule: `core` imports only `id` and `limits`; everything else follows doc/architecture.md and `tests/tidy.rs`.
-pub mod api;
-pub mod blocking;
+//! This crate is the command line (`cli`). It also re-exports the crates below `src/`, under the paths that programs use;
+//! doc/architecture.md has their layers.
+
 pub mod cli;
-pub mod clock;
-pub mod cluster;
-pub mod config;
-pub mod core;
-pub mod entropy;
-pub mod events;
-pub mod failure;
-pub mod fire;
-pub mod format1;
-pub mod header_keys;
-pub mod id;
-pub mod identity;
-pub mod limits;
-pub mod log_limit;
-pub mod membership;
-pub mod metrics;
-pub mod net;
-pub mod networks;
-pub mod node;
-pub mod open_files;
-pub mod pace;
-pub mod peer;
-pub mod placement;
-pub mod raft;
-pub mod readiness;
-pub mod recent;
-pub mod router;
-pub mod searches;
-pub mod secret;
-pub mod signature;
-pub mod space;
-pub mod store;
-pub mod target_rules;
-pub mod trust;
-pub mod trusted_clock;
-pub mod version;
-pub mod wal;
+
+pub use xcron_cluster::{admin as cluster, format1, gossip as membership, net, peer, placement, router};
+pub use xcron_fire::{self as fire, target_rules, throttle as pace};
+pub use xcron_runtime::{
+    blocking, clock, disk as space, entropy, events, failure, log_limit, metrics, networks, open_files, readiness,
+    recent, searches, secret, trust, trusted_clock, version,
+};
+pub use xcron_server::{self as api, config, node};
+pub use xcron_storage::{header_keys, identity, store, wal};
+pub use xcron_types::{id, limits, signature};
+
+/// The domain of xcron without any I/O.
+pub mod core {
+    pub use xcron_core::secondary_index as facet;
+    pub use xcron_core::*;
+    pub use xcron_types::{instant, language, text};
+
+    /// The steps by which a group reaches its members.
+    pub mod walk {
+        pub use xcron_core::reconcile::safety as law;
+        pub use xcron_core::reconcile::*;
+    }
+}
+
+/// The replication of groups.
+pub mod raft {
+    pub use xcron_cluster::raft::compact_logs as shorten_logs;
+    pub use xcron_cluster::raft::*;
+}

@@ -1,5 +1,5 @@
-//! Checks rules of the source tree that the compiler does not check: which module may import which, which module may use
-//! which crate, and the form of files. `tests/tidy/rules.rs` has the rules. Each is tested here with a sample that breaks it.
+//! Checks rules of the source tree that the compiler does not check: which crate may depend on which, which module may use
+//! which library, and the form of files. `tests/tidy/rules.rs` has the rules. Each is tested here with a sample that breaks it.
 
 #[path = "tidy/circles.rs"]
 mod circles;
@@ -15,7 +15,7 @@ use std::path::Path;
 
 use circles::Sources;
 use pages::dead_references;
-use rules::{check_rust, check_text, same_names};
+use rules::{check_manifest, check_rust, check_text, same_names};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 /// Folders and files of the project.
@@ -98,7 +98,7 @@ fn every_text_for_people_has_its_translation_and_none_is_left_over() {
         .into_iter()
         .flat_map(|extension| texts(&["src"], extension));
     let sources: String = sources.map(|(_, text)| text).collect();
-    let (_, table) = texts(&["src/core/language"], "tsv").remove(0);
+    let (_, table) = texts(&["src/types/language"], "tsv").remove(0);
     let known: Vec<&str> = table
         .lines()
         .filter_map(|line| Some(line.split_once('\t')?.0))
@@ -108,11 +108,27 @@ fn every_text_for_people_has_its_translation_and_none_is_left_over() {
         .skip(1)
         .filter_map(|rest| rest.trim_start().strip_prefix('"')?.split('"').next());
     let (translated, missing): (Vec<&str>, Vec<&str>) = used.partition(|text| known.contains(text));
-    assert!(missing.is_empty(), "add to src/core/language/zh.tsv: {missing:#?}");
+    assert!(missing.is_empty(), "add to src/types/language/zh.tsv: {missing:#?}");
     // Words of the API, such as `running`, are translated where they are shown.
     let is_used = |text: &&str| translated.contains(text) || sources.contains(&format!("\"{text}\""));
     let unused: Vec<_> = known.iter().filter(|text| !is_used(text)).collect();
     assert!(translated.len() > 100 && unused.is_empty(), "{unused:#?}");
+}
+
+#[test]
+fn crates_keep_their_layers() {
+    let manifests = texts(&["src"], "toml")
+        .into_iter()
+        .filter(|(path, _)| path.ends_with("/Cargo.toml"));
+    let wrong: Vec<_> = manifests
+        .flat_map(|(path, text)| check_manifest(&path, &text))
+        .collect();
+    assert!(wrong.is_empty(), "{wrong:#?}");
+    let sample = "xcron-client.workspace = true\nxcron-core = { workspace = true }\n[dev-dependencies]\nxcron-server.workspace = true";
+    assert_eq!(
+        check_manifest("src/dashboard/Cargo.toml", sample),
+        ["src/dashboard/Cargo.toml: dashboard may not depend on core"]
+    );
 }
 
 #[test]
@@ -146,7 +162,8 @@ fn a_dead_reference_is_found() {
 fn files_have_no_circular_dependencies() {
     let texts = texts(&["src", "sim"], "rs");
     let mut found = Vec::new();
-    for root in ["src/", "sim/src/"] {
+    let crates = texts.iter().filter_map(|(path, _)| path.strip_suffix("lib.rs"));
+    for root in crates {
         let texts = texts.iter().map(|(path, text)| (path.as_str(), text.as_str()));
         let sources = Sources::new(root, texts);
         found.extend(sources.circles().iter().map(|circle| circle.join("\n")));
@@ -156,8 +173,18 @@ fn files_have_no_circular_dependencies() {
 
 #[test]
 fn no_two_public_types_have_one_name() {
-    for root in ["src", "sim/src"] {
-        let texts = texts(&[root], "rs");
+    // A type of the API may have the name of the type that the engine has for the same thing.
+    let engine = [
+        "src/cluster",
+        "src/core",
+        "src/fire",
+        "src/runtime",
+        "src/server",
+        "src/storage",
+        "src/cli",
+    ];
+    for roots in [&engine[..], &["src/types", "src/client"], &["sim/src"]] {
+        let texts = texts(roots, "rs");
         let same = same_names(texts.iter().map(|(path, text)| (path.as_str(), text.as_str())));
         assert!(same.is_empty(), "\n{}\n", same.join("\n"));
     }

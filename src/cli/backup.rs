@@ -19,12 +19,12 @@ use indicatif::ProgressBar;
 use crate::cli::backup::location::{Location, Manifest};
 use crate::cli::online::{Api, Online};
 use crate::cli::{complain, print, process};
-use crate::clock::{Clock, SystemClock};
-use crate::config::{Config, parse_groups};
-use crate::core::backup::{BackupCheck, BackupPart, Inventory};
-use crate::core::instant::instant_ms;
-use crate::id::GroupCount;
-use crate::node::Restoring;
+use xcron_core::backup::{BackupCheck, BackupPart, Inventory};
+use xcron_runtime::clock::{Clock, SystemClock};
+use xcron_server::config::{Config, parse_groups};
+use xcron_server::node::Restoring;
+use xcron_types::id::GroupCount;
+use xcron_types::instant::instant_ms;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -43,7 +43,7 @@ pub(super) use self::units::{counted, thousands};
 use self::wall::wall_us;
 use crate::cli::exit::usage;
 use crate::cli::print;
-use crate::clock::Clock;
+use xcron_runtime::clock::Clock;
 
 /// Time to wait after the last expected callback, to notice repeated ones.
 const LINGER: Duration = Duration::from_secs(1);

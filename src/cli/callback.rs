@@ -4,7 +4,7 @@
 
 use hyper::header::{HeaderMap, HeaderValue};
 
-use crate::core::text::JSON_BLANKS;
+use xcron_types::text::JSON_BLANKS;
 
 /// Bytes of a body that are printed.
 const SHOWN_BYTES_MAX: usize = 200;
@@ -111,7 +111,7 @@ mod tests {
             ("2000-02-29T23:59:59.999Z", 951_868_799_999),
             ("2001-09-09T01:46:40.000Z", 1_000_000_000_000),
             ("2024-12-31T00:00:00.007Z", 1_735_603_200_007),
-            ("9999-12-31T23:59:59.999Z", crate::limits::INSTANT_MS_MAX),
+            ("9999-12-31T23:59:59.999Z", xcron_types::limits::INSTANT_MS_MAX),
         ] {
             assert_eq!(instant_ms(text.as_bytes()), Some(ms), "{text}");
         }

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use crate::cli::exit::Exit;
 use crate::cli::online::{Api, Online};
 use crate::cli::print;
-use crate::cluster::activity::Activity;
-use crate::cluster::status::{ClusterStatus, GroupStatus};
-use crate::core::instant::duration_ms;
+use xcron_cluster::admin::activity::Activity;
+use xcron_cluster::admin::status::{ClusterStatus, GroupStatus};
+use xcron_types::instant::duration_ms;
 
 const CODES: &str = "\
 Exit codes:

@@ -19,16 +19,16 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use rustls::{ClientConfig, RootCertStore, crypto};
 
-use crate::cli::exit::{Complaint, Exit, usage};
-use crate::core::text::escaped;
-use crate::trust::{Trust, certificates_in};
+use crate::cli::exit::{CliError, Exit, usage};
+use xcron_runtime::trust::{Trust, certificates_in};
+use xcron_types::text::escaped;
 
 /// Longest time for an answer. `/v1/cluster` waits up to a second for each node that does not answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many characters of an unexpected answer are shown.
 const SHOWN_CHARS_MAX: usize = 200;
 /// Largest answer in bytes: enough for thousands of nodes and groups.
-const ANSWER_BYTES_MAX: usize = crate::limits::PEER_PARTS_BYTES_MAX;
+const ANSWER_BYTES_MAX: usize = xcron_types::limits::PEER_PARTS_BYTES_MAX;
 
 /// A client for the API of one node.
 #[derive(Clone, Debug)]
@@ -89,7 +89,7 @@ impl Client {
             .uri(url)
             .body(Full::new(body))
             .with_context(|| {
-                Complaint::new(
+                CliError::new(
                     Exit::Usage,
                     format!("{url} is not the URL of a node's API, such as http://127.0.0.1:8000"),
                 )
@@ -107,14 +107,14 @@ impl Client {
             let (status, headers) = (response.status(), response.headers().clone());
             let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
             let body = body.map_err(|error| {
-                let complaint = Complaint::new(Exit::Unavailable, format!("the answer of {url} is not whole"));
+                let complaint = CliError::new(Exit::Unavailable, format!("the answer of {url} is not whole"));
                 anyhow::anyhow!(error).context(complaint)
             })?;
             anyhow::Ok((status, headers, body.to_bytes()))
         };
         tokio::time::timeout(ANSWER_TIMEOUT, exchange).await.with_context(|| {
             let seconds = ANSWER_TIMEOUT.as_secs();
-            Complaint::new(Exit::Unavailable, format!("{url} did not answer within {seconds} s"))
+            CliError::new(Exit::Unavailable, format!("{url} did not answer within {seconds} s"))
                 .next("'xcron cluster status' with --api of another node says what is wrong")
         })?
     }
@@ -132,12 +132,12 @@ pub(super) async fn call(url: &str, method: Method) -> anyhow::Result<Bytes> {
 /// The error for a request without an answer.
 fn unanswered(url: &str, error: legacy::Error) -> anyhow::Error {
     let complaint = if !error.is_connect() {
-        Complaint::new(Exit::Unavailable, format!("{url} broke off without an answer"))
+        CliError::new(Exit::Unavailable, format!("{url} broke off without an answer"))
     } else if is_tls(&error) {
-        Complaint::new(Exit::Unavailable, format!("no safe connection to {url}"))
+        CliError::new(Exit::Unavailable, format!("no safe connection to {url}"))
             .next("does the node speak https with a certificate for this name that you trust? Name its authority with --ca-file")
     } else {
-        Complaint::new(Exit::Unavailable, format!("cannot reach {url}"))
+        CliError::new(Exit::Unavailable, format!("cannot reach {url}"))
             .next("is a node running there? 'xcron' starts one; the API of another one: --api")
     };
     anyhow::Error::new(error).context(complaint)
@@ -180,7 +180,7 @@ fn trusted(ca_file: Option<&Path>) -> anyhow::Result<ClientConfig> {
 pub(super) fn may_have_been_sent(error: &anyhow::Error) -> bool {
     let sending = error.chain().find_map(|cause| cause.downcast_ref::<legacy::Error>());
     let is_unavailable = error
-        .downcast_ref::<Complaint>()
+        .downcast_ref::<CliError>()
         .is_some_and(|complaint| complaint.exit == Exit::Unavailable);
     is_unavailable && !sending.is_some_and(legacy::Error::is_connect)
 }
@@ -195,12 +195,12 @@ pub(super) fn success(url: &str, status: StatusCode, headers: &HeaderMap, body: 
     let Some(words) = words.iter().find_map(|field| json[*field].as_str()) else {
         let shown = first_line(&body);
         return Err(
-            Complaint::new(Exit::of(status), format!("{url} answered {status}: {shown:?}"))
+            CliError::new(Exit::of(status), format!("{url} answered {status}: {shown:?}"))
                 .next("is that the API of a node? --api names another one")
                 .into(),
         );
     };
-    let mut complaint = Complaint::new(Exit::of(status), escaped(words));
+    let mut complaint = CliError::new(Exit::of(status), escaped(words));
     let wait = headers.get(RETRY_AFTER).and_then(|seconds| seconds.to_str().ok());
     complaint.next = match (wait, json["code"].as_str()) {
         (Some(seconds), _) => Some(format!("wait {seconds} s, and try again")),

@@ -16,12 +16,12 @@ use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use hyper::Method;
 
-use crate::cli::exit::{Complaint, Exit, usage};
+use crate::cli::exit::{CliError, Exit, usage};
 use crate::cli::online::{Api, Online};
 use crate::cli::output::{Form, Show};
 use crate::cli::print;
-use crate::cluster::status::{ClusterStatus, GroupStatus};
-use crate::version;
+use xcron_cluster::admin::status::{ClusterStatus, GroupStatus};
+use xcron_runtime::version;
 
 /// How often `drain --wait` asks for the state.
 const WAIT_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -222,7 +222,7 @@ fn whole_id(node: &str) -> Option<&str> {
 }
 
 fn find<'a>(status: &'a ClusterStatus, node: &str) -> anyhow::Result<&'a str> {
-    let not_one = |exit, text: String| Complaint::new(exit, text).next("'xcron cluster status' lists the nodes");
+    let not_one = |exit, text: String| CliError::new(exit, text).next("'xcron cluster status' lists the nodes");
     if node.is_empty() {
         let text = "name a node by its id, or by the first digits of it";
         return Err(not_one(Exit::Usage, text.to_owned()).into());
@@ -388,7 +388,7 @@ fn moves(group: &GroupStatus) -> (Vec<String>, Vec<String>, Option<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::status::NodeStatus;
+    use xcron_cluster::admin::status::NodeStatus;
 
     pub(super) fn status() -> ClusterStatus {
         let node = |id: &str, led| NodeStatus {

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use crate::cli::{EXIT_USAGE, complain, print};
-use crate::config::{self, Flags, LoadError};
+use xcron_server::config::{self, Flags, LoadError};
 
 /// Arguments of `xcron config`.
 #[derive(Debug, clap::Args)]

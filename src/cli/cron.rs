@@ -8,10 +8,10 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use crate::cli::{EXIT_USAGE, unless_closed};
-use crate::clock::Clock;
-use crate::core::instant::rfc3339_ms;
-use crate::core::schedule::{Cron, Seed};
-use crate::id::{Namespace, TaskId};
+use xcron_core::schedule::{Cron, Seed};
+use xcron_runtime::clock::Clock;
+use xcron_types::id::{Namespace, TaskId};
+use xcron_types::instant::rfc3339_ms;
 
 /// Most instants that one call prints.
 const COUNT_MAX: u32 = 10_000;

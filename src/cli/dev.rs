@@ -31,9 +31,9 @@ use self::proxy::TypedLine;
 use self::receiver::Receiver;
 use self::tally::DemoTally;
 use crate::cli::{client, cluster, print};
-use crate::clock::{Clock, SystemClock};
-use crate::cluster::status::ClusterStatus;
-use crate::limits::REPLICAS_DEFAULT;
+use xcron_cluster::admin::status::ClusterStatus;
+use xcron_runtime::clock::{Clock, SystemClock};
+use xcron_types::limits::REPLICAS_DEFAULT;
 
 /// Most nodes: each is a process with a store of its own.
 const NODES_MAX: u8 = 7;

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use crate::cli::config::refuse;
 use crate::cli::{print, process};
-use crate::clock::{Clock, SystemClock};
-use crate::config::{Config, Flags};
-use crate::core::instant::rfc3339_ms;
-use crate::identity::{DataDirectory, IdentityError, IdentityStore};
-use crate::node;
-use crate::space::{DISK_BYTES_MIN, Disk, DiskOf, LOW_BYTES};
+use xcron_runtime::clock::{Clock, SystemClock};
+use xcron_runtime::disk::{DISK_BYTES_MIN, Disk, DiskOf, LOW_BYTES};
+use xcron_server::config::{Config, Flags};
+use xcron_server::node;
+use xcron_storage::identity::{DataDirectory, IdentityError, IdentityStore};
+use xcron_types::instant::rfc3339_ms;
 
 const SYNCS: u32 = 20;
 const SLOW_SYNC: Duration = Duration::from_millis(20);

@@ -40,7 +40,7 @@ impl Exit {
 
     pub(super) fn of_error(error: &anyhow::Error) -> Self {
         error
-            .downcast_ref::<Complaint>()
+            .downcast_ref::<CliError>()
             .map_or(Self::Failed, |complaint| complaint.exit)
     }
 }
@@ -53,13 +53,13 @@ impl From<Exit> for ExitCode {
 
 /// An error with an exit code, and what the user can do next.
 #[derive(Clone, Debug)]
-pub(super) struct Complaint {
+pub(super) struct CliError {
     pub(super) exit: Exit,
     pub(super) text: String,
     pub(super) next: Option<String>,
 }
 
-impl Complaint {
+impl CliError {
     pub(super) fn new(exit: Exit, text: impl Into<String>) -> Self {
         Self {
             exit,
@@ -74,22 +74,22 @@ impl Complaint {
     }
 }
 
-impl fmt::Display for Complaint {
+impl fmt::Display for CliError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
 }
 
-impl std::error::Error for Complaint {}
+impl std::error::Error for CliError {}
 
 /// An error for flags that do not go together, or a value that cannot be right.
 pub(super) fn usage(text: impl Into<String>) -> anyhow::Error {
-    Complaint::new(Exit::Usage, text).into()
+    CliError::new(Exit::Usage, text).into()
 }
 
 /// What is printed of an error, and its exit code.
 pub(super) fn explain(error: &anyhow::Error) -> (String, ExitCode) {
-    let complaint = error.downcast_ref::<Complaint>();
+    let complaint = error.downcast_ref::<CliError>();
     let next = complaint.and_then(|complaint| complaint.next.as_ref());
     let next = next.map_or(String::new(), |next| format!("\n  next: {next}"));
     (format!("xcron: {error:#}{next}"), Exit::of_error(error).into())
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn a_complaint_keeps_its_code_and_advice_under_a_context() {
-        let complaint = Complaint::new(Exit::NotFound, "no such task").next("look at the list");
+        let complaint = CliError::new(Exit::NotFound, "no such task").next("look at the list");
         let error = Err::<(), _>(complaint).context("line 3").expect_err("an error");
         let (text, code) = explain(&error);
         assert_eq!(text, "xcron: line 3: no such task\n  next: look at the list");

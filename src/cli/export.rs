@@ -11,12 +11,12 @@ use anyhow::Context;
 use serde_json::Value;
 
 use crate::cli::complain;
-use crate::cli::exit::{Complaint, Exit, usage};
+use crate::cli::exit::{CliError, Exit, usage};
 use crate::cli::online::{Api, Online};
-use crate::config::Config;
-use crate::core::export::{GroupSet, LimitLine, is_exported, limit_lines, text};
-use crate::id::GroupId;
-use crate::node::{Offline, Survey};
+use xcron_core::export::{GroupSet, LimitLine, is_exported, limit_lines, text};
+use xcron_server::config::Config;
+use xcron_server::node::{Offline, Survey};
+use xcron_types::id::GroupId;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -82,7 +82,7 @@ async fn of_cluster(args: &Args, out: &mut impl Write) -> anyhow::Result<()> {
         match limits_of_cluster(&api).await {
             Ok((lines, tokens)) => write_limits(&lines, tokens, args.all, out)?,
             Err(error) if args.all && Exit::of_error(&error) == Exit::NotFound => {
-                return Err(Complaint::new(Exit::NotFound, "--all needs a node of release 0.2.0 or later").into());
+                return Err(CliError::new(Exit::NotFound, "--all needs a node of release 0.2.0 or later").into());
             }
             Err(error) if args.all => return Err(error),
             // If the node cannot be used at all, the next request says so.
@@ -113,7 +113,7 @@ async fn limits_of_cluster(api: &Api) -> anyhow::Result<(String, usize)> {
 fn write_limits(lines: &str, tokens: usize, is_wanted: bool, out: &mut impl Write) -> anyhow::Result<()> {
     if is_wanted {
         for line in lines.lines() {
-            writeln!(out, "{}", crate::core::text::escaped_json(line))?;
+            writeln!(out, "{}", xcron_types::text::escaped_json(line))?;
         }
     } else if !lines.is_empty() {
         let limits: Vec<LimitLine> = lines.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;

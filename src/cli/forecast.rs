@@ -8,7 +8,7 @@ use serde::Deserialize;
 use crate::cli::bench::{counted, thousands};
 use crate::cli::online::Online;
 use crate::cli::print;
-use crate::core::instant::{instant_ms, rfc3339_ms};
+use xcron_types::instant::{instant_ms, rfc3339_ms};
 
 const EXAMPLES: &str = "\
 Examples:

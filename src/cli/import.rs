@@ -19,9 +19,9 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::cli::online::{Api, Online};
 use crate::cli::{complain, print};
-use crate::clock::Clock;
-use crate::core::export::{Loss, Overdue, QuotaLine};
-use crate::limits::QUOTAS_MAX;
+use xcron_core::export::{Loss, Overdue, QuotaLine};
+use xcron_runtime::clock::Clock;
+use xcron_types::limits::QUOTAS_MAX;
 
 use foreign::Foreign;
 use parts::{Part, Parts};
@@ -253,7 +253,7 @@ mod tests {
     const LINE: &str = r#"{"v":1,"task":{"id":"t"},"state":{"life":"pending"}}"#;
 
     async fn import(input: &[u8]) -> anyhow::Result<Tally> {
-        let clock = crate::clock::SystemClock::default();
+        let clock = xcron_runtime::clock::SystemClock::default();
         let parts = Parts::new(input, Overdue::Skip, &clock);
         super::import(&Api::at("http://127.0.0.1:1"), parts, &ProgressBar::hidden()).await
     }

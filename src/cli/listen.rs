@@ -15,10 +15,10 @@ use hyper::{Request, Response, StatusCode};
 use crate::cli::callback::{ReceivedCallback, shown};
 use crate::cli::print;
 use crate::cli::receiver::{Receive, serve};
-use crate::clock::Clock;
-use crate::core::instant::{duration_ms, rfc3339_ms};
-use crate::limits::BODY_BYTES_MAX;
-use crate::signature::SigningSecret;
+use xcron_runtime::clock::Clock;
+use xcron_types::instant::{duration_ms, rfc3339_ms};
+use xcron_types::limits::BODY_BYTES_MAX;
+use xcron_types::signature::SigningSecret;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -127,7 +127,7 @@ pub(super) fn run(args: Args, clock: impl Clock) -> anyhow::Result<std::process:
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let address = args.address;
-        let listener = crate::node::listen(address);
+        let listener = xcron_server::node::listen(address);
         let listener = listener.with_context(|| format!("cannot listen on {address}; name another address"))?;
         print(&format!(
             "callbacks to http://{} are printed here, and answered with {}; end with Ctrl-C\n",
@@ -142,7 +142,7 @@ pub(super) fn run(args: Args, clock: impl Clock) -> anyhow::Result<std::process:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::SystemClock;
+    use xcron_runtime::clock::SystemClock;
 
     fn text(headers: bool, request: Request<()>) -> String {
         let args = Args {

@@ -13,10 +13,10 @@ use anyhow::Context;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::prelude::*;
 
-use crate::config::{Log, LogFormat};
-use crate::core::text::escaped;
-use crate::store::fjall_kv::OPENING_THREAD;
 use lines::Lines;
+use xcron_server::config::{Log, LogFormat};
+use xcron_storage::store::fjall_kv::OPENING_THREAD;
+use xcron_types::text::escaped;
 
 mod lines;
 #[cfg(feature = "otel")]
@@ -110,7 +110,7 @@ mod tests {
     use parking_lot::Mutex;
 
     use super::*;
-    use crate::core::text::is_control;
+    use xcron_types::text::is_control;
 
     #[test]
     fn a_clean_line_is_unchanged() {

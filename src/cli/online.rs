@@ -11,12 +11,12 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue, LINK};
 use hyper::{Method, StatusCode};
 
 use crate::cli::client::{Client, Credentials};
-use crate::cli::exit::{Complaint, Exit, usage};
+use crate::cli::exit::{CliError, Exit, usage};
 use crate::cli::profile::{Profile, Profiles};
 use crate::cli::{client, print};
-use crate::core::text::shell_word;
-use crate::entropy::{Entropy, SystemEntropy};
-use crate::id::Namespace;
+use xcron_runtime::entropy::{Entropy, SystemEntropy};
+use xcron_types::id::Namespace;
+use xcron_types::text::shell_word;
 
 const DEFAULT_URL: &str = "http://127.0.0.1:8000";
 const API_HELP: &str =
@@ -276,7 +276,7 @@ impl Api {
         if !is_unknown {
             return Err(error);
         }
-        let complaint = Complaint::new(Exit::Unavailable, "it is not known whether this was done").next(format!(
+        let complaint = CliError::new(Exit::Unavailable, "it is not known whether this was done").next(format!(
             "repeat the command with --idempotency-key {key}: then it is done once"
         ));
         Err(error.context(complaint))

@@ -10,8 +10,8 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::cli::print;
-use crate::core::form::json::JsonMembers;
-use crate::core::text::{escaped, escaped_json};
+use xcron_core::form::json::JsonMembers;
+use xcron_types::text::{escaped, escaped_json};
 
 mod yaml;
 

@@ -5,8 +5,8 @@ use rustix::fs::Mode;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
 use tracing::warn;
 
-use crate::config::Config;
-use crate::open_files::{self, TooFew, Wanted};
+use xcron_runtime::open_files::{self, TooFew, Wanted};
+use xcron_server::config::Config;
 
 /// More than the default settings need. Each takes eight bytes.
 const FILES_RESERVED: u64 = 16_384;

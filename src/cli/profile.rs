@@ -11,7 +11,7 @@ use anyhow::Context;
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
 
-use crate::cli::exit::{Complaint, Exit, usage};
+use crate::cli::exit::{CliError, Exit, usage};
 use crate::cli::{client, print};
 
 const EXAMPLES: &str = "\
@@ -202,7 +202,7 @@ fn check_url(api: &str) -> anyhow::Result<()> {
 }
 
 fn unknown(name: &str) -> anyhow::Error {
-    Complaint::new(Exit::NotFound, format!("there is no profile {name:?}"))
+    CliError::new(Exit::NotFound, format!("there is no profile {name:?}"))
         .next("'xcron profile list' shows the names")
         .into()
 }

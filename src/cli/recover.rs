@@ -10,10 +10,10 @@ use std::process::ExitCode;
 use anyhow::bail;
 
 use crate::cli::print;
-use crate::config::Config;
-use crate::core::export::GroupSet;
-use crate::id::GroupId;
-use crate::node::{Offline, Survey};
+use xcron_core::export::GroupSet;
+use xcron_server::config::Config;
+use xcron_server::node::{Offline, Survey};
+use xcron_types::id::GroupId;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -170,8 +170,8 @@ fn lacks(survey: &Survey, holds_firing: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{GroupCount, NodeId};
-    use crate::raft::recover::FoundGroup;
+    use xcron_cluster::raft::recover::FoundGroup;
+    use xcron_types::id::{GroupCount, NodeId};
 
     #[test]
     fn the_advice_imports_the_groups_in_which_the_node_had_no_vote() {

@@ -12,9 +12,9 @@ use serde::Deserialize;
 use crate::cli::exit::usage;
 use crate::cli::online::{Api, Online};
 use crate::cli::print;
-use crate::id::{DEFAULT, TaskId};
-use crate::identity::SECRET_FILE;
-use crate::secret::ClusterSecret;
+use xcron_runtime::secret::ClusterSecret;
+use xcron_storage::identity::SECRET_FILE;
+use xcron_types::id::{DEFAULT, TaskId};
 
 const DATA: &str = "xcron-data";
 const EXAMPLES: &str = "\

@@ -14,10 +14,10 @@ use tracing::{info, warn};
 use crate::cli::config::refuse;
 use crate::cli::online::VARIABLES;
 use crate::cli::{logging, print, process, signals, systemd};
-use crate::config::{Config, Flags, Source};
-use crate::id::NodeHex;
-use crate::node::{self, Basics, World};
-use crate::version;
+use xcron_runtime::version;
+use xcron_server::config::{Config, Flags, Source};
+use xcron_server::node::{self, Basics, World};
+use xcron_types::id::NodeHex;
 
 /// A read of the store may wait for the disk. Heartbeats and fires need a free thread then.
 const WORKER_THREADS_MIN: usize = 2;

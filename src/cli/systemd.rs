@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use sd_notify::NotifyState;
 
-use crate::metrics::Counter;
+use xcron_runtime::metrics::Counter;
 
 /// After this time the start counts as done although the node is not ready: it may wait for nodes that are started after it.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -55,7 +55,7 @@ fn tell(states: &[NotifyState<'_>]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::Registry;
+    use xcron_runtime::metrics::Registry;
 
     #[tokio::test(start_paused = true)]
     async fn the_watchdog_is_not_fed_once_the_loops_hang() {

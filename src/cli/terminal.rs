@@ -5,7 +5,7 @@
 
 use std::io::{self, IsTerminal, Write};
 
-use crate::core::text::escaped_except;
+use xcron_types::text::escaped_except;
 
 /// Escapes what is written. Each write must end with a whole character, as those of `write!` do.
 struct Escaping<W>(W);

@@ -1,7 +1,7 @@
 //! Who may use the API: the scopes, and tokens as the directory stores them.
 //!
 //! A token is a random text that only its owner has. The directory stores its SHA-256, from which nobody can compute it.
-//! `api/access.rs` compares it with requests.
+//! `server/auth/access.rs` compares it with requests.
 
 use std::fmt;
 

@@ -1,6 +1,6 @@
 //! What a node has done in the last two minutes, in a form that can be added up over nodes.
 //!
-//! `fire/recorder.rs` counts, `cluster/activity.rs` adds up. It is in memory only. The structs are sent between nodes: frozen.
+//! `fire/recorder.rs` counts, `cluster/admin/activity.rs` adds up. It is in memory only. The structs are sent between nodes: frozen.
 
 use std::collections::BTreeMap;
 

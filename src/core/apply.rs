@@ -11,11 +11,11 @@ use std::collections::btree_map::Entry;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::directory::Directory;
-use crate::core::op::{Op, Reply};
-use crate::core::stored::decode_state;
-use crate::core::task::{HistoryPage, Life, Task, TaskState};
-use crate::id::{NodeId, TaskKey};
+use crate::directory::Directory;
+use crate::op::{Op, Reply};
+use crate::stored::decode_state;
+use crate::task::{HistoryPage, Life, Task, TaskState};
+use xcron_types::id::{NodeId, TaskKey};
 
 mod archive;
 mod changes;

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::core::apply::{GroupState, digest_of_row};
-use crate::core::stored::{self, RecordError};
-use crate::id::{GroupCount, GroupId, TaskKey};
+use crate::apply::{GroupState, digest_of_row};
+use crate::stored::{self, RecordError};
+use xcron_types::id::{GroupCount, GroupId, TaskKey};
 
 const PART_V1: u8 = 1;
 

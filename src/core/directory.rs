@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::access::Token;
-use crate::core::flow::{FlowLimits, FlowPause, Pace};
-use crate::core::instant::rfc3339_ms;
-use crate::core::quota::{FireQuota, FullQuota, Quota};
-use crate::core::release::{FIRST, SECOND};
-use crate::id::NodeId;
-use crate::limits::{FLOWS_MAX, QUOTAS_MAX, TOKENS_MAX};
+use crate::access::Token;
+use crate::flow::{FlowLimits, FlowPause, Pace};
+use crate::quota::{FireQuota, FullQuota, Quota};
+use crate::release::{FIRST, SECOND};
+use xcron_types::id::NodeId;
+use xcron_types::instant::rfc3339_ms;
+use xcron_types::limits::{FLOWS_MAX, QUOTAS_MAX, TOKENS_MAX};
 
 mod order;
 mod team;
@@ -223,7 +223,7 @@ fn put_new<T: Clone + PartialEq>(values: &mut BTreeMap<String, T>, name: &str, v
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::access::{Scope, TokenDigest};
+    use crate::access::{Scope, TokenDigest};
 
     fn token(text: &str) -> Token {
         Token {
@@ -315,7 +315,7 @@ mod tests {
             (directory.last_backup_ms(), directory.user_flows().count()),
             (Some(7), 0)
         );
-        assert!(crate::id::Namespace::parse(crate::core::flow::parts_of(LAST_BACKUP).0).is_err());
+        assert!(xcron_types::id::Namespace::parse(crate::flow::parts_of(LAST_BACKUP).0).is_err());
         assert_eq!(edit.needs(), FIRST);
     }
 

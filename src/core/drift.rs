@@ -5,8 +5,8 @@
 
 use std::iter::successors;
 
-use crate::core::schedule::CronError;
-use crate::core::task::{Delivery, FireKey, Life, Task, TaskState};
+use crate::schedule::CronError;
+use crate::task::{Delivery, FireKey, Life, Task, TaskState};
 
 /// A due time that is nearer than this, in milliseconds, is never moved: it may be firing already, and the clocks of two leaders
 /// differ by less.
@@ -65,10 +65,10 @@ fn has_begun(state: &TaskState, due_ms: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::reason::Reason;
-    use crate::core::target::Target;
-    use crate::core::task::testing::{cron, once, task};
-    use crate::core::task::{Definition, Outcome, Verdict};
+    use crate::reason::Reason;
+    use crate::target::Target;
+    use crate::task::testing::{cron, once, task};
+    use crate::task::{Definition, Outcome, Verdict};
 
     const MINUTE: u64 = 60_000;
     const NOW: u64 = 1_000 * MINUTE + 30_000;

@@ -6,11 +6,11 @@
 //! Pure: the caller passes the time. After downtime a one-shot fires late. A periodic task fires once, for its latest missed
 //! due time, and skips the earlier ones, unless its policies say otherwise.
 
-use crate::core::op::Skipped;
-use crate::core::reason::Reason;
-use crate::core::schedule::{CronError, Timetable};
-use crate::core::task::{FireKey, Life, LiveFire, Misfire, MisfirePolicy, Outcome, Overlap, Task, TaskState, Trigger};
-use crate::limits::{LIVE_FIRES_MAX, MISFIRE_MS_MIN, MISFIRES_FIRED_MAX};
+use crate::op::Skipped;
+use crate::reason::Reason;
+use crate::schedule::{CronError, Timetable};
+use crate::task::{FireKey, Life, LiveFire, Misfire, MisfirePolicy, Outcome, Overlap, Task, TaskState, Trigger};
+use xcron_types::limits::{LIVE_FIRES_MAX, MISFIRE_MS_MIN, MISFIRES_FIRED_MAX};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DueAttempt {
@@ -241,9 +241,9 @@ fn split_skipped(table: &Timetable, expected_ms: u64, count: u64, firing_since_m
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::schedule::{Cron, Rhythm, Series};
-    use crate::core::target::Target;
-    use crate::core::task::{PauseState, Phase, Trigger};
+    use crate::schedule::{Cron, Rhythm, Series};
+    use crate::target::Target;
+    use crate::task::{PauseState, Phase, Trigger};
 
     const MINUTE: u64 = 60_000;
 

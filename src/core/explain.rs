@@ -2,13 +2,13 @@
 //!
 //! Pure: the caller passes the task and the time. Used by `GET /v1/tasks/{id}/explain`.
 
-use crate::core::instant::{duration, rfc3339_ms};
-use crate::core::language::{Language, Phrase};
-use crate::core::reason::{NoAnswer, Reason};
-use crate::core::schedule::{Cron, Seed, Timetable};
-use crate::core::task::{
+use crate::reason::{NoAnswer, Reason};
+use crate::schedule::{Cron, Seed, Timetable};
+use crate::task::{
     Bounds, Exclusion, FireKey, Life, LiveFire, Outcome, Phase, Schedule, TaskState, TaskView, Trigger, Verdict,
 };
+use xcron_types::instant::{duration, rfc3339_ms};
+use xcron_types::language::{Language, Phrase};
 
 /// Latest outcomes that are told.
 const OUTCOMES_TOLD: usize = 3;
@@ -301,8 +301,8 @@ fn why(reason: Reason, language: Language) -> Phrase<'static> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::task::PauseState;
-    use crate::core::task::testing::{cron, once, task, view};
+    use crate::task::PauseState;
+    use crate::task::testing::{cron, once, task, view};
 
     const HOUR: u64 = 3_600_000;
 

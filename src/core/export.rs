@@ -16,10 +16,10 @@ pub use plan::{ImportPlan, Loss, Overdue, PlannedTask, plan};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::core::form::DefinitionForm;
-use crate::core::instant::rfc3339_ms;
-use crate::core::task::{BodyForm, Life, Task, TaskState, Trigger, secret};
-use crate::core::text::{escaped_json, is_control};
+use crate::form::DefinitionForm;
+use crate::task::{BodyForm, Life, Task, TaskState, Trigger, secret};
+use xcron_types::instant::rfc3339_ms;
+use xcron_types::text::{escaped_json, is_control};
 
 pub const LINE_V1: u32 = 1;
 
@@ -186,9 +186,9 @@ pub fn text(task: &Task, state: &TaskState) -> Result<String, serde_json::Error>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::target::Target;
-    use crate::core::task::testing::{once, task};
-    use crate::core::task::{Definition, PauseState, Schedule};
+    use crate::target::Target;
+    use crate::task::testing::{once, task};
+    use crate::task::{Definition, PauseState, Schedule};
 
     #[test]
     fn a_line_is_frozen() {

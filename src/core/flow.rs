@@ -9,10 +9,10 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
-use crate::core::instant::rfc3339_ms;
-use crate::core::language::Language;
-use crate::core::target::{Target, flow_of, target_in};
-use crate::id::{Namespace, TaskId};
+use crate::target::{Target, flow_of, target_in};
+use xcron_types::id::{Namespace, TaskId};
+use xcron_types::instant::rfc3339_ms;
+use xcron_types::language::Language;
 
 mod ledger;
 

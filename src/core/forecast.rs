@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::apply::{DueEntry, TimerKind};
-use crate::core::schedule::{Timetable, steps};
-use crate::core::target::Target;
-use crate::id::TaskKey;
-use crate::limits::{FORECAST_STEPS_MAX, QUICK_STEPS_MAX};
+use crate::apply::{DueEntry, TimerKind};
+use crate::schedule::{Timetable, steps};
+use crate::target::Target;
+use xcron_types::id::TaskKey;
+use xcron_types::limits::{FORECAST_STEPS_MAX, QUICK_STEPS_MAX};
 
 const MINUTE_MS: u64 = 60_000;
 /// The minutes of a forecast.

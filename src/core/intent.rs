@@ -13,9 +13,9 @@ pub use reject::Rejection;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::stored::as_record;
-use crate::core::task::Definition;
-use crate::id::{FireId, TaskId};
+use crate::stored::as_record;
+use crate::task::Definition;
+use xcron_types::id::{FireId, TaskId};
 
 /// A client's write, as the accepting node sends it to the task's leader: append-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,12 +15,12 @@ mod fire;
 pub use entry::{EncodedOps, decode, join};
 pub use fire::{AttemptResult, Claim, FireRef, Reschedule, Settle, Skipped};
 
-use crate::core::directory::Edit;
-use crate::core::release::{FIRST, SECOND};
-use crate::core::stored::{self, raw_cow};
-use crate::core::target::Target;
-use crate::core::task::{FireKey, TaskState};
-use crate::id::{NodeId, TaskKey};
+use crate::directory::Edit;
+use crate::release::{FIRST, SECOND};
+use crate::stored::{self, raw_cow};
+use crate::target::Target;
+use crate::task::{FireKey, TaskState};
+use xcron_types::id::{NodeId, TaskKey};
 
 /// One operation on the state of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! Computes which nodes should hold a replica of each group, which of them vote, and which one should lead: a pure function of
 //! the nodes.
 //!
-//! `candidates.rs` selects the nodes. `core/walk.rs` moves a group towards its plan, one step at a time; the leaders' loop calls
+//! `candidates.rs` selects the nodes. `core/reconcile.rs` moves a group towards its plan, one step at a time; the leaders' loop calls
 //! both.
 //! Every node computes the same plan from the same nodes, in any order. So no node has to ask another one.
 //!
@@ -26,9 +26,9 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::id::{GroupCount, GroupId, NodeId};
 pub use candidates::{Known, SETTLED_MS, candidates};
 use settle::{Bounds, Price, settle};
+use xcron_types::id::{GroupCount, GroupId, NodeId};
 
 /// Least replicas of the directory, where there are so many nodes: with fewer of the tasks, a lost disk must not cost the cluster what all
 /// nodes need to know.
@@ -93,7 +93,7 @@ impl Plan {
     }
 
     /// How many of the group's nodes should vote: the largest odd number that is not above the number of those that are not lost. If
-    /// lost ones counted, a node that has caught up would not take their place. `core/walk.rs` keeps their votes until then.
+    /// lost ones counted, a node that has caught up would not take their place. `core/reconcile.rs` keeps their votes until then.
     pub fn voters(&self, group: GroupId) -> usize {
         let replicas = self.replicas(group);
         let there = replicas.iter().filter(|node| !self.lost.contains(node)).count();

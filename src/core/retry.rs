@@ -5,9 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::op::AttemptResult;
-use crate::core::reason::{NoAnswer, Reason};
-use crate::core::task::{GONE, Success};
+use crate::op::AttemptResult;
+use crate::reason::{NoAnswer, Reason};
+use crate::task::{GONE, Success};
 
 /// Longest delay that `Retry-After` can ask for, in milliseconds: one day.
 pub const RETRY_AFTER_MS_MAX: u64 = 24 * 60 * 60 * 1_000;

@@ -2,7 +2,7 @@
 //!
 //! With fixed shares a few namespaces could take all places. Here a share shrinks as the places run out, so some stay free.
 
-use crate::limits::FREE_PER_PLACE_HELD;
+use xcron_types::limits::FREE_PER_PLACE_HELD;
 
 /// Whether a namespace that holds `own` places may take one more, while all namespaces together hold `all` of `total`.
 pub const fn has_room(own: usize, all: usize, total: usize) -> bool {

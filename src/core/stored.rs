@@ -34,13 +34,13 @@ pub enum RecordError {
 }
 
 /// Writes a byte slice as one block; serde's default writes it byte by byte.
-pub(crate) fn raw_bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+pub fn raw_bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_bytes(bytes)
 }
 
 /// [`raw_bytes`] for bytes that may be borrowed.
 #[expect(clippy::ptr_arg, reason = "serde gives the field's own type")]
-pub(crate) fn raw_cow<S: Serializer>(bytes: &Cow<'_, [u8]>, serializer: S) -> Result<S::Ok, S::Error> {
+pub fn raw_cow<S: Serializer>(bytes: &Cow<'_, [u8]>, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_bytes(bytes)
 }
 

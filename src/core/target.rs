@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use url::Url;
 
-use crate::core::origin::{LastOrigin, origin_of};
+use crate::origin::{LastOrigin, origin_of};
 
 thread_local! {
     static IN_DEFAULT: LastOrigin<Target> = const { LastOrigin::none() };

@@ -11,7 +11,7 @@ mod outcome;
 mod policy;
 pub mod secret;
 mod state;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
 pub use callback::{BodyForm, Callback, Method, OnResult, SEALED, Success};
@@ -26,8 +26,8 @@ pub use state::{Answered, Counts, Life, PauseState, TaskState};
 
 use std::iter;
 
-use crate::core::schedule::{CronError, Seed, Timetable};
-use crate::id::TaskId;
+use crate::schedule::{CronError, Seed, Timetable};
+use xcron_types::id::TaskId;
 
 /// A task as it is stored, with the revision of its definition.
 #[derive(Clone, Debug, PartialEq, Eq)]

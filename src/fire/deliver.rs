@@ -25,17 +25,17 @@ use self::headers::callback_headers;
 use self::last_look::{CheckedBody, LastCheck};
 use self::names::{Lookup, SystemLookup};
 use self::report::Reports;
-use crate::clock::Clock;
-use crate::core::origin::url_of;
-use crate::core::reason::{Cause, NoAnswer};
-use crate::core::retry::TargetAnswer;
-use crate::core::target::is_callable;
-use crate::core::task::{self, Trigger};
-use crate::entropy::Entropy;
-use crate::id::{FireId, TaskId};
-use crate::limits::{ATTEMPT_TIMEOUT_MS_MAX, IDLE_PER_TARGET_MAX};
-use crate::secret::ClusterSecret;
 use crate::target_rules::{NotAProxy, ProxyServer, TargetRules, Targets};
+use xcron_core::origin::url_of;
+use xcron_core::reason::{Cause, NoAnswer};
+use xcron_core::retry::TargetAnswer;
+use xcron_core::target::is_callable;
+use xcron_core::task::{self, Trigger};
+use xcron_runtime::clock::Clock;
+use xcron_runtime::entropy::Entropy;
+use xcron_runtime::secret::ClusterSecret;
+use xcron_types::id::{FireId, TaskId};
+use xcron_types::limits::{ATTEMPT_TIMEOUT_MS_MAX, IDLE_PER_TARGET_MAX};
 
 mod answer;
 mod clients;
@@ -142,7 +142,7 @@ pub type Ready = Pin<Box<dyn Future<Output = bool> + Send>>;
 /// Sends callback requests.
 pub trait Deliver: Debug + Send + Sync {
     /// Whether an attempt at this URL can begin without waiting for name servers. Ends within
-    /// [`LOOKUP_PROMPT_MS`](crate::limits::LOOKUP_PROMPT_MS).
+    /// [`LOOKUP_PROMPT_MS`](xcron_types::limits::LOOKUP_PROMPT_MS).
     fn is_ready(&self, _url: &Arc<str>) -> Ready {
         Box::pin(std::future::ready(true))
     }
@@ -314,7 +314,7 @@ impl HttpDeliver {
 impl Deliver for HttpDeliver {
     fn is_ready(&self, url: &Arc<str>) -> Ready {
         let (sender, url) = (Arc::clone(&self.0), Arc::clone(url));
-        Box::pin(async move { sender.clients.is_ready(&url, crate::id::DEFAULT).await })
+        Box::pin(async move { sender.clients.is_ready(&url, xcron_types::id::DEFAULT).await })
     }
 
     fn is_ready_for(&self, task: &TaskId, url: &Arc<str>) -> Ready {

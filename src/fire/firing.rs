@@ -8,16 +8,16 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use crate::blocking::Blocking;
-use crate::clock::Clock;
-use crate::failure::Failure;
-use crate::fire::dispatch::Dispatcher;
-use crate::fire::group::GroupFiring;
-use crate::fire::metrics::Metrics;
-use crate::fire::windows::Windows;
-use crate::id::GroupCount;
-use crate::raft::Group;
-use crate::trusted_clock::TrustedClock;
+use crate::dispatch::Dispatcher;
+use crate::group::GroupFiring;
+use crate::metrics::Metrics;
+use crate::windows::Windows;
+use xcron_cluster::raft::Group;
+use xcron_runtime::blocking::Blocking;
+use xcron_runtime::clock::Clock;
+use xcron_runtime::failure::Failure;
+use xcron_runtime::trusted_clock::TrustedClock;
+use xcron_types::id::GroupCount;
 
 /// A group's window may hold at least this number of entries, whatever the setting is.
 const WINDOW_ENTRIES_MIN: usize = 64;

@@ -12,14 +12,14 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
 
-use crate::clock::Clock;
-use crate::core::directory::Directory;
-use crate::core::flow::{Ask, Grant, Pace, Rate, TELL_US, target_of_flow};
-use crate::core::target::Target;
-use crate::fire::Metrics;
-use crate::fire::dispatch::Dispatcher;
-use crate::fire::queues::{FireQuotas, TargetLoad};
-use crate::metrics::Gauge;
+use crate::Metrics;
+use crate::dispatch::Dispatcher;
+use crate::queues::{FireQuotas, TargetLoad};
+use xcron_core::directory::Directory;
+use xcron_core::flow::{Ask, Grant, Pace, Rate, TELL_US, target_of_flow};
+use xcron_core::target::Target;
+use xcron_runtime::clock::Clock;
+use xcron_runtime::metrics::Gauge;
 
 /// When to ask again after a question without an answer, in microseconds.
 const AGAIN_US: u64 = 100_000;

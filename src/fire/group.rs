@@ -5,18 +5,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::blocking::Blocking;
-use crate::clock::Clock;
-use crate::core::op::Op;
-use crate::events::Event;
-use crate::failure::Failure;
-use crate::fire::dispatch::{Dispatcher, Queued};
-use crate::fire::metrics::Metrics;
-use crate::fire::window::{Next, Refill, Ticket, Window};
-use crate::fire::windows::Windows;
-use crate::raft::{Group, Leadership};
-use crate::store::{Due, GroupStore, StoreError};
-use crate::trusted_clock::TrustedClock;
+use crate::dispatch::{Dispatcher, Queued};
+use crate::metrics::Metrics;
+use crate::window::{Next, Refill, Ticket, Window};
+use crate::windows::Windows;
+use xcron_cluster::raft::{Group, Leadership};
+use xcron_core::op::Op;
+use xcron_runtime::blocking::Blocking;
+use xcron_runtime::clock::Clock;
+use xcron_runtime::events::Event;
+use xcron_runtime::failure::Failure;
+use xcron_runtime::trusted_clock::TrustedClock;
+use xcron_storage::store::{Due, GroupStore, StoreError};
 
 /// Most entries that are taken from the window at once.
 const TAKEN_MAX: usize = 256;

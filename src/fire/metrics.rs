@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::core::apply::Tally;
-use crate::metrics::buckets::{CALLBACK_SECONDS, LATENESS_SECONDS, WORK_SECONDS};
-use crate::metrics::{Counter, Counters, Gauge, Gauges, Histogram, Registry, declare};
+use xcron_core::apply::Tally;
+use xcron_runtime::metrics::buckets::{CALLBACK_SECONDS, LATENESS_SECONDS, WORK_SECONDS};
+use xcron_runtime::metrics::{Counter, Counters, Gauge, Gauges, Histogram, Registry, declare};
 
 declare! {
     /// The metrics of the firing.

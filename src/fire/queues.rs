@@ -9,8 +9,8 @@ use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::core::activity::{Breaker, FlowActivity};
-use crate::core::quota::FireQuota;
+use xcron_core::activity::{Breaker, FlowActivity};
+use xcron_core::quota::FireQuota;
 
 use self::health::{Health, TrackRecord};
 use self::share::{Share, Standing};
@@ -138,7 +138,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 
     /// Adds an item of the namespace `default`, without a named flow.
     pub fn push(&mut self, target: K, item: T) {
-        let (namespace, host) = (crate::id::DEFAULT.into(), target);
+        let (namespace, host) = (xcron_types::id::DEFAULT.into(), target);
         self.push_for(target, &FlowOwner { namespace, host }, item);
     }
 

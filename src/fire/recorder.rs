@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::activity::{ACTIVE_FLOWS_MAX, ACTIVITY_SECS, Attempts, FLOW_RATE_SECS, FlowActivity};
-use crate::core::target::Target;
+use xcron_core::activity::{ACTIVE_FLOWS_MAX, ACTIVITY_SECS, Attempts, FLOW_RATE_SECS, FlowActivity};
+use xcron_core::target::Target;
 
 /// A flow is forgotten so long after its last attempt began, in seconds. No attempt takes longer.
 const FLOW_KEPT_SECS: u64 = 600;

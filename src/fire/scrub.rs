@@ -11,18 +11,18 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use crate::clock::Clock;
-use crate::core::apply::View;
-use crate::core::drift::corrected;
-use crate::core::op::{Op, Reply, Reschedule};
-use crate::core::task::{Task, TaskState};
-use crate::failure::Failure;
-use crate::id::GroupId;
-use crate::log_limit::LogLimit;
-use crate::raft::{Group, Groups, Leadership};
-use crate::searches::Searches;
-use crate::store::StoreError;
-use crate::trusted_clock::TrustedClock;
+use xcron_cluster::raft::{Group, Groups, Leadership};
+use xcron_core::apply::View;
+use xcron_core::drift::corrected;
+use xcron_core::op::{Op, Reply, Reschedule};
+use xcron_core::task::{Task, TaskState};
+use xcron_runtime::clock::Clock;
+use xcron_runtime::failure::Failure;
+use xcron_runtime::log_limit::LogLimit;
+use xcron_runtime::searches::Searches;
+use xcron_runtime::trusted_clock::TrustedClock;
+use xcron_storage::store::StoreError;
+use xcron_types::id::GroupId;
 
 /// Delay between two batches of tasks.
 const BATCH_DELAY: Duration = Duration::from_millis(200);

@@ -11,9 +11,9 @@
 
 use std::collections::{BTreeMap, HashMap, hash_map};
 
-use crate::core::apply::{DueEntry, TimerKind};
-use crate::core::target::Target;
-use crate::id::TaskKey;
+use xcron_core::apply::{DueEntry, TimerKind};
+use xcron_core::target::Target;
+use xcron_types::id::TaskKey;
 
 use lanes::{Lanes, lane_of};
 

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::core::apply::{Changes, GroupState};
-use crate::fire::metrics::Metrics;
-use crate::fire::window::{Dispatched, Next, Ticket, Window};
-use crate::id::{GroupCount, GroupId};
-use crate::raft::AppliedHook;
+use crate::metrics::Metrics;
+use crate::window::{Dispatched, Next, Ticket, Window};
+use xcron_cluster::raft::AppliedHook;
+use xcron_core::apply::{Changes, GroupState};
+use xcron_types::id::{GroupCount, GroupId};
 
 /// The window of one group. It is open while this node leads the group.
 #[derive(Debug, Default)]
@@ -204,9 +204,9 @@ impl AppliedHook for Windows {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::apply::{DueEntry, TimerKind};
-    use crate::core::target::Target;
-    use crate::id::TaskKey;
+    use xcron_core::apply::{DueEntry, TimerKind};
+    use xcron_core::target::Target;
+    use xcron_types::id::TaskKey;
 
     const KEY: TaskKey = TaskKey([1; 16]);
     const ENTRY: DueEntry = DueEntry {

@@ -1,6 +1,6 @@
 //! The rules of the source tree, as tables and as functions over the path and text of one file.
 //!
-//! A new module needs a row in [`LAYERS`]. A new crate that only one part may use needs a row in [`ONLY`]. Used by
+//! A new crate of the workspace needs a row in [`LAYERS`]. A library that only one part may use needs a row in [`ONLY`]. Used by
 //! `tests/tidy.rs`, which reads the files.
 
 use std::collections::BTreeMap;
@@ -10,161 +10,27 @@ use crate::code::{self, PathAt};
 /// Longest file in lines, with its tests.
 const LINES_MAX: usize = 600;
 
-/// Modules that every other module may import, except those in [`BELOW_BASE`].
-const BASE: &[&str] = &["clock", "entropy", "id", "limits", "log_limit", "metrics", "version"];
-/// Modules that may import only what their own row allows. `core` is one of them, because it must read no clock.
-const BELOW_BASE: &[&str] = &[
-    "clock",
-    "core",
-    "entropy",
-    "id",
-    "limits",
-    "log_limit",
-    "metrics",
-    "version",
-];
-
-/// Each module of `src/`, and the modules that it may import besides itself and [`BASE`].
-pub const LAYERS: &[(&str, &[&str])] = &[
-    ("limits", &[]),
-    ("clock", &[]),
-    ("entropy", &[]),
-    ("id", &["limits"]),
-    ("open_files", &[]),
-    ("log_limit", &[]),
-    ("metrics", &["version"]),
-    ("version", &[]),
-    ("core", &["id", "limits"]),
-    ("blocking", &[]),
-    ("searches", &["blocking", "core"]),
-    ("events", &["core"]),
-    ("failure", &[]),
-    ("readiness", &[]),
-    ("pace", &[]),
-    ("recent", &[]),
-    ("trusted_clock", &[]),
-    ("space", &["blocking"]),
-    ("identity", &["core", "store", "wal"]),
-    ("store", &["blocking", "core", "header_keys"]),
-    ("header_keys", &["core", "secret"]),
-    ("wal", &[]),
-    ("signature", &[]),
-    ("networks", &[]),
-    ("trust", &[]),
-    ("target_rules", &["core"]),
-    ("secret", &["core", "signature"]),
-    ("net", &["secret"]),
-    ("membership", &[]),
-    ("peer", &["net"]),
+/// Each crate below `src/`, and the crates that it may depend on. The compiler holds the code to the manifests.
+const LAYERS: &[(&str, &[&str])] = &[
+    ("types", &[]),
+    ("client", &["types"]),
+    ("dashboard", &["client", "types"]),
+    ("core", &["types"]),
+    ("runtime", &["core", "types"]),
+    ("storage", &["core", "runtime", "types"]),
+    ("cluster", &["core", "runtime", "storage", "types"]),
+    ("fire", &["cluster", "core", "runtime", "storage", "types"]),
     (
-        "raft",
+        "server",
         &[
-            "blocking",
-            "core",
-            "failure",
-            "header_keys",
-            "net",
-            "peer",
-            "store",
-            "wal",
-        ],
-    ),
-    (
-        "fire",
-        &[
-            "blocking",
-            "core",
-            "events",
-            "failure",
-            "pace",
-            "raft",
-            "searches",
-            "secret",
-            "target_rules",
-            "trust",
-            "trusted_clock",
-            "store",
-        ],
-    ),
-    ("format1", &["core", "identity", "raft", "space", "store", "wal"]),
-    ("router", &["core", "net", "peer", "raft", "searches", "space", "store"]),
-    ("placement", &["core", "membership", "raft", "trusted_clock"]),
-    (
-        "cluster",
-        &[
-            "core",
-            "events",
-            "membership",
-            "net",
-            "peer",
-            "placement",
-            "raft",
-            "recent",
-            "router",
-            "space",
-            "trusted_clock",
-        ],
-    ),
-    (
-        "api",
-        &[
+            "client",
             "cluster",
             "core",
-            "events",
-            "networks",
-            "pace",
-            "readiness",
-            "recent",
-            "router",
-            "searches",
-            "secret",
-        ],
-    ),
-    ("config", &["core", "networks", "open_files", "target_rules"]),
-    (
-        "node",
-        &[
-            "trust",
-            "api",
-            "blocking",
-            "cluster",
-            "config",
-            "core",
-            "failure",
+            "dashboard",
             "fire",
-            "format1",
-            "header_keys",
-            "identity",
-            "membership",
-            "net",
-            "peer",
-            "placement",
-            "raft",
-            "readiness",
-            "router",
-            "searches",
-            "secret",
-            "space",
-            "target_rules",
-            "trusted_clock",
-            "store",
-            "wal",
-        ],
-    ),
-    (
-        "cli",
-        &[
-            "cluster",
-            "config",
-            "core",
-            "identity",
-            "node",
-            "open_files",
-            "secret",
-            "signature",
-            "space",
-            "store",
-            "trust",
+            "runtime",
+            "storage",
+            "types",
         ],
     ),
 ];
@@ -180,23 +46,27 @@ pub struct Only {
 pub const ONLY: &[Only] = &[
     Only {
         path: "fjall",
-        within: &["src/format1/state", "src/store/fjall_kv"],
+        within: &["src/cluster/format1/state", "src/storage/store/fjall_kv"],
     },
     Only {
-        path: "crate::format1",
-        within: &["src/format1", "src/node/error", "src/node/open"],
+        path: "xcron_cluster::format1",
+        within: &["src/lib.rs", "src/server/node/error", "src/server/node/open"],
     },
     Only {
         path: "lsm_tree",
-        within: &["src/store/fjall_kv"],
+        within: &["src/storage/store/fjall_kv"],
     },
     Only {
         path: "chitchat",
-        within: &["src/membership/"],
+        within: &["src/cluster/gossip/"],
     },
     Only {
         path: "raft_rs",
-        within: &["src/raft/library.rs", "src/raft/log.rs", "src/raft/replica"],
+        within: &[
+            "src/cluster/raft/library.rs",
+            "src/cluster/raft/log.rs",
+            "src/cluster/raft/replica",
+        ],
     },
     // Its parser has an advisory; see doc/decisions/034-engine.md.
     Only {
@@ -205,11 +75,7 @@ pub const ONLY: &[Only] = &[
     },
     Only {
         path: "slog",
-        within: &["src/raft/library.rs"],
-    },
-    Only {
-        path: "axum",
-        within: &["src/api/"],
+        within: &["src/cluster/raft/library.rs"],
     },
     Only {
         path: "reqwest",
@@ -222,11 +88,12 @@ pub const ONLY: &[Only] = &[
     Only {
         path: "rustls",
         within: &[
-            "src/api/tls",
-            "src/cli/client",
+            "src/server/http/tls",
+            "src/cli/",
+            "src/client/",
             "src/fire/deliver",
-            "src/node/certificate",
-            "src/trust",
+            "src/server/node/certificate",
+            "src/runtime/trust",
         ],
     },
     Only {
@@ -234,15 +101,15 @@ pub const ONLY: &[Only] = &[
         // core/plan has a module with this name.
         within: &[
             "src/core/plan/",
-            "src/header_keys",
-            "src/membership/seal",
-            "src/secret",
-            "src/signature",
+            "src/storage/header_keys",
+            "src/cluster/gossip/seal",
+            "src/runtime/secret",
+            "src/types/signature",
         ],
     },
     Only {
         path: "snow",
-        within: &["src/net/session"],
+        within: &["src/cluster/net/session"],
     },
     Only {
         path: "hashring",
@@ -253,75 +120,70 @@ pub const ONLY: &[Only] = &[
         within: &["src/core/schedule"],
     },
     Only {
-        path: "schemars",
-        within: &[
-            "src/api/",
-            "src/cluster/activity",
-            "src/cluster/status",
-            "src/cluster/verify",
-            "src/core/form/outcome",
-        ],
-    },
-    Only {
         path: "jiff",
-        within: &["src/core/instant", "src/core/schedule"],
+        within: &["src/cli/", "src/core/schedule", "src/types/"],
     },
     Only {
         path: "prometheus_client",
-        within: &["src/metrics"],
+        within: &["src/runtime/metrics"],
     },
     Only {
         path: "clap",
-        within: &["src/cli/", "src/config"],
+        within: &["src/cli/", "src/server/config"],
     },
     Only {
         path: "toml",
-        within: &["src/config", "src/fire/deliver/credentials"],
+        within: &["src/server/config", "src/fire/deliver/credentials"],
     },
     Only {
         path: "tracing_subscriber",
-        within: &["src/cli/", "src/config"],
+        within: &["src/cli/", "src/server/config"],
     },
     Only {
         path: "anyhow",
-        within: &["src/cli/", "src/main.rs", "src/membership/transport"],
+        within: &["src/cli/", "src/main.rs", "src/cluster/gossip/transport"],
     },
     Only {
         path: "rand",
-        within: &["src/entropy.rs"],
+        within: &["src/runtime/entropy.rs"],
     },
     Only {
         path: "std::env",
         // The resolver reads the two variables that glibc's reads.
-        within: &["src/cli/", "src/fire/deliver/names/system.rs", "src/main.rs"],
+        within: &[
+            "src/cli/",
+            "src/fire/deliver/names/system.rs",
+            "src/main.rs",
+            "src/runtime/build.rs",
+        ],
     },
     Only {
         path: "std::fs",
         within: &[
             "src/cli/",
-            "src/config",
+            "src/server/config",
             "src/fire/deliver/credentials",
             "src/fire/deliver/names/",
-            "src/format1/files",
-            "src/identity",
-            "src/metrics/process",
-            "src/node",
-            "src/store/",
-            "src/wal/files",
-            "src/wal/lock",
+            "src/cluster/format1/files",
+            "src/storage/identity",
+            "src/runtime/metrics/process",
+            "src/server/node",
+            "src/storage/store/",
+            "src/storage/wal/files",
+            "src/storage/wal/lock",
         ],
     },
     Only {
         path: "std::process",
-        within: &["src/cli/", "src/main.rs"],
+        within: &["src/cli/", "src/main.rs", "src/runtime/build.rs"],
     },
     Only {
         path: "std::time::SystemTime",
-        within: &["src/cli/bench/", "src/clock.rs"],
+        within: &["src/cli/bench/", "src/runtime/clock.rs"],
     },
     Only {
         path: "std::time::Instant",
-        within: &["src/cli/bench/", "src/clock.rs"],
+        within: &["src/cli/bench/", "src/runtime/clock.rs"],
     },
 ];
 
@@ -356,7 +218,6 @@ pub fn check_rust(path: &str, text: &str) -> Vec<String> {
     if text.lines().count() > LINES_MAX {
         found.push((LINES_MAX, format!("a file has at most {LINES_MAX} lines")));
     }
-    layers(path, &paths, &mut found);
     only(path, &paths, &mut found);
     core(path, &product, &paths, &mut found);
     words(
@@ -428,7 +289,7 @@ fn is_test_file(path: &str) -> bool {
         || name.ends_with("_tests.rs")
 }
 
-/// The module under `src/` that a file belongs to. `None` for the root files, which may import everything.
+/// The folder under `src/` that a file belongs to. `None` for the root files.
 fn module(path: &str) -> Option<&str> {
     let path = path.strip_prefix("src/")?;
     let module = path.split('/').next()?.trim_end_matches(".rs");
@@ -456,23 +317,19 @@ fn absolute(file: &str, parts: Vec<String>) -> Vec<String> {
     from
 }
 
-fn layers(file: &str, paths: &[PathAt], found: &mut Vec<(usize, String)>) {
-    let Some(own) = module(file) else { return };
+/// The dependencies in the manifest of a crate below `src/` that its layer does not allow.
+pub fn check_manifest(path: &str, text: &str) -> Vec<String> {
+    let own = module(path).unwrap_or_default();
     let Some((_, allowed)) = LAYERS.iter().find(|(name, _)| *name == own) else {
-        found.push((
-            1,
-            format!("the module {own} has no row in LAYERS (tests/tidy/rules.rs)"),
-        ));
-        return;
+        return vec![format!("{path}: the crate has no row in LAYERS (tests/tidy/rules.rs)")];
     };
-    for (line, path) in paths.iter().filter(|(_, path)| path[0] == "crate" && path.len() > 1) {
-        let used = path[1].as_str();
-        let is_base = BASE.contains(&used) && !BELOW_BASE.contains(&own);
-        let is_module = LAYERS.iter().any(|(name, _)| *name == used);
-        if is_module && used != own && !is_base && !allowed.contains(&used) {
-            found.push((*line, format!("{own} may not import {used}")));
-        }
-    }
+    let product = text.split("[dev-dependencies]").next().unwrap_or_default();
+    let used = product
+        .lines()
+        .filter_map(|line| line.strip_prefix("xcron-")?.split(['.', ' ']).next());
+    used.filter(|used| !allowed.contains(used))
+        .map(|used| format!("{path}: {own} may not depend on {used}"))
+        .collect()
 }
 
 fn only(file: &str, paths: &[PathAt], found: &mut Vec<(usize, String)>) {

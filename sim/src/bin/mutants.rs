@@ -155,7 +155,6 @@ fn build(root: &Path, mutations: &[Mutation]) -> anyhow::Result<PathBuf> {
     for part in [
         "Cargo.toml",
         "Cargo.lock",
-        "scripts/build.rs",
         "src",
         "sim/Cargo.toml",
         "sim/Cargo.lock",
@@ -179,11 +178,11 @@ fn build(root: &Path, mutations: &[Mutation]) -> anyhow::Result<PathBuf> {
             fs::write(&path, text.replace(&edit.find, &edit.replace))?;
         }
     }
-    fs::write(tree.join("src/mutation.rs"), SWITCH)?;
+    fs::write(tree.join("src/types/mutation.rs"), SWITCH)?;
     replace(
-        &tree.join("src/lib.rs"),
-        "pub mod net;",
-        "pub mod mutation;\npub mod net;",
+        &tree.join("src/types/lib.rs"),
+        "pub mod id;",
+        "pub mod mutation;\npub mod id;",
     )?;
     // Another name, so that the program without bugs is not replaced.
     let (name, lib) = ("name = \"xcron-sim\"", "name = \"xcron-mutants\"");

@@ -10,11 +10,11 @@ use crate::cli::backup::location::{FORMAT, Location, Manifest};
 use crate::cli::complain;
 use crate::cli::exit::Exit;
 use crate::cli::online::Api;
-use crate::clock::{Clock, SystemClock};
-use crate::cluster::status::ClusterStatus;
-use crate::core::backup::{BackupCheck, BackupPart};
-use crate::core::instant::rfc3339_ms;
-use crate::id::{GroupCount, GroupId};
+use xcron_cluster::admin::status::ClusterStatus;
+use xcron_core::backup::{BackupCheck, BackupPart};
+use xcron_runtime::clock::{Clock, SystemClock};
+use xcron_types::id::{GroupCount, GroupId};
+use xcron_types::instant::rfc3339_ms;
 
 /// How often a group is tried, and the time between two tries: enough for the restart of a node.
 const TRIES_MAX: u32 = 20;

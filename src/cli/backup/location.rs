@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::cli::backup::s3::{self, Credentials, Variables};
-use crate::cli::exit::{Complaint, Exit, usage};
+use crate::cli::exit::{CliError, Exit, usage};
 use crate::cli::{client, complain};
-use crate::core::backup::{BackupPart, Inventory};
-use crate::identity::DataDirectory;
-use crate::limits::{PEER_MESSAGE_BYTES_MAX, PEER_PARTS_BYTES_MAX};
+use xcron_core::backup::{BackupPart, Inventory};
+use xcron_storage::identity::DataDirectory;
+use xcron_types::limits::{PEER_MESSAGE_BYTES_MAX, PEER_PARTS_BYTES_MAX};
 
 pub(super) const FORMAT: u32 = 1;
 const MANIFEST: &str = "manifest.json";
@@ -142,7 +142,7 @@ impl Location {
         match location.store.head(&MANIFEST.into()).await {
             Err(object_store::Error::NotFound { .. }) => Ok(location),
             Err(error) => Err(location.failed(&error)),
-            Ok(_) => Err(Complaint::new(Exit::Conflict, format!("{text} has a backup already"))
+            Ok(_) => Err(CliError::new(Exit::Conflict, format!("{text} has a backup already"))
                 .next("give each backup a location of its own")
                 .into()),
         }
@@ -197,7 +197,7 @@ impl Location {
         match self.read(MANIFEST).await.context(unknown)? {
             Some(there) if there != file => {
                 let text = format!("{}: another backup was made there meanwhile", self.text);
-                Err(Complaint::new(Exit::Failed, text)
+                Err(CliError::new(Exit::Failed, text)
                     .next("give each backup a location of its own")
                     .into())
             }
@@ -289,7 +289,7 @@ impl Location {
     }
 
     /// The library's text has all causes already.
-    fn complaint(&self, exit: Exit, error: &object_store::Error) -> Complaint {
+    fn complaint(&self, exit: Exit, error: &object_store::Error) -> CliError {
         let (text, next) = match &self.bucket {
             Some((bucket, credentials)) => s3::explain(error, bucket, *credentials),
             None => (
@@ -297,7 +297,7 @@ impl Location {
                 "check the permissions and the free space of the directory".to_owned(),
             ),
         };
-        Complaint::new(exit, format!("{}: {text}", self.text)).next(next)
+        CliError::new(exit, format!("{}: {text}", self.text)).next(next)
     }
 }
 
@@ -320,8 +320,8 @@ fn is_missing<T>(result: &object_store::Result<T>) -> bool {
     )
 }
 
-fn no_backup(text: &str) -> Complaint {
-    Complaint::new(
+fn no_backup(text: &str) -> CliError {
+    CliError::new(
         Exit::NotFound,
         format!("{text} has no {MANIFEST}: it is no backup, or one that was not finished"),
     )

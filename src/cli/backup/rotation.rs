@@ -9,7 +9,7 @@ use std::num::NonZeroUsize;
 use crate::cli::backup::location::Location;
 use crate::cli::complain;
 use crate::cli::exit::Exit;
-use crate::core::instant::{instant_ms, rfc3339_ms};
+use xcron_types::instant::{instant_ms, rfc3339_ms};
 
 /// An unfinished backup of this age was abandoned, in milliseconds. A younger one may still be running.
 const ABANDONED_MS: u64 = 24 * 60 * 60 * 1_000;

@@ -10,7 +10,7 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
 use object_store::path::Path;
 use object_store::{ClientConfigKey, RetryConfig};
 
-use crate::cli::exit::{Complaint, Exit};
+use crate::cli::exit::{CliError, Exit};
 
 /// Less than a node keeps the view of a group.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -37,7 +37,7 @@ pub(super) enum Credentials {
 }
 
 impl Variables {
-    pub(super) fn new(environment: impl IntoIterator<Item = (OsString, OsString)>) -> Result<Self, Complaint> {
+    pub(super) fn new(environment: impl IntoIterator<Item = (OsString, OsString)>) -> Result<Self, CliError> {
         let mut all = Vec::new();
         for (name, value) in environment {
             let Some(name) = name.to_str().filter(|name| name.starts_with("AWS_")) else {
@@ -77,13 +77,13 @@ impl Variables {
     }
 
     /// Sends no request yet.
-    pub(super) fn open(&self, bucket: &str) -> Result<AmazonS3, Complaint> {
+    pub(super) fn open(&self, bucket: &str) -> Result<AmazonS3, CliError> {
         let has_endpoint = self.get(Key::Endpoint).or(self.get(Key::S3Endpoint)).is_some();
         // Ceph has buckets such as `tenant:name`.
         let is_plain = |text: &str| is_host_part(text) || has_endpoint && text.split(':').all(is_host_part);
         if !is_plain(bucket) {
             let text = format!("{bucket:?} is not the name of a bucket");
-            return Err(Complaint::new(Exit::Usage, text).next("write s3://BUCKET/PATH"));
+            return Err(CliError::new(Exit::Usage, text).next("write s3://BUCKET/PATH"));
         }
         let is_region_in_url = !has_endpoint || self.credentials() == Credentials::WebIdentity;
         if let Some(region) = self.get(Key::Region).or(self.get(Key::DefaultRegion))
@@ -107,7 +107,7 @@ impl Variables {
                 |suspect: &&Variable| build(bucket, self.0.iter().filter(|other| other.name != suspect.name)).is_ok();
             match self.0.iter().find(is_cause) {
                 Some(variable) => wrong(&variable.name, &error.to_string()),
-                None => Complaint::new(Exit::Failed, format!("the AWS_ variables cannot be used: {error}")),
+                None => CliError::new(Exit::Failed, format!("the AWS_ variables cannot be used: {error}")),
             }
         })
     }
@@ -123,8 +123,8 @@ fn build<'a>(bucket: &str, variables: impl Iterator<Item = &'a Variable>) -> obj
     builder.with_bucket_name(bucket).with_retry(retry).build()
 }
 
-fn wrong(variable: &str, why: &str) -> Complaint {
-    Complaint::new(Exit::Failed, format!("{variable} cannot be used: {why}"))
+fn wrong(variable: &str, why: &str) -> CliError {
+    CliError::new(Exit::Failed, format!("{variable} cannot be used: {why}"))
 }
 
 fn check(key: Key, value: &str) -> Result<(), &'static str> {
@@ -163,10 +163,10 @@ fn is_host_part(text: &str) -> bool {
 /// The prefixes under which the backups of a path may lie. New ones go to the first: the path as it is typed, without repeated
 /// slashes. The second is the one of release 0.1.0, which percent-encoded some characters. It is the only one for a path that no URL
 /// can carry, such as one with `..`.
-pub(super) fn prefixes(path: &str) -> Result<Vec<Path>, Complaint> {
+pub(super) fn prefixes(path: &str) -> Result<Vec<Path>, CliError> {
     if path.len() > KEY_BYTES_MAX {
         let text = format!("the path is longer than a key of S3 can be: {KEY_BYTES_MAX} bytes");
-        return Err(Complaint::new(Exit::Usage, text));
+        return Err(CliError::new(Exit::Usage, text));
     }
     let segments: Vec<_> = path.split('/').filter(|segment| !segment.is_empty()).collect();
     let mut prefixes: Vec<_> = Path::parse(segments.join("/")).into_iter().collect();

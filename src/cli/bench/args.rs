@@ -10,7 +10,7 @@ use anyhow::{Context, bail, ensure};
 use hyper::header::HeaderValue;
 use url::Url;
 
-use crate::limits::{BATCH_REQUEST_BYTES_MAX, BODY_BYTES_MAX};
+use xcron_types::limits::{BATCH_REQUEST_BYTES_MAX, BODY_BYTES_MAX};
 
 /// Delay of the first due time with `--pending`, in seconds. One day, so that no task is due during a run.
 const PENDING_DELAY_S: u64 = 86_400;

@@ -14,7 +14,7 @@ use crate::cli::bench::interrupt::Interrupt;
 use crate::cli::bench::load::request;
 use crate::cli::bench::units::{micros, new_histogram};
 use crate::cli::bench::wall::wall_us;
-use crate::clock::Clock;
+use xcron_runtime::clock::Clock;
 
 /// Name, method and body of each call, and a field of its successful answer.
 const CALLS: [(&str, Method, &str, &str); 4] = [

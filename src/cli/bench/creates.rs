@@ -6,7 +6,7 @@ use std::io::Write;
 use serde::Deserialize;
 
 use crate::cli::bench::ledger::CreateAnswer;
-use crate::core::instant::rfc3339_ms;
+use xcron_types::instant::rfc3339_ms;
 
 #[derive(Deserialize)]
 struct Answer<'a> {
@@ -135,8 +135,8 @@ pub fn results(answer: &[u8], count: usize) -> Result<Vec<ItemResult<'_>>, Strin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::form::read::{BatchItem, batch_item};
-    use crate::id::Namespace;
+    use xcron_core::form::read::{BatchItem, batch_item};
+    use xcron_types::id::Namespace;
 
     #[test]
     fn a_node_can_read_the_tasks() {

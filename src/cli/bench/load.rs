@@ -26,7 +26,7 @@ use crate::cli::bench::ledger::{CreateAnswer, TaskLedger};
 use crate::cli::bench::progress::ProgressLine;
 use crate::cli::bench::units::{RefusedCalls, micros, new_histogram};
 use crate::cli::bench::wall::wall_us;
-use crate::clock::Clock;
+use xcron_runtime::clock::Clock;
 
 /// The only error code after which the task may still be stored.
 const CODE_MAY_BE_STORED: i64 = 1004;

@@ -22,7 +22,7 @@ use crate::cli::bench::client::Slot;
 use crate::cli::bench::figures::Probe;
 use crate::cli::bench::load::body_of;
 use crate::cli::bench::sink::Sink;
-use crate::clock::Clock;
+use xcron_runtime::clock::Clock;
 
 const APPEND_BYTES: usize = 256;
 const PROBE_TIME: Duration = Duration::from_secs(1);

@@ -8,7 +8,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::cli::bench::units::thousands;
 use crate::cli::complain;
-use crate::clock::Clock;
+use xcron_runtime::clock::Clock;
 
 const LINE_EVERY: Duration = Duration::from_secs(5);
 

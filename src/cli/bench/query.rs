@@ -21,7 +21,7 @@ use crate::cli::bench::client::{HttpError, Slot, Turns};
 use crate::cli::bench::interrupt::Interrupt;
 use crate::cli::bench::progress::ProgressLine;
 use crate::cli::bench::units::{RefusedCalls, micros, new_histogram};
-use crate::clock::Clock;
+use xcron_runtime::clock::Clock;
 
 /// Sums over all queries.
 #[derive(Debug)]

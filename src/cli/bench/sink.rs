@@ -19,7 +19,7 @@ use crate::cli::bench::ledger::TaskLedger;
 use crate::cli::bench::wall::wall_us;
 use crate::cli::callback::ReceivedCallback;
 use crate::cli::receiver::{Receive, serve};
-use crate::node::listen;
+use xcron_server::node::listen;
 
 /// A running sink; it stops when dropped.
 #[derive(Debug)]

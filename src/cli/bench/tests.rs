@@ -18,7 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
 
 use super::*;
-use crate::clock::SystemClock;
+use xcron_runtime::clock::SystemClock;
 
 /// The behaviour for task 0, 1, 2 and so on. Later tasks are handled correctly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

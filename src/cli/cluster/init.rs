@@ -15,7 +15,7 @@ use crate::cli::cluster::read;
 use crate::cli::exit::Exit;
 use crate::cli::online::Api;
 use crate::cli::{complain, print};
-use crate::cluster::status::ClusterStatus;
+use xcron_cluster::admin::status::ClusterStatus;
 
 /// How often the state of the cluster is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

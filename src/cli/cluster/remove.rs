@@ -5,11 +5,11 @@ use std::time::Duration;
 use hyper::Method;
 
 use crate::cli::complain;
-use crate::cli::exit::{Complaint, Exit};
+use crate::cli::exit::{CliError, Exit};
 use crate::cli::online::Api;
 use crate::cli::output::Show;
 use crate::cli::print;
-use crate::cluster::status::ClusterStatus;
+use xcron_cluster::admin::status::ClusterStatus;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// `--wait` gives up after this many polls in a row in which some group had no leader.
@@ -56,5 +56,5 @@ async fn wait_until_replaced(api: &Api, show: Show, id: String) -> anyhow::Resul
     }
     let text = format!("some groups have no leader, so node {id} cannot be replaced in them");
     let next = "start the missing nodes; if a majority is lost for good, see 'xcron recover --help'";
-    Err(Complaint::new(Exit::Unavailable, text).next(next).into())
+    Err(CliError::new(Exit::Unavailable, text).next(next).into())
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use anyhow::Context;
 use hyper::Method;
 
-use crate::cli::exit::{Complaint, Exit};
+use crate::cli::exit::{CliError, Exit};
 use crate::cli::online::Api;
 use crate::cli::output::Show;
 use crate::cli::print;
-use crate::cluster::verify::{ReplicaResult, Verification};
+use xcron_cluster::admin::verify::{ReplicaResult, Verification};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How many times the command asks again for groups without a leader, which an election soon gives one.
@@ -21,7 +21,7 @@ pub(super) async fn run(api: &Api, show: Show) -> anyhow::Result<()> {
     let (body, found) = loop {
         let body = api.send(Method::POST, &path, String::new()).await;
         let body = body.map_err(|error| match Exit::of_error(&error) {
-            Exit::NotFound => Complaint::new(Exit::NotFound, "this needs a node of release 0.2.0 or later").into(),
+            Exit::NotFound => CliError::new(Exit::NotFound, "this needs a node of release 0.2.0 or later").into(),
             _ => error,
         })?;
         let found: Verification = serde_json::from_slice(&body).context("the response is no verification")?;
@@ -53,7 +53,7 @@ pub(super) async fn run(api: &Api, show: Show) -> anyhow::Result<()> {
     } else {
         return Ok(());
     };
-    Err(Complaint::new(exit, text)
+    Err(CliError::new(exit, text)
         .next("'xcron cluster status' shows what is still wrong")
         .into())
 }

@@ -19,8 +19,8 @@ use hyper::Method;
 use tokio::time::{sleep, timeout};
 
 use crate::cli::client;
-use crate::entropy::{Entropy, SystemEntropy};
-use crate::identity::{DataDirectory, IdentityError, IdentityStore};
+use xcron_runtime::entropy::{Entropy, SystemEntropy};
+use xcron_storage::identity::{DataDirectory, IdentityError, IdentityStore};
 
 /// Longest time a node may take until it serves: the others have to be found, and groups to be led.
 const READY: Duration = Duration::from_mins(1);

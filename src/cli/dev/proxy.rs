@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::cli::receiver::accept;
-use crate::node::listen;
+use xcron_server::node::listen;
 
 const LINE_BYTES_MAX: usize = 100;
 

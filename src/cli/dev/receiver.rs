@@ -15,10 +15,10 @@ use crate::cli::callback::{ReceivedCallback, shown};
 use crate::cli::dev::tally::{Arrival, DemoTally};
 use crate::cli::print;
 use crate::cli::receiver::{Receive, serve};
-use crate::clock::Clock;
-use crate::core::instant::rfc3339_ms;
-use crate::limits::BODY_BYTES_MAX;
-use crate::node::listen;
+use xcron_runtime::clock::Clock;
+use xcron_server::node::listen;
+use xcron_types::instant::rfc3339_ms;
+use xcron_types::limits::BODY_BYTES_MAX;
 
 /// What a callback needs.
 pub struct Receiver {

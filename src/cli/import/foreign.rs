@@ -19,8 +19,8 @@ use crate::cli::import::found::{Found, Job, SHOWN_DUES, Setting};
 use crate::cli::import::{crontab, dkron};
 use crate::cli::online::{Api, OnlyPrinted};
 use crate::cli::{complain, print};
-use crate::clock::Clock;
-use crate::core::instant::rfc3339_ms;
+use xcron_runtime::clock::Clock;
+use xcron_types::instant::rfc3339_ms;
 
 /// The flags for the jobs of another scheduler.
 #[derive(Debug, clap::Args)]

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use crate::core::schedule::Cron;
+use xcron_core::schedule::Cron;
 
 /// Due times that are shown of each job.
 pub(super) const SHOWN_DUES: usize = 2;

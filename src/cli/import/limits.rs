@@ -7,8 +7,8 @@ use serde_json::json;
 
 use crate::cli::import::requests::send;
 use crate::cli::online::Api;
-use crate::core::export::{FlowLine, QuotaLine};
-use crate::limits::FLOW_NAME_BYTES_MAX;
+use xcron_core::export::{FlowLine, QuotaLine};
+use xcron_types::limits::FLOW_NAME_BYTES_MAX;
 
 /// Every node knows the new limits of a flow after this time: each reads them once a second.
 pub(super) const SPREAD: Duration = Duration::from_secs(2);

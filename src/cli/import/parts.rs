@@ -4,8 +4,8 @@ use std::io::{BufRead, Read};
 
 use anyhow::{Context, bail};
 
-use crate::clock::Clock;
-use crate::core::export::{FlowLine, LINE_V1, LimitLine, Loss, Overdue, PlannedTask, QuotaLine, ReadLine, plan};
+use xcron_core::export::{FlowLine, LINE_V1, LimitLine, Loss, Overdue, PlannedTask, QuotaLine, ReadLine, plan};
+use xcron_runtime::clock::Clock;
 
 /// Longest line in bytes: a task whose body has the largest size and is all escapes.
 const LINE_BYTES_MAX: usize = 1 << 20;
@@ -137,7 +137,7 @@ impl<R: BufRead> Iterator for Parts<'_, R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::SystemClock;
+    use xcron_runtime::clock::SystemClock;
 
     fn line(id: &str, state: &str) -> String {
         format!("{{\"v\":1,\"task\":{{\"id\":\"{id}\"}},\"state\":{{\"life\":{state}}}}}\n")

@@ -11,12 +11,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::cli::online::Api;
-use crate::core::export::PlannedTask;
-use crate::core::form::json::JsonMembers;
-use crate::core::form::merge::merge;
-use crate::core::instant::rfc3339_ms;
-use crate::core::quota::FullQuota;
-use crate::limits::{BATCH_ITEM_BYTES_MAX, IMPORT_REQUEST_BYTES_MAX};
+use xcron_core::export::PlannedTask;
+use xcron_core::form::json::JsonMembers;
+use xcron_core::form::merge::merge;
+use xcron_core::quota::FullQuota;
+use xcron_types::instant::rfc3339_ms;
+use xcron_types::limits::{BATCH_ITEM_BYTES_MAX, IMPORT_REQUEST_BYTES_MAX};
 
 /// Single tasks of one part that are created at the same time.
 const SINGLE_AT_ONCE: usize = 8;

@@ -19,7 +19,7 @@ use tracing_subscriber::layer::{Context, Layer};
 use tracing_subscriber::registry::LookupSpan;
 
 use crate::cli::client;
-use crate::clock::{Clock, SystemClock};
+use xcron_runtime::clock::{Clock, SystemClock};
 
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
 

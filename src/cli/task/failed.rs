@@ -8,11 +8,11 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use crate::cli::complain;
-use crate::cli::exit::{Complaint, Exit};
+use crate::cli::exit::{CliError, Exit};
 use crate::cli::online::Api;
 use crate::cli::output::{Column, Listing, Show, text};
-use crate::clock::{Clock, SystemClock};
-use crate::core::instant::{duration_ms, rfc3339_ms};
+use xcron_runtime::clock::{Clock, SystemClock};
+use xcron_types::instant::{duration_ms, rfc3339_ms};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum FailedCommand {
@@ -152,7 +152,7 @@ fn refuse_missing(missing: usize) -> anyhow::Result<()> {
     if missing == 0 {
         return Ok(());
     }
-    let complaint = Complaint::new(Exit::Unavailable, format!("the fires of {missing} groups are missing"));
+    let complaint = CliError::new(Exit::Unavailable, format!("the fires of {missing} groups are missing"));
     Err(complaint.next("'xcron cluster status' says what is wrong").into())
 }
 
@@ -181,7 +181,7 @@ async fn redrive(api: &Api, show: Show, fire: &[String], filter: &Filter, is_dry
     }
     show.list(&sent, &SENT)?;
     if refused > 0 {
-        return Err(Complaint::new(Exit::Conflict, format!("{refused} fires were refused")).into());
+        return Err(CliError::new(Exit::Conflict, format!("{refused} fires were refused")).into());
     }
     refuse_missing(missing)
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::cli::complain;
-use crate::cli::exit::{Complaint, Exit};
+use crate::cli::exit::{CliError, Exit};
 use crate::cli::online::Api;
 use crate::cli::output::{Column, Listing, Show, text};
 
@@ -91,7 +91,7 @@ impl List {
         }
         if missing > 0 {
             let text = format!("the tasks of {missing} groups are missing");
-            let complaint = Complaint::new(Exit::Unavailable, text);
+            let complaint = CliError::new(Exit::Unavailable, text);
             return Err(complaint.next("'xcron cluster status' says what is wrong").into());
         }
         Ok(())

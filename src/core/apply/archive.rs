@@ -1,11 +1,11 @@
 //! Keeps the state of a task small: old outcomes move into pages of the history, and pages that are too many or too old are
 //! removed.
 
-use crate::core::apply::{Batch, View};
-use crate::core::op::Reply;
-use crate::core::task::{HistoryLimit, HistoryPage, TaskState};
-use crate::id::TaskKey;
-use crate::limits::{HISTORY_PAGE_OUTCOMES, OUTCOMES_KEPT};
+use crate::apply::{Batch, View};
+use crate::op::Reply;
+use crate::task::{HistoryLimit, HistoryPage, TaskState};
+use xcron_types::id::TaskKey;
+use xcron_types::limits::{HISTORY_PAGE_OUTCOMES, OUTCOMES_KEPT};
 
 impl<V: View> Batch<'_, V> {
     /// Called after every operation, and not once for each batch: replicas may apply the same operations in different batches.

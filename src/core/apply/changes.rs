@@ -1,14 +1,14 @@
 //! The changes of one applied batch: rows to write, entries of the due index, and counters for the metrics.
 
-use crate::core::apply::digest::digest_of_row;
-use crate::core::apply::timers::{DueEntry, timers_of};
-use crate::core::apply::{TaskChange, Touched};
-use crate::core::directory::Directory;
-use crate::core::facet::{Facet, facets_of, listed_id};
-use crate::core::reason::Reason;
-use crate::core::stored;
-use crate::core::task::{Outcome, TaskState, Verdict};
-use crate::id::{TaskId, TaskKey};
+use crate::apply::digest::digest_of_row;
+use crate::apply::timers::{DueEntry, timers_of};
+use crate::apply::{TaskChange, Touched};
+use crate::directory::Directory;
+use crate::reason::Reason;
+use crate::secondary_index::{Facet, facets_of, listed_id};
+use crate::stored;
+use crate::task::{Outcome, TaskState, Verdict};
+use xcron_types::id::{TaskId, TaskKey};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DueChange {

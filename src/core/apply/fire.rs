@@ -1,11 +1,11 @@
 //! Operations on the fires of a task: a claim, a report of an attempt, and a corrected due time.
 
-use crate::core::apply::{Batch, Tally, View};
-use crate::core::op::{AttemptResult, Claim, FireRef, Reply, Reschedule, Settle, Skipped};
-use crate::core::reason::Reason;
-use crate::core::task::{AttemptRecord, FireKey, Life, LiveFire, Outcome, Phase, TaskState, Trigger, Verdict};
-use crate::id::NodeId;
-use crate::limits::{ATTEMPTS_KEPT, FAILED_KEPT, FAILED_MS_MAX, LIVE_FIRES_MAX, RESULTS_MAX};
+use crate::apply::{Batch, Tally, View};
+use crate::op::{AttemptResult, Claim, FireRef, Reply, Reschedule, Settle, Skipped};
+use crate::reason::Reason;
+use crate::task::{AttemptRecord, FireKey, Life, LiveFire, Outcome, Phase, TaskState, Trigger, Verdict};
+use xcron_types::id::NodeId;
+use xcron_types::limits::{ATTEMPTS_KEPT, FAILED_KEPT, FAILED_MS_MAX, LIVE_FIRES_MAX, RESULTS_MAX};
 
 impl<V: View> Batch<'_, V> {
     pub(super) fn settle(&mut self, settle: &Settle) -> Result<Reply, V::Error> {

@@ -1,14 +1,14 @@
 //! The operations of clients on single due times: a backfill fires those of the past once more, a redrive sends a failed fire again,
 //! an amendment corrects the task before that, and a skip leaves the next one out.
 
-use crate::core::apply::fire::{cancel_results, finish_if_done, skip};
-use crate::core::apply::write::{answered, is_done, pass, queue};
-use crate::core::apply::{Batch, TaskChange, View};
-use crate::core::op::{Amend, Backfill, Redrive, Reply, SkipNext};
-use crate::core::reason::Reason;
-use crate::core::stored::extract_of;
-use crate::core::task::{FireKey, Life, TaskState, Trigger};
-use crate::limits::REPLAYS_MAX;
+use crate::apply::fire::{cancel_results, finish_if_done, skip};
+use crate::apply::write::{answered, is_done, pass, queue};
+use crate::apply::{Batch, TaskChange, View};
+use crate::op::{Amend, Backfill, Redrive, Reply, SkipNext};
+use crate::reason::Reason;
+use crate::stored::extract_of;
+use crate::task::{FireKey, Life, TaskState, Trigger};
+use xcron_types::limits::REPLAYS_MAX;
 
 impl<V: View> Batch<'_, V> {
     pub(super) fn backfill(&mut self, backfill: &Backfill) -> Result<Reply, V::Error> {

@@ -12,17 +12,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 
 use super::*;
-use crate::core::facet::{Facet, facets_of, label};
-use crate::core::op::{
+use crate::op::{
     AttemptResult, Claim, Create, Delete, FireRef, Passed, Pause, Replace, Resume, Run, Settle, Skipped, Stamp, Touch,
 };
-use crate::core::reason::Reason;
-use crate::core::stored;
-use crate::core::target::Target;
-use crate::core::task::testing::{once, task};
-use crate::core::task::{Counts, FireKey, LiveFire, Phase, Trigger, Verdict};
-use crate::id::TaskId;
-use crate::limits::{ANSWERED_KEPT, FAILED_KEPT, LIVE_FIRES_MAX, OUTCOMES_KEPT, REPLAYS_MAX};
+use crate::reason::Reason;
+use crate::secondary_index::{Facet, facets_of, label};
+use crate::stored;
+use crate::target::Target;
+use crate::task::testing::{once, task};
+use crate::task::{Counts, FireKey, LiveFire, Phase, Trigger, Verdict};
+use xcron_types::id::TaskId;
+use xcron_types::limits::{ANSWERED_KEPT, FAILED_KEPT, LIVE_FIRES_MAX, OUTCOMES_KEPT, REPLAYS_MAX};
 
 const TARGET: Target = Target([9; 16]);
 const OTHER_TARGET: Target = Target([10; 16]);

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::target::Target;
-use crate::core::task::{LiveFire, TaskState, Trigger};
+use crate::target::Target;
+use crate::task::{LiveFire, TaskState, Trigger};
 
 /// Why a task has an entry in the due index. The ordinals are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,14 +1,14 @@
 //! The operations of clients on a task. Each was decided by the leader for a state that it had read. If the task has changed
 //! since then, nothing is done and the leader decides again ([`Reply::Changed`]).
 
-use crate::core::apply::fire::{cancel_all, cancel_results, finish_if_done, put_back, skip};
-use crate::core::apply::{Batch, Tally, TaskChange, View};
-use crate::core::op::{Create, Delete, Passed, Pause, Replace, Reply, Resume, Run, Seen, Stamp, Touch};
-use crate::core::reason::Reason;
-use crate::core::stored::extract_of;
-use crate::core::task::PauseState as Paused;
-use crate::core::task::{Answered, FireKey, Life, LiveFire, Phase, TaskState, Trigger};
-use crate::limits::{ANSWERED_KEPT, LIVE_FIRES_MAX};
+use crate::apply::fire::{cancel_all, cancel_results, finish_if_done, put_back, skip};
+use crate::apply::{Batch, Tally, TaskChange, View};
+use crate::op::{Create, Delete, Passed, Pause, Replace, Reply, Resume, Run, Seen, Stamp, Touch};
+use crate::reason::Reason;
+use crate::stored::extract_of;
+use crate::task::PauseState as Paused;
+use crate::task::{Answered, FireKey, Life, LiveFire, Phase, TaskState, Trigger};
+use xcron_types::limits::{ANSWERED_KEPT, LIVE_FIRES_MAX};
 
 impl<V: View> Batch<'_, V> {
     pub(super) fn create(&mut self, create: &Create<'_>, delay_ms: u64) -> Result<Reply, V::Error> {

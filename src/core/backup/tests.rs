@@ -1,8 +1,8 @@
 //! The bytes of a backup, and what its check finds.
 
 use super::*;
-use crate::core::target::Target;
-use crate::core::task::TaskState;
+use crate::target::Target;
+use crate::task::TaskState;
 
 fn part(group: GroupId, digest: u64, rows: Vec<BackupRow>) -> BackupPart {
     let state = GroupState {

@@ -6,8 +6,8 @@
 
 use std::collections::VecDeque;
 
-use crate::core::directory::Edit;
-use crate::core::flow::parts_of;
+use crate::directory::Edit;
+use crate::flow::parts_of;
 
 /// Most edits that are remembered.
 const EDITS_KEPT: usize = 1_024;

@@ -3,11 +3,11 @@
 //! This is checked before an edit is logged, because applying it must give the same result in every release. Only new entries count
 //! against a share, so whatever is stored can be changed and removed.
 
-use crate::core::access::Token;
-use crate::core::directory::{Directory, Edit};
-use crate::core::flow::{Pace, parts_of};
-use crate::core::share::has_room;
-use crate::limits::{FLOW_NAMES_BYTES_MAX, FLOWS_MAX, TOKENS_MAX};
+use crate::access::Token;
+use crate::directory::{Directory, Edit};
+use crate::flow::{Pace, parts_of};
+use crate::share::has_room;
+use xcron_types::limits::{FLOW_NAMES_BYTES_MAX, FLOWS_MAX, TOKENS_MAX};
 
 /// Why a namespace may not make an edit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -72,10 +72,10 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::access::{Scope, TokenDigest};
-    use crate::core::flow::{FlowLimits, FlowPause};
-    use crate::core::quota::FullQuota;
-    use crate::limits::FLOW_NAME_BYTES_MAX;
+    use crate::access::{Scope, TokenDigest};
+    use crate::flow::{FlowLimits, FlowPause};
+    use crate::quota::FullQuota;
+    use xcron_types::limits::FLOW_NAME_BYTES_MAX;
 
     fn pause(key: &str) -> Edit {
         let (at_ms, note) = (1, String::new());

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::id::GroupId;
+use xcron_types::id::GroupId;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupSet(BTreeSet<u16>);

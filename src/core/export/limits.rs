@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::directory::Directory;
-use crate::core::export::LINE_V1;
-use crate::core::flow::parts_of;
-use crate::core::quota::FullQuota;
+use crate::directory::Directory;
+use crate::export::LINE_V1;
+use crate::flow::parts_of;
+use crate::quota::FullQuota;
 
 /// One line. It has a flow or a quota.
 #[derive(Debug, Serialize, Deserialize)]

@@ -6,14 +6,14 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use crate::core::export::{ReadLine, ReadState};
-use crate::core::form::merge::merge;
-use crate::core::form::{json, read, sizes};
-use crate::core::instant::{duration_ms, instant_ms, rfc3339_ms};
-use crate::core::schedule::{Seed, Timetable};
-use crate::core::text::escaped_json;
-use crate::id::Namespace;
-use crate::limits::{CONTENT_TYPE_BYTES_MAX, REQUEST_BYTES_MAX};
+use crate::export::{ReadLine, ReadState};
+use crate::form::merge::merge;
+use crate::form::{json, read, sizes};
+use crate::schedule::{Seed, Timetable};
+use xcron_types::id::Namespace;
+use xcron_types::instant::{duration_ms, instant_ms, rfc3339_ms};
+use xcron_types::limits::{CONTENT_TYPE_BYTES_MAX, REQUEST_BYTES_MAX};
+use xcron_types::text::escaped_json;
 
 /// What happens to a one-shot whose instant has passed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::flow::Pace;
-use crate::id::NodeId;
+use crate::flow::Pace;
+use xcron_types::id::NodeId;
 
 /// Turns begin at most this far ahead, in microseconds. Those of a node that dies are lost: 2 % of ten seconds.
 const AHEAD_US: u64 = 200_000;

@@ -5,8 +5,8 @@ use std::convert::Infallible;
 use proptest::prelude::*;
 
 use super::*;
-use crate::core::schedule::{Cron, Excluded, Mixed, Rhythm, Seed, Series};
-use crate::id::TaskId;
+use crate::schedule::{Cron, Excluded, Mixed, Rhythm, Seed, Series};
+use xcron_types::id::TaskId;
 
 /// 2026-03-01T00:00:30Z: in the middle of a minute.
 const FROM_MS: u64 = 1_772_323_230_000;

@@ -7,10 +7,10 @@ use std::ops::RangeInclusive;
 
 use serde_json::value::RawValue;
 
-use crate::core::form::invalid::{Invalid, malformed, misspelt};
-use crate::core::form::json::{self, JsonMembers};
-use crate::core::form::table::Form;
-use crate::core::instant;
+use crate::form::invalid::{Invalid, malformed, misspelt};
+use crate::form::json::{self, JsonMembers};
+use crate::form::table::Form;
+use xcron_types::instant;
 
 /// From this similarity on, a known name is suggested for an unknown one.
 const SIMILAR: f64 = 0.75;
@@ -211,7 +211,7 @@ fn unknown(path: &str, name: &str, known: &Form) -> Invalid {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::form::table::{FieldKind, FormField};
+    use crate::form::table::{FieldKind, FormField};
 
     const fn field(name: &'static str) -> FormField {
         FormField::new(name, FieldKind::Json, "")

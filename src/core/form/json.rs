@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde::de::{MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::core::form::invalid::{Invalid, malformed};
+use crate::form::invalid::{Invalid, malformed};
 
 /// Deepest nesting of arrays and objects. `serde_json` has the same limit, but it does not apply it to raw values.
 const DEPTH_MAX: usize = 128;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
-use crate::core::form::json::JsonMembers;
+use crate::form::json::JsonMembers;
 
 /// Applies `patch` to `target`. Both are JSON with bounded nesting. `null` removes a member.
 pub fn merge(target: &str, patch: &str) -> String {

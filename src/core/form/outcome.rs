@@ -5,9 +5,9 @@ use std::borrow::Cow;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::core::instant::rfc3339_ms;
-use crate::core::task::Outcome;
-use crate::id::{TaskId, TaskKey};
+use crate::task::Outcome;
+use xcron_types::id::{TaskId, TaskKey};
+use xcron_types::instant::rfc3339_ms;
 
 /// The final result of a fire.
 #[derive(Serialize, JsonSchema)]

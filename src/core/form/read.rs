@@ -10,24 +10,24 @@ use base64::engine::general_purpose::STANDARD;
 use http::HeaderValue;
 use serde_json::value::RawValue;
 
-use crate::core::form::fields::Fields;
-use crate::core::form::headers::header_fault;
-use crate::core::form::invalid::{Fault, Invalid, malformed};
-use crate::core::form::json::{self, JsonMembers};
-use crate::core::form::merge::merge;
-use crate::core::form::schedule::read_schedule;
-use crate::core::form::show::DefinitionForm;
-use crate::core::form::task::{BATCH_ITEM, CALLBACK, DEFINITION, HISTORY, MISFIRE, ON_RESULT, RETRY, TASK};
-use crate::core::form::{sizes, url};
-use crate::core::retry::{AGE_MS_MAX, ATTEMPTS_MAX, DELAY_MS_MAX, RetryPolicy};
-use crate::core::target::target_of;
-use crate::core::task::secret::{self, ASTERISKS};
-use crate::core::task::{
+use crate::form::fields::Fields;
+use crate::form::headers::header_fault;
+use crate::form::invalid::{Fault, Invalid, malformed};
+use crate::form::json::{self, JsonMembers};
+use crate::form::merge::merge;
+use crate::form::schedule::read_schedule;
+use crate::form::show::DefinitionForm;
+use crate::form::task::{BATCH_ITEM, CALLBACK, DEFINITION, HISTORY, MISFIRE, ON_RESULT, RETRY, TASK};
+use crate::form::{sizes, url};
+use crate::retry::{AGE_MS_MAX, ATTEMPTS_MAX, DELAY_MS_MAX, RetryPolicy};
+use crate::target::target_of;
+use crate::task::secret::{self, ASTERISKS};
+use crate::task::{
     BodyForm, Callback, Definition, Delivery, HIDDEN, HistoryLimit, Method, Misfire, MisfirePolicy, OnResult, Overlap,
     Success, Verdicts,
 };
-use crate::id::{Namespace, TaskId};
-use crate::limits::{
+use xcron_types::id::{Namespace, TaskId};
+use xcron_types::limits::{
     ATTEMPT_TIMEOUT_MS_MAX, BODY_BYTES_MAX, HEADERS_MAX, HISTORY_FIRES_MAX, LABEL_CHARS_MAX, LABELS_MAX,
     NAME_CHARS_MAX, RETENTION_MS_MAX,
 };

@@ -1,12 +1,12 @@
 //! Reads when a task is due.
 
-use crate::core::form::fields::Fields;
-use crate::core::form::invalid::{Fault, Invalid, malformed};
-use crate::core::form::task::{EXCLUSION, INTERVAL_MS_MAX, LISTED, SCHEDULE};
-use crate::core::instant::{duration, instant_ms};
-use crate::core::schedule::{Cron, CronError, Timetable};
-use crate::core::task::{Bounds, Exclusion, Schedule};
-use crate::limits::{
+use crate::form::fields::Fields;
+use crate::form::invalid::{Fault, Invalid, malformed};
+use crate::form::task::{EXCLUSION, INTERVAL_MS_MAX, LISTED, SCHEDULE};
+use crate::schedule::{Cron, CronError, Timetable};
+use crate::task::{Bounds, Exclusion, Schedule};
+use xcron_types::instant::{duration, instant_ms};
+use xcron_types::limits::{
     CRON_BYTES_MAX, EXCLUSIONS_MAX, INTERVAL_MS_MIN, JITTER_MS_MAX, SCHEDULES_MAX, TIMEZONE_BYTES_MAX,
 };
 

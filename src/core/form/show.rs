@@ -8,11 +8,11 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use crate::core::instant::{duration, rfc3339_ms};
-use crate::core::retry::RetryPolicy;
-use crate::core::task::{
+use crate::retry::RetryPolicy;
+use crate::task::{
     BodyForm, Callback, Definition, Exclusion, HIDDEN, HistoryLimit, Misfire, Overlap, Schedule, Success,
 };
+use xcron_types::instant::{duration, rfc3339_ms};
 
 /// The fields of a definition; doc/api.md describes them.
 #[derive(Debug, Serialize)]

@@ -1,9 +1,9 @@
 //! The limits of a callback that a stored task may exceed, because the release that stored it did not enforce them. They are checked
 //! apart from the form: such a task stays valid as long as the value does not grow.
 
-use crate::core::form::invalid::{Fault, Invalid, malformed};
-use crate::core::task::Callback;
-use crate::limits::{CONTENT_TYPE_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX, URL_BYTES_MAX};
+use crate::form::invalid::{Fault, Invalid, malformed};
+use crate::task::Callback;
+use xcron_types::limits::{CONTENT_TYPE_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX, URL_BYTES_MAX};
 
 /// Refuses a callback that exceeds a limit, unless it only keeps what the `stored` one has.
 pub fn check(callback: &Callback, stored: Option<&Callback>) -> Result<(), Invalid> {

@@ -1,9 +1,9 @@
 //! The tables of the fields of a task. `read.rs` and `schedule.rs` read them, `show.rs` writes them.
 
-use crate::core::form::table::{FieldKind, Form, FormField, names};
-use crate::core::retry::{AGE_MS_MAX, ATTEMPTS_MAX, DELAY_MS_MAX, RetryPolicy};
-use crate::core::task::{Delivery, Method, MisfirePolicy, Overlap, Verdicts};
-use crate::limits::{
+use crate::form::table::{FieldKind, Form, FormField, names};
+use crate::retry::{AGE_MS_MAX, ATTEMPTS_MAX, DELAY_MS_MAX, RetryPolicy};
+use crate::task::{Delivery, Method, MisfirePolicy, Overlap, Verdicts};
+use xcron_types::limits::{
     ATTEMPT_TIMEOUT_MS_MAX, CRON_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX, HISTORY_FIRES_MAX, INSTANT_MS_MAX,
     INTERVAL_MS_MIN, JITTER_MS_MAX, LABELS_MAX, NAME_CHARS_MAX, RETENTION_MS_MAX, TIMEZONE_BYTES_MAX, URL_BYTES_MAX,
 };
@@ -279,7 +279,7 @@ pub const ON_RESULT: Form = Form::new(
         ),
     ],
 );
-const BODY_CHARS_MAX: usize = crate::limits::BODY_BYTES_MAX;
+const BODY_CHARS_MAX: usize = xcron_types::limits::BODY_BYTES_MAX;
 const BASE64: &str = "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$";
 pub const METHOD: FormField = FormField::new("method", FieldKind::Choice(|| names(&Method::ALL)), "Default `POST`");
 pub const HEADERS: FormField = FormField::new(

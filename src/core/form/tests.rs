@@ -3,13 +3,13 @@
 use super::invalid::Fault;
 use super::read::{check_patch, new_task, patched, whole};
 use super::*;
-use crate::core::retry::RetryPolicy;
-use crate::core::task::testing::{cron, once};
-use crate::core::task::{
+use crate::retry::RetryPolicy;
+use crate::task::testing::{cron, once};
+use crate::task::{
     BodyForm, Bounds, Definition, Delivery, Exclusion, HIDDEN, HistoryLimit, Method, Misfire, MisfirePolicy, OnResult,
     Overlap, Schedule, Success, Verdict,
 };
-use crate::id::Namespace;
+use xcron_types::id::Namespace;
 
 mod secrets;
 mod tables;

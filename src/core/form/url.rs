@@ -4,10 +4,10 @@ use ::core::net::IpAddr;
 
 use url::{Host, Url};
 
-use crate::core::address::AddressKind;
-use crate::core::origin::{LastOrigin, origin_of};
-use crate::core::target::is_callable;
-use crate::limits::URL_BYTES_MAX;
+use crate::address::AddressKind;
+use crate::origin::{LastOrigin, origin_of};
+use crate::target::is_callable;
+use xcron_types::limits::URL_BYTES_MAX;
 
 /// Limits of the domain name system: bytes of a name, and of one label in it.
 const HOST_BYTES_MAX: usize = 253;

@@ -1,9 +1,9 @@
 //! Refuses schedules and requests whose searches take too many steps.
 
-use crate::core::form::schedule::first_due;
-use crate::core::schedule::{Rhythm, Timetable, steps};
-use crate::core::task::{Bounds, Task};
-use crate::limits::{REPLAYS_MAX, REQUEST_STEPS_MAX, SCHEDULE_STEPS_MAX};
+use crate::form::schedule::first_due;
+use crate::schedule::{Rhythm, Timetable, steps};
+use crate::task::{Bounds, Task};
+use xcron_types::limits::{REPLAYS_MAX, REQUEST_STEPS_MAX, SCHEDULE_STEPS_MAX};
 
 /// [`first_due`] of a schedule that is not stored yet. Its checks and the search for its second due time have one budget.
 pub fn first_due_of_new(timetable: Option<&Timetable>, bounds: &Bounds, after_ms: u64) -> Result<u64, String> {
@@ -37,9 +37,9 @@ pub fn too_many_steps(advice: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::instant::instant_ms;
-    use crate::core::task::Exclusion;
-    use crate::core::task::testing::{cron, task};
+    use crate::task::Exclusion;
+    use crate::task::testing::{cron, task};
+    use xcron_types::instant::instant_ms;
 
     #[test]
     fn a_backfill_has_one_budget_for_all_its_due_times() {

@@ -6,17 +6,17 @@
 use std::borrow::Cow;
 use std::convert::Infallible;
 
-use crate::core::apply::View;
-use crate::core::form::read;
-use crate::core::form::schedule::first_due;
-use crate::core::intent::{Condition, Intent, Rejection, Request, Written, first_due_of_new};
-use crate::core::op::{Create, Delete, Op, Passed, Stamp};
-use crate::core::schedule::{Seed, Timetable};
-use crate::core::stored;
-use crate::core::target::target_in;
-use crate::core::task::{Definition, Life, Schedule, Task, TaskState};
-use crate::id::TaskKey;
-use crate::limits::RECEIVED_BEFORE_MS_MAX;
+use crate::apply::View;
+use crate::form::read;
+use crate::form::schedule::first_due;
+use crate::intent::{Condition, Intent, Rejection, Request, Written, first_due_of_new};
+use crate::op::{Create, Delete, Op, Passed, Stamp};
+use crate::schedule::{Seed, Timetable};
+use crate::stored;
+use crate::target::target_in;
+use crate::task::{Definition, Life, Schedule, Task, TaskState};
+use xcron_types::id::TaskKey;
+use xcron_types::limits::RECEIVED_BEFORE_MS_MAX;
 
 mod update;
 mod with_task;

@@ -2,12 +2,12 @@
 
 use std::convert::Infallible;
 
-use crate::core::apply::{Batch, GroupState, View};
-use crate::core::intent::decide::{Decision, Moment, Undecided, decide};
-use crate::core::intent::{Rejection, Request};
-use crate::core::stored;
-use crate::core::task::{Task, TaskState, TaskView};
-use crate::id::TaskKey;
+use crate::apply::{Batch, GroupState, View};
+use crate::intent::decide::{Decision, Moment, Undecided, decide};
+use crate::intent::{Rejection, Request};
+use crate::stored;
+use crate::task::{Task, TaskState, TaskView};
+use xcron_types::id::TaskKey;
 
 /// The task as it is stored; `None` if there is none.
 struct Stored<'t>(Option<&'t TaskView>);
@@ -65,9 +65,9 @@ pub fn rehearse(request: &Request, stored: Option<TaskView>, now_ms: u64) -> Res
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::intent::{Condition, Intent};
-    use crate::core::task::testing::{once, task, view};
-    use crate::id::TaskId;
+    use crate::intent::{Condition, Intent};
+    use crate::task::testing::{once, task, view};
+    use xcron_types::id::TaskId;
 
     const NOW: u64 = 1_772_323_200_000;
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::form::invalid::Invalid;
+use crate::form::invalid::Invalid;
 
 /// Sent between nodes: append-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

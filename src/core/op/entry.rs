@@ -1,8 +1,8 @@
 //! The bytes of operations in the log: one version byte, then a batch of operations. Tests freeze them; they are append-only.
 
-use crate::core::op::Op;
-use crate::core::stored::{self, RecordError};
-use crate::limits::{ENTRY_BYTES_MAX, ENTRY_OPS_MAX};
+use crate::op::Op;
+use crate::stored::{self, RecordError};
+use xcron_types::limits::{ENTRY_BYTES_MAX, ENTRY_OPS_MAX};
 
 const ENTRY_V1: u8 = 1;
 

@@ -3,9 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::reason::Reason;
-use crate::core::task::FireKey;
-use crate::id::TaskKey;
+use crate::reason::Reason;
+use crate::task::FireKey;
+use xcron_types::id::TaskKey;
 
 /// The fire that an operation is about, and the due times around it as the leader saw them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! Selects the nodes that a plan may use. Pure. Called by the leaders' loop, and by the command and the API that show the plan.
 
-use crate::core::plan::Candidate;
-use crate::id::NodeId;
+use crate::plan::Candidate;
+use xcron_types::id::NodeId;
 
 /// A new node gets replicas after it has been known for this time, in milliseconds. A node that restarts is known already. A node
 /// that comes back counts immediately for the groups in which it is still a member.

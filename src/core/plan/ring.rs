@@ -9,7 +9,7 @@ use std::hash::{BuildHasher, Hash, Hasher};
 
 use hashring::{DefaultHashBuilder, HashRing};
 
-use crate::id::{GroupCount, NodeId};
+use xcron_types::id::{GroupCount, NodeId};
 
 /// Points of one node. More points would not help: there are only a few hundred groups, and their own points are uneven.
 const POINTS_PER_NODE: u32 = 128;

@@ -5,11 +5,11 @@
 
 use std::ops::Range;
 
-use crate::core::schedule::mixed::{Excluded, Mixed};
-use crate::core::schedule::seconds::Seconds;
-use crate::core::schedule::times::DAY;
-use crate::core::schedule::{Cron, steps};
-use crate::limits::EXCLUDED_WORK_MAX;
+use crate::schedule::mixed::{Excluded, Mixed};
+use crate::schedule::seconds::Seconds;
+use crate::schedule::times::DAY;
+use crate::schedule::{Cron, steps};
+use xcron_types::limits::EXCLUDED_WORK_MAX;
 
 /// Steps for one line on one day.
 const WORK_STEPS: u64 = 500;

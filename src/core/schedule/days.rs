@@ -3,10 +3,10 @@
 use jiff::Timestamp;
 use jiff::tz::Offset;
 
-use crate::core::schedule::field::Bits;
-use crate::core::schedule::line::DayRule;
-use crate::core::schedule::times::DAY;
-use crate::core::schedule::{Cron, steps};
+use crate::schedule::field::Bits;
+use crate::schedule::line::DayRule;
+use crate::schedule::times::DAY;
+use crate::schedule::{Cron, steps};
 
 /// Multiplied with the bits of a week, it repeats them for five weeks.
 const WEEKS: Bits = 0x1020_4081;

@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use crate::limits::CRON_BYTES_MAX;
+use xcron_types::limits::CRON_BYTES_MAX;
 
 /// One of the fields of a crontab line. The ordinals decide what `~` stands for: they never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 //!
 //! Owns the grammar of a field and the extension signs `L`, `W`, `#` and `~`. `pattern.rs` combines the fields.
 
-use crate::core::schedule::error::{CronError, Field, Problem};
-use crate::core::schedule::seed::Seed;
+use crate::schedule::error::{CronError, Field, Problem};
+use crate::schedule::seed::Seed;
 
 /// A set of small numbers: bit n stands for the number n.
 pub(super) type Bits = u64;

@@ -1,9 +1,9 @@
 //! Reads a whole crontab line: the time zone in front, macros, and the fields.
 
-use crate::core::schedule::error::{CronError, Field};
-use crate::core::schedule::field::Parsed;
-use crate::core::schedule::seed::Seed;
-use crate::limits::CRON_BYTES_MAX;
+use crate::schedule::error::{CronError, Field};
+use crate::schedule::field::Parsed;
+use crate::schedule::seed::Seed;
+use xcron_types::limits::CRON_BYTES_MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Line<'text> {

@@ -3,9 +3,9 @@
 //! After a day of downtime there may be millions of tasks, each with up to 1,440 missed due times. So the count works by days:
 //! its cost does not depend on the number of due times.
 
-use crate::core::schedule::times::DAY;
-use crate::core::schedule::zone::LAST_SECOND;
-use crate::core::schedule::{Cron, steps};
+use crate::schedule::times::DAY;
+use crate::schedule::zone::LAST_SECOND;
+use crate::schedule::{Cron, steps};
 
 /// Steps for a period between two clock changes, and for each of its days.
 const STRETCH_STEPS: u64 = 40;

@@ -3,11 +3,11 @@
 //! Searches and counts go from window to window (`window.rs`), so their cost depends on the number of months, and not on that of
 //! the due times. Every due time is a whole second; `core/form/schedule.rs` refuses others.
 
-use crate::core::schedule::series::Series;
-use crate::core::schedule::shape::Wanted;
-use crate::core::schedule::window::Window;
-use crate::core::schedule::{Cron, Missed, steps};
-use crate::limits::CRON_MS_MAX;
+use crate::schedule::series::Series;
+use crate::schedule::shape::Wanted;
+use crate::schedule::window::Window;
+use crate::schedule::{Cron, Missed, steps};
+use xcron_types::limits::CRON_MS_MAX;
 
 /// Steps to ask a series or an exclusion about one instant.
 const PART_STEPS: u64 = 10;

@@ -3,10 +3,10 @@
 use std::iter::successors;
 use std::ops::RangeInclusive;
 
-use crate::core::instant::duration;
-use crate::core::language::Language;
-use crate::core::schedule::Cron;
-use crate::core::schedule::zone::{Change, LAST_SECOND};
+use crate::schedule::Cron;
+use crate::schedule::zone::{Change, LAST_SECOND};
+use xcron_types::instant::duration;
+use xcron_types::language::Language;
 
 /// Changes that are looked at: those of a year in most zones.
 const CHANGES_SEEN: usize = 2;
@@ -59,7 +59,7 @@ impl Cron {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::instant::instant_ms;
+    use xcron_types::instant::instant_ms;
 
     #[test]
     fn only_changes_that_matter_to_the_line_are_told() {

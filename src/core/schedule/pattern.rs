@@ -7,10 +7,10 @@
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-use crate::core::schedule::error::{CronError, Field};
-use crate::core::schedule::field::{Bits, Parsed, Sign};
-use crate::core::schedule::line::{DayRule, Fields};
-use crate::core::schedule::times::{DAY, Times};
+use crate::schedule::error::{CronError, Field};
+use crate::schedule::field::{Bits, Parsed, Sign};
+use crate::schedule::line::{DayRule, Fields};
+use crate::schedule::times::{DAY, Times};
 
 /// How many days ahead the search for a day that matches both day fields goes. Every possible combination of a date and a weekday
 /// repeats within 40 years (29 February around 2100).

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use crate::core::schedule::field::Bits;
-use crate::core::schedule::times::{DAY, HOUR, MINUTE, Times};
+use crate::schedule::field::Bits;
+use crate::schedule::times::{DAY, HOUR, MINUTE, Times};
 
 const WORD: usize = 64;
 const WORDS: usize = 1_350;

@@ -3,7 +3,7 @@
 //! They decide what `~` stands for in a crontab line, and how long a task with `jitter` waits. Tasks depend on them, so the
 //! arithmetic is frozen; a test checks it.
 
-use crate::id::TaskKey;
+use xcron_types::id::TaskKey;
 
 /// The place of the delay among the choices of a task. Those of the fields are below it.
 const DELAY: u64 = 1 << 32;

@@ -1,8 +1,8 @@
 //! One series of due times: a crontab line, an interval, or a single instant.
 
-use crate::core::schedule::seconds::Seconds;
-use crate::core::schedule::times::DAY;
-use crate::core::schedule::{Cron, Missed};
+use crate::schedule::seconds::Seconds;
+use crate::schedule::times::DAY;
+use crate::schedule::{Cron, Missed};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Series {

@@ -4,9 +4,9 @@
 //! level are the bits of a word. Units that are excluded whole are removed at once. Units in which the same shapes take part in the
 //! same way have the same content, so only the first of them is looked into. Seconds are counted from the start of the window.
 
-use crate::core::schedule::field::Bits;
-use crate::core::schedule::steps;
-use crate::core::schedule::times::{DAY, HOUR, MINUTE};
+use crate::schedule::field::Bits;
+use crate::schedule::steps;
+use crate::schedule::times::{DAY, HOUR, MINUTE};
 
 /// The days of a window. One bit of a word is left for a line whose days begin at another time.
 pub(super) const WINDOW_DAYS: i64 = 63;

@@ -5,7 +5,7 @@
 
 use std::cell::Cell;
 
-use crate::limits::QUICK_STEPS_MAX;
+use xcron_types::limits::QUICK_STEPS_MAX;
 
 thread_local! {
     static SPENT: Cell<u64> = const { Cell::new(0) };

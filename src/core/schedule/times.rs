@@ -1,6 +1,6 @@
 //! Times of day: every combination of some hours, minutes and seconds. A time is a number of seconds since midnight.
 
-use crate::core::schedule::field::Bits;
+use crate::schedule::field::Bits;
 
 pub(super) const MINUTE: i64 = 60;
 pub(super) const HOUR: i64 = 60 * MINUTE;

@@ -1,9 +1,9 @@
 //! The due times of a periodic task: one series or several, within a start and an end.
 
-use crate::core::schedule::mixed::Mixed;
-use crate::core::schedule::series::Series;
-use crate::core::schedule::{Cron, Missed, steps};
-use crate::limits::SCHEDULE_STEPS_MAX;
+use crate::schedule::mixed::Mixed;
+use crate::schedule::series::Series;
+use crate::schedule::{Cron, Missed, steps};
+use xcron_types::limits::SCHEDULE_STEPS_MAX;
 
 /// The rhythm and its bounds.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,11 +1,11 @@
 //! Turns series and exclusions into shapes, for up to two months in which no clock changes.
 
-use crate::core::schedule::days::{Month, months};
-use crate::core::schedule::series::Series;
-use crate::core::schedule::shape::{Found, Role, Shapes, WINDOW_DAYS, Wanted};
-use crate::core::schedule::times::DAY;
-use crate::core::schedule::zone::{LAST_SECOND, Stretch};
-use crate::core::schedule::{Cron, OFFSETS_APART_MAX, steps};
+use crate::schedule::days::{Month, months};
+use crate::schedule::series::Series;
+use crate::schedule::shape::{Found, Role, Shapes, WINDOW_DAYS, Wanted};
+use crate::schedule::times::DAY;
+use crate::schedule::zone::{LAST_SECOND, Stretch};
+use crate::schedule::{Cron, OFFSETS_APART_MAX, steps};
 
 /// Steps for the calendar of a window, and for one crontab line in it.
 const WINDOW_STEPS: u64 = 60;

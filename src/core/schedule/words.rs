@@ -4,11 +4,11 @@
 
 mod chinese;
 
-use crate::core::language::Language;
-use crate::core::schedule::Cron;
-use crate::core::schedule::error::Field;
-use crate::core::schedule::field::{Bits, Parsed, Sign};
-use crate::core::schedule::line::{DayRule, Fields};
+use crate::schedule::Cron;
+use crate::schedule::error::Field;
+use crate::schedule::field::{Bits, Parsed, Sign};
+use crate::schedule::line::{DayRule, Fields};
+use xcron_types::language::Language;
 
 /// Up to this number of times of day are listed one by one.
 const TIMES_NAMED_MAX: u32 = 4;

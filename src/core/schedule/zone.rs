@@ -6,8 +6,8 @@
 use jiff::Timestamp;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
-use crate::core::schedule::error::CronError;
-use crate::limits::{CRON_MS_MAX, TIMEZONE_BYTES_MAX};
+use crate::schedule::error::CronError;
+use xcron_types::limits::{CRON_MS_MAX, TIMEZONE_BYTES_MAX};
 
 /// The last second that a schedule can reach. It is the last one that jiff supports, and it is in the year 9999 in every time
 /// zone.

@@ -3,8 +3,8 @@
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::core::stored::DefinitionRecord;
-use crate::core::task::Definition;
+use crate::stored::DefinitionRecord;
+use crate::task::Definition;
 
 pub fn serialize<S: Serializer>(definition: &Definition, serializer: S) -> Result<S::Ok, S::Error> {
     DefinitionRecord::from(definition).serialize(serializer)

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::directory::Directory;
-use crate::core::quota::FullQuota;
-use crate::core::stored::sections::Sections;
-use crate::core::stored::{RecordError, decode, versioned};
+use crate::directory::Directory;
+use crate::quota::FullQuota;
+use crate::stored::sections::Sections;
+use crate::stored::{RecordError, decode, versioned};
 
 const DIRECTORY_V1: u8 = 1;
 const WHAT: &str = "directory";
@@ -88,7 +88,7 @@ pub fn decode_directory(bytes: &[u8]) -> Result<Directory, RecordError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::directory::Edit;
+    use crate::directory::Edit;
 
     #[test]
     fn the_new_quotas_are_frozen_and_leave_no_trace_when_they_are_removed() {

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::task::{Exclusion, Schedule};
+use crate::task::{Exclusion, Schedule};
 
 /// One schedule. Of a list it is the first; the others are a section of the task.
 #[derive(Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::core::stored::{RecordError, raw_cow, whole};
+use crate::stored::{RecordError, raw_cow, whole};
 
 #[derive(Serialize, Deserialize)]
 struct Section<'a> {

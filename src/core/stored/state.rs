@@ -3,10 +3,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::stored::sections::Sections;
-use crate::core::stored::{RecordError, decode, versioned};
-use crate::core::target::Target;
-use crate::core::task::{
+use crate::stored::sections::Sections;
+use crate::stored::{RecordError, decode, versioned};
+use crate::target::Target;
+use crate::task::{
     AttemptRecord, Counts, Extract, HistoryLimit, HistoryPage, HistoryPages, Life, LiveFire, Outcome, TaskState,
 };
 

@@ -5,18 +5,18 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::facet;
-use crate::core::release::{FIRST, SECOND};
-use crate::core::retry::RetryPolicy;
-use crate::core::stored::schedule::{ExclusionV1, ScheduleV1, joined, others};
-use crate::core::stored::sections::Sections;
-use crate::core::stored::{RecordError, decode, raw_bytes, versioned};
-use crate::core::target::{flow_of, target_in};
-use crate::core::task::{
+use crate::release::{FIRST, SECOND};
+use crate::retry::RetryPolicy;
+use crate::secondary_index;
+use crate::stored::schedule::{ExclusionV1, ScheduleV1, joined, others};
+use crate::stored::sections::Sections;
+use crate::stored::{RecordError, decode, raw_bytes, versioned};
+use crate::target::{flow_of, target_in};
+use crate::task::{
     BodyForm, Bounds, Callback, Definition, Delivery, Extract, HistoryLimit, Method, Misfire, MisfirePolicy, OnResult,
     Overlap, ResultCall, Success, Task, Verdicts,
 };
-use crate::id::TaskId;
+use xcron_types::id::TaskId;
 
 const TASK_V1: u8 = 1;
 const WHAT: &str = "task";
@@ -338,14 +338,14 @@ pub fn extract_of(bytes: &[u8]) -> Extract {
     let flow: Option<String> = sections.get(WHAT, FLOW).unwrap_or_default();
     let labels: Option<Vec<(String, String)>> = sections.get(WHAT, LABELS).unwrap_or_default();
     let labels = labels.unwrap_or_default();
-    let labels = labels.iter().map(|(name, value)| facet::label(name, value));
+    let labels = labels.iter().map(|(name, value)| secondary_index::label(name, value));
     let on_result: Option<(String, Verdicts)> = sections.get(WHAT, ON_RESULT).unwrap_or_default();
     let overlap: Option<u8> = sections.get(WHAT, OVERLAP).unwrap_or_default();
     Extract {
         is_queued: overlap == Some(Overlap::QueueOne as u8),
-        labels: (namespace.map(facet::namespace).into_iter())
-            .chain(flow.as_deref().map(facet::flow))
-            .chain(is_periodic.then(facet::periodic))
+        labels: (namespace.map(secondary_index::namespace).into_iter())
+            .chain(flow.as_deref().map(secondary_index::flow))
+            .chain(is_periodic.then(secondary_index::periodic))
             .chain(labels)
             .collect(),
         flow: flow.map(|flow| flow_of(namespace.unwrap_or_default(), &flow)),

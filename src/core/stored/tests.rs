@@ -3,16 +3,16 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::core::access::{Scope, Token, TokenDigest};
-use crate::core::directory::{Directory, Edit};
-use crate::core::flow::{FlowLimits, FlowPause, Pace};
-use crate::core::op;
-use crate::core::quota::Quota;
-use crate::core::reason::{NoAnswer, Reason};
-use crate::core::retry::RetryPolicy;
-use crate::core::target::Target;
-use crate::core::task::testing::{cron, task};
-use crate::core::task::{
+use crate::access::{Scope, Token, TokenDigest};
+use crate::directory::{Directory, Edit};
+use crate::flow::{FlowLimits, FlowPause, Pace};
+use crate::op;
+use crate::quota::Quota;
+use crate::reason::{NoAnswer, Reason};
+use crate::retry::RetryPolicy;
+use crate::target::Target;
+use crate::task::testing::{cron, task};
+use crate::task::{
     Answered, AttemptRecord, BodyForm, Bounds, Delivery, Exclusion, Extract, FireKey, HistoryLimit, HistoryPage,
     HistoryPages, LiveFire, Method, Misfire, MisfirePolicy, OnResult, Outcome, Overlap, PauseState, Phase, ResultCall,
     Schedule, Success, Task, TaskState, Trigger, Verdict, Verdicts,
@@ -297,7 +297,7 @@ fn marked_headers_are_frozen_and_need_the_second_release() {
     task.definition.callback.secret_headers = vec!["h".to_owned()];
     let bytes = encode_task(&task);
     assert!(bytes.ends_with(&[1, 22, 3, 1, 1, b'h']), "{bytes:?}");
-    assert_eq!(task_since(&bytes), crate::core::release::SECOND);
+    assert_eq!(task_since(&bytes), crate::release::SECOND);
     assert_eq!(decode_task(&bytes), Ok(task));
 }
 
@@ -447,10 +447,7 @@ fn a_hold_is_frozen_and_leaves_no_trace_that_the_first_release_cannot_read() {
     let hold = Edit::HoldFiring(Some(3));
     let held = Directory::default().edited(&hold).expect("always possible");
     assert_eq!(postcard::to_stdvec(&hold).expect("it encodes"), [6, 1, 3]);
-    assert_eq!(
-        crate::core::op::needs(&crate::core::op::Op::Edit(hold)),
-        crate::core::release::SECOND
-    );
+    assert_eq!(crate::op::needs(&crate::op::Op::Edit(hold)), crate::release::SECOND);
     assert_eq!(encode_directory(&held), [1, 1, 1, 5, 1, 3]);
     let resumed = held.edited(&Edit::HoldFiring(None)).expect("always possible");
     assert_eq!(encode_directory(&resumed), [1, 2, 0]);

@@ -2,8 +2,8 @@
 
 use std::iter;
 
-use crate::core::task::outcome::{GONE, Verdicts};
-use crate::core::task::secret::{self, HIDDEN};
+use crate::task::outcome::{GONE, Verdicts};
+use crate::task::secret::{self, HIDDEN};
 
 /// The paths of the fields that have a URL.
 const URL_FIELD: &str = "callback.url";

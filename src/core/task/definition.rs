@@ -2,12 +2,12 @@
 //!
 //! `core/stored/task.rs` stores a definition, `core/form/` reads it from JSON and shows it as JSON.
 
-use crate::core::form::merge::canonical;
-use crate::core::retry::RetryPolicy;
-use crate::core::schedule::{Cron, CronError, Excluded, Mixed, Rhythm, Seed, Series, Timetable};
-use crate::core::task::callback::{BodyForm, Callback};
-use crate::core::task::history::HistoryLimit;
-use crate::core::task::policy::{Misfire, Overlap};
+use crate::form::merge::canonical;
+use crate::retry::RetryPolicy;
+use crate::schedule::{Cron, CronError, Excluded, Mixed, Rhythm, Seed, Series, Timetable};
+use crate::task::callback::{BodyForm, Callback};
+use crate::task::history::HistoryLimit;
+use crate::task::policy::{Misfire, Overlap};
 
 /// Everything that a client sets for a task, except its id. A replacement replaces all of it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,15 +4,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::target::Target;
-use crate::core::task::{HistoryLimit, Verdicts};
-use crate::id::TaskId;
+use crate::target::Target;
+use crate::task::{HistoryLimit, Verdicts};
+use xcron_types::id::TaskId;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Extract {
     /// Lists find the task by it. `None` only in tests.
     pub id: Option<TaskId>,
-    /// The hashes by which lists find the task: of its labels, its flow, its namespace and its kind (`core/facet.rs`).
+    /// The hashes by which lists find the task: of its labels, its flow, its namespace and its kind (`core/secondary_index.rs`).
     pub labels: Vec<u64>,
     /// The limits that its callbacks share with those of other tasks. `None`: those of the target.
     pub flow: Option<Target>,

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::reason::Reason;
-use crate::id::{FireId, TaskKey};
+use crate::reason::Reason;
+use xcron_types::id::{FireId, TaskKey};
 
 /// What started a fire. It is stored, and part of the identity of a fire: append-only.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -5,11 +5,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::reason::Reason;
-use crate::core::task::fire::FireKey;
-use crate::core::task::outcome::Outcome;
-use crate::id::NodeId;
-use crate::limits::{HISTORY_FIRES, HISTORY_MS, HISTORY_PAGE_OUTCOMES};
+use crate::reason::Reason;
+use crate::task::fire::FireKey;
+use crate::task::outcome::Outcome;
+use xcron_types::id::NodeId;
+use xcron_types::limits::{HISTORY_FIRES, HISTORY_MS, HISTORY_PAGE_OUTCOMES};
 
 /// One attempt of a fire. Stored: append-only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

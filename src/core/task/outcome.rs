@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::reason::Reason;
-use crate::core::task::fire::FireKey;
+use crate::reason::Reason;
+use crate::task::fire::FireKey;
 
 /// The final result of a fire. Stored: append-only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

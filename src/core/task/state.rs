@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::reason::Reason;
-use crate::core::target::Target;
-use crate::core::task::extract::Extract;
-use crate::core::task::fire::{FireKey, LiveFire, Phase, Trigger};
-use crate::core::task::history::{AttemptRecord, HistoryPages};
-use crate::core::task::outcome::{Outcome, Verdict};
+use crate::reason::Reason;
+use crate::target::Target;
+use crate::task::extract::Extract;
+use crate::task::fire::{FireKey, LiveFire, Phase, Trigger};
+use crate::task::history::{AttemptRecord, HistoryPages};
+use crate::task::outcome::{Outcome, Verdict};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Life {

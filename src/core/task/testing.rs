@@ -3,9 +3,9 @@
 use super::{
     Bounds, Callback, Definition, Delivery, HistoryLimit, Misfire, Overlap, Schedule, Task, TaskState, TaskView,
 };
-use crate::core::stored::{encode_task, extract_of};
-use crate::core::target::target_in;
-use crate::id::TaskId;
+use crate::stored::{encode_task, extract_of};
+use crate::target::target_in;
+use xcron_types::id::TaskId;
 
 /// A one-shot at this instant, with this URL and an empty body.
 pub fn once(at_ms: u64, url: &str) -> Definition {

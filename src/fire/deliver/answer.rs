@@ -3,9 +3,9 @@
 use reqwest::Response;
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 
-use crate::core::instant::http_date_ms;
-use crate::core::retry::{TargetAnswer, Wish};
-use crate::limits::ANSWER_BYTES_MAX;
+use xcron_core::retry::{TargetAnswer, Wish};
+use xcron_types::instant::http_date_ms;
+use xcron_types::limits::ANSWER_BYTES_MAX;
 
 /// The parts of a response that matter for the decision.
 pub(super) fn summary(response: &Response, now_ms: u64) -> TargetAnswer {

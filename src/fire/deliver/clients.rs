@@ -19,19 +19,21 @@ use reqwest::{Body, Client, Request, Response, redirect, retry};
 use rustls::ClientConfig;
 use url::{Host, Position, Url};
 
-use crate::clock::Clock;
-use crate::core::origin::origin_of;
-use crate::entropy::Entropy;
-use crate::fire::deliver::connector::Connector;
-use crate::fire::deliver::failure::{BoxError, chain};
-use crate::fire::deliver::headers::AGENT;
-use crate::fire::deliver::kept::{Slot, Slots};
-use crate::fire::deliver::names::{Lookup, Names, PeerNames, TargetNames};
-use crate::fire::deliver::tls::{Identity, tls};
-use crate::fire::deliver::tunnel::Proxy;
-use crate::fire::deliver::{DeliverBuildError, DeliverOptions};
-use crate::limits::{ANSWER_HEADERS_MAX, KEPT_CONNECTION_IDLE_MS, KEPT_CONNECTION_MS_MAX, KEPT_CONNECTION_MS_MIN};
+use crate::deliver::connector::Connector;
+use crate::deliver::failure::{BoxError, chain};
+use crate::deliver::headers::AGENT;
+use crate::deliver::kept::{Slot, Slots};
+use crate::deliver::names::{Lookup, Names, PeerNames, TargetNames};
+use crate::deliver::tls::{Identity, tls};
+use crate::deliver::tunnel::Proxy;
+use crate::deliver::{DeliverBuildError, DeliverOptions};
 use crate::target_rules::TargetRules;
+use xcron_core::origin::origin_of;
+use xcron_runtime::clock::Clock;
+use xcron_runtime::entropy::Entropy;
+use xcron_types::limits::{
+    ANSWER_HEADERS_MAX, KEPT_CONNECTION_IDLE_MS, KEPT_CONNECTION_MS_MAX, KEPT_CONNECTION_MS_MIN,
+};
 
 /// Clients with the same settings. They share TLS sessions.
 #[derive(Debug)]

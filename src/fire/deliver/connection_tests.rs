@@ -9,9 +9,9 @@ use tokio::net::TcpSocket;
 use super::hostile_target::HostileTarget;
 use super::tests::{attempt, deliver, delivered, made, patient, resolving, run_in_shell, secret, sent, status, unsent};
 use super::*;
-use crate::clock::SystemClock;
-use crate::entropy::SystemEntropy;
-use crate::limits::{KEPT_CONNECTION_IDLE_MS, KEPT_CONNECTION_MS_MAX};
+use xcron_runtime::clock::SystemClock;
+use xcron_runtime::entropy::SystemEntropy;
+use xcron_types::limits::{KEPT_CONNECTION_IDLE_MS, KEPT_CONNECTION_MS_MAX};
 
 /// Counts how often it is called, and returns the set answer.
 #[derive(Default)]

@@ -19,11 +19,11 @@ use tokio::time::{Sleep, sleep};
 use tokio_rustls::TlsConnector;
 use tower_service::Service;
 
-use crate::core::reason::{Cause, NoAnswer};
-use crate::fire::deliver::failure::Failure;
-use crate::fire::deliver::names::{NotAllowed, TargetNames};
-use crate::fire::deliver::race::race;
-use crate::fire::deliver::tunnel::{Proxy, Stream};
+use crate::deliver::failure::Failure;
+use crate::deliver::names::{NotAllowed, TargetNames};
+use crate::deliver::race::race;
+use crate::deliver::tunnel::{Proxy, Stream};
+use xcron_core::reason::{Cause, NoAnswer};
 
 /// The interval of TCP keepalive probes, their number, and how long sent data may stay unacknowledged: the same as in reqwest.
 const KEEPALIVE: Duration = Duration::from_secs(15);

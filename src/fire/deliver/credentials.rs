@@ -18,13 +18,13 @@ use serde::Deserialize;
 use url::Url;
 
 use self::oauth::{Grant, Tokens};
-use crate::core::form::headers::header_fault;
-use crate::core::target::bare_target;
-use crate::fire::deliver::clients::Clients;
-use crate::fire::deliver::failure::chain;
-use crate::fire::deliver::tls::Identity;
-use crate::id::Namespace;
-use crate::trust::certificates_in;
+use crate::deliver::clients::Clients;
+use crate::deliver::failure::chain;
+use crate::deliver::tls::Identity;
+use xcron_core::form::headers::header_fault;
+use xcron_core::target::bare_target;
+use xcron_runtime::trust::certificates_in;
+use xcron_types::id::Namespace;
 
 mod oauth;
 

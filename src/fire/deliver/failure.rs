@@ -8,9 +8,9 @@ use std::io;
 use rustix::io::Errno;
 use rustls::{AlertDescription, CertificateError, InvalidMessage};
 
-use crate::core::reason::{Cause, NoAnswer};
-use crate::fire::deliver::LocalLimit;
-use crate::fire::deliver::names::{LookupError, NotAllowed};
+use crate::deliver::LocalLimit;
+use crate::deliver::names::{LookupError, NotAllowed};
+use xcron_core::reason::{Cause, NoAnswer};
 
 type AnyError = dyn Error + 'static;
 

@@ -5,9 +5,9 @@
 use bytes::Bytes;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 
-use crate::core::instant::rfc3339_ms;
-use crate::fire::deliver::Attempt;
-use crate::secret::ClusterSecret;
+use crate::deliver::Attempt;
+use xcron_runtime::secret::ClusterSecret;
+use xcron_types::instant::rfc3339_ms;
 
 /// The value of `User-Agent`.
 pub(super) const AGENT: &str = concat!("xcron/", env!("CARGO_PKG_VERSION"));

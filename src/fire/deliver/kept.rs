@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::clock::Clock;
-use crate::limits::KEPT_CONNECTION_IDLE_MS;
+use xcron_runtime::clock::Clock;
+use xcron_types::limits::KEPT_CONNECTION_IDLE_MS;
 
 /// After this time without use, no idle connection is left: the client checks for expired ones at this interval.
 const GONE_AFTER: Duration = Duration::from_millis(2 * KEPT_CONNECTION_IDLE_MS + 500);

@@ -18,7 +18,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 
-use crate::fire::deliver::MaySend;
+use crate::deliver::MaySend;
 
 /// The check has not run: no byte was sent.
 const NOT_ASKED: u8 = 0;

@@ -21,12 +21,14 @@ use tokio::time::timeout;
 
 use self::cache::Cache;
 use self::places::Places;
-use crate::clock::Clock;
-use crate::limits::{
+use crate::target_rules::TargetRules;
+use xcron_cluster::gossip;
+use xcron_cluster::peer::BoxFuture;
+use xcron_runtime::clock::Clock;
+use xcron_types::limits::{
     LOOKUP_MS_MAX, LOOKUP_PATIENCE_MS, LOOKUP_PROMPT_MS, NAME_AWAITED_MS, NAME_FAILED_MS, NAME_FRESH_MS_MAX,
     NAME_FRESH_MS_MIN, NAME_RECHECK_MS, NAME_STALE_AFTER_MS, NAME_STALE_MS,
 };
-use crate::target_rules::TargetRules;
 
 mod cache;
 mod places;
@@ -358,6 +360,12 @@ impl Names {
 /// Resolves the host names of other nodes in the same way as those of targets, with separate limits: neither delays the other.
 #[derive(Clone, Debug)]
 pub struct PeerNames(Names);
+
+impl gossip::Names for PeerNames {
+    fn addresses<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        Box::pin(Self::addresses(self, host))
+    }
+}
 
 impl PeerNames {
     /// Uses the same name servers as `names`.

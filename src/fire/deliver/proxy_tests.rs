@@ -12,8 +12,8 @@ use super::hostile_target::HostileTarget;
 use super::tests::{attempt, delivered, resolving, sent, status, unsent};
 use super::tunnel::Proxy;
 use super::*;
-use crate::limits::PROXY_ANSWER_BYTES_MAX;
 use crate::target_rules::ProxyUrl;
+use xcron_types::limits::PROXY_ANSWER_BYTES_MAX;
 
 pub(super) const ESTABLISHED: &str = "HTTP/1.1 200 Connection established\r\n\r\n";
 

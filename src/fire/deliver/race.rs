@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use tokio::time::{Sleep, sleep};
 
-use crate::core::reason::NoAnswer;
-use crate::fire::deliver::LocalLimit;
-use crate::fire::deliver::failure::{Failure, Fault};
-use crate::limits::{ADDRESSES_AT_ONCE_MAX, NEXT_ADDRESS_MS};
+use crate::deliver::LocalLimit;
+use crate::deliver::failure::{Failure, Fault};
+use xcron_core::reason::NoAnswer;
+use xcron_types::limits::{ADDRESSES_AT_ONCE_MAX, NEXT_ADDRESS_MS};
 
 /// The first connection that `connect` makes before `time` is over, and its address. The others are dropped.
 pub(super) async fn race<T, F: Future<Output = Result<T, Failure>>>(

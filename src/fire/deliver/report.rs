@@ -3,14 +3,14 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use crate::clock::Clock;
-use crate::core::origin::origin_of;
-use crate::core::reason::{Cause, NoAnswer};
-use crate::core::release::SECOND;
-use crate::core::retry::TargetAnswer;
-use crate::fire::deliver::Delivered;
-use crate::fire::deliver::failure::{Failure, Fault};
-use crate::log_limit::LogLimit;
+use crate::deliver::Delivered;
+use crate::deliver::failure::{Failure, Fault};
+use xcron_core::origin::origin_of;
+use xcron_core::reason::{Cause, NoAnswer};
+use xcron_core::release::SECOND;
+use xcron_core::retry::TargetAnswer;
+use xcron_runtime::clock::Clock;
+use xcron_runtime::log_limit::LogLimit;
 
 /// How much of an error is logged. A target chooses the names in its certificate.
 const ERROR_CHARS_MAX: usize = 1_000;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use super::hostile_target::HostileTarget;
 use super::names::{Asked, Found};
 use super::*;
-use crate::clock::SystemClock;
-use crate::core::retry::Wish;
-use crate::entropy::SystemEntropy;
+use xcron_core::retry::Wish;
+use xcron_runtime::clock::SystemClock;
+use xcron_runtime::entropy::SystemEntropy;
 
 const NOW_MS: u64 = 1_772_323_230_456;
 
@@ -16,7 +16,7 @@ pub(super) fn attempt(url: Arc<str>) -> Attempt {
     let task_id = TaskId::parse("order-1").expect("an id");
     let due_ms = 1_772_323_200_000;
     Attempt {
-        method: crate::core::task::Method::Post,
+        method: xcron_core::task::Method::Post,
         headers: [("content-type".to_owned(), "application/json".to_owned())].into(),
         url,
         body: Bytes::from_static(b"{}"),
@@ -159,7 +159,10 @@ async fn a_target_is_sent_every_header_and_the_body_byte_for_byte() {
 #[tokio::test]
 async fn the_largest_body_arrives_whole() {
     let target = HostileTarget::start().await;
-    let body: Vec<u8> = (0..=u8::MAX).cycle().take(crate::limits::BODY_BYTES_MAX).collect();
+    let body: Vec<u8> = (0..=u8::MAX)
+        .cycle()
+        .take(xcron_types::limits::BODY_BYTES_MAX)
+        .collect();
     let mut request = attempt(target.url("/204"));
     request.body = Bytes::from(body.clone());
     assert_eq!(sent(&patient(), request).await, status(204));

@@ -6,9 +6,9 @@ use rustls::crypto::{self, CryptoProvider};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 
-use crate::fire::deliver::DeliverBuildError;
-use crate::fire::deliver::failure::chain;
-use crate::trust::{Trust, certificates_in};
+use crate::deliver::DeliverBuildError;
+use crate::deliver::failure::chain;
+use xcron_runtime::trust::{Trust, certificates_in};
 
 /// A client certificate with its chain, and its key.
 pub(super) type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);

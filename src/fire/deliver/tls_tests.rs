@@ -14,8 +14,8 @@ use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 use super::proxy_tests::{ESTABLISHED, TestProxy};
 use super::tests::{delivered, made, resolving, sent, status, unsent};
 use super::*;
-use crate::core::release::FIRST;
-use crate::core::retry::Wish;
+use xcron_core::release::FIRST;
+use xcron_core::retry::Wish;
 
 /// Signed the target's certificate.
 const ROOT_PEM: &str = include_str!("../../../tests/certificates/ca.pem");
@@ -26,7 +26,7 @@ const TARGET_KEY_PEM: &str = include_str!("../../../tests/certificates/node.key"
 
 /// For clients.
 const CLIENT_PEM: &str = include_str!("../../../tests/certificates/client.pem");
-const CERTIFICATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/certificates");
+const CERTIFICATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/certificates");
 
 /// They have signed themselves, and are marked as authorities.
 const SELF_PEM: &str = include_str!("../../../tests/certificates/self.pem");
@@ -85,7 +85,7 @@ async fn received(serving: JoinHandle<Option<String>>) -> Option<String> {
 fn attempt(url: String) -> Attempt {
     let task_id = TaskId::parse("order-1").expect("an id");
     Attempt {
-        method: crate::core::task::Method::Post,
+        method: xcron_core::task::Method::Post,
         headers: [("content-type".to_owned(), "application/json".to_owned())].into(),
         url: url.into(),
         body: Bytes::from_static(b"{}"),

@@ -13,11 +13,11 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use url::Host;
 
-use crate::core::reason::Cause;
-use crate::fire::deliver::failure::{BoxError, Failure, chain};
-use crate::fire::deliver::headers::AGENT;
-use crate::limits::PROXY_ANSWER_BYTES_MAX;
+use crate::deliver::failure::{BoxError, Failure, chain};
+use crate::deliver::headers::AGENT;
 use crate::target_rules::{ProxyServer, Targets};
+use xcron_core::reason::Cause;
+use xcron_types::limits::PROXY_ANSWER_BYTES_MAX;
 
 pub(super) type Stream = TokioIo<TcpStream>;
 

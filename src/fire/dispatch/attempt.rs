@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::core::apply::{DueEntry, TimerKind, View, timers_of};
-use crate::core::due::{DueAttempt, DueNow, Rules, due_attempts, due_results};
-use crate::core::op::Settle;
-use crate::core::reason::NoAnswer;
-use crate::core::retry::TargetAnswer;
-use crate::core::task::{Delivery, MisfirePolicy, TaskState};
-use crate::fire::deliver::{Attempt, Delivered, LocalLimit, MaySend};
-use crate::fire::dispatch::fired::{Ended, Fired};
-use crate::fire::dispatch::{Dispatcher, Queued, REQUEUE_MS};
-use crate::fire::window::Window;
-use crate::limits::LIVE_FIRES_MAX;
-use crate::raft::{FireGuard, Group};
+use crate::deliver::{Attempt, Delivered, LocalLimit, MaySend};
+use crate::dispatch::fired::{Ended, Fired};
+use crate::dispatch::{Dispatcher, Queued, REQUEUE_MS};
+use crate::window::Window;
+use xcron_cluster::raft::{FireGuard, Group};
+use xcron_core::apply::{DueEntry, TimerKind, View, timers_of};
+use xcron_core::due::{DueAttempt, DueNow, Rules, due_attempts, due_results};
+use xcron_core::op::Settle;
+use xcron_core::reason::NoAnswer;
+use xcron_core::retry::TargetAnswer;
+use xcron_core::task::{Delivery, MisfirePolicy, TaskState};
+use xcron_types::limits::LIVE_FIRES_MAX;
 
 /// How often a leader that has claimed a fire checks whether it may make the attempt.
 const CLAIMED_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -286,7 +286,7 @@ impl Dispatcher {
     ) -> Result<Option<(Fired, DueNow)>, Requeue> {
         let parts = &self.0.parts;
         let now_ms = parts.trusted_clock.wall_ms().ok_or(Requeue)?;
-        let fault = |error: crate::store::StoreError| {
+        let fault = |error: xcron_storage::store::StoreError| {
             parts.failure.report(error.to_string());
             Requeue
         };

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use crate::core::reason::{NoAnswer, Reason};
-use crate::core::retry::TargetAnswer;
-use crate::core::target::Target;
-use crate::core::task::Success;
-use crate::fire::dispatch::Dispatcher;
-use crate::fire::metrics::AnswerClass;
-use crate::fire::queues::Reaction;
+use crate::dispatch::Dispatcher;
+use crate::metrics::AnswerClass;
+use crate::queues::Reaction;
+use xcron_core::reason::{NoAnswer, Reason};
+use xcron_core::retry::TargetAnswer;
+use xcron_core::target::Target;
+use xcron_core::task::Success;
 
 impl Dispatcher {
     /// `attempt` counts from 1. `began` is its monotonic time.

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use crate::core::apply::View;
-use crate::core::target::{Target, target_in};
-use crate::fire::dispatch::{Dispatcher, Queued};
-use crate::fire::queues::FlowOwner;
-use crate::fire::window::Next;
-use crate::id::Namespace;
-use crate::raft::Group;
-use crate::store::StoreError;
+use crate::dispatch::{Dispatcher, Queued};
+use crate::queues::FlowOwner;
+use crate::window::Next;
+use xcron_cluster::raft::Group;
+use xcron_core::apply::View;
+use xcron_core::target::{Target, target_in};
+use xcron_storage::store::StoreError;
+use xcron_types::id::Namespace;
 
 impl Dispatcher {
     /// [`Self::queue_of`] for the fires of any groups. A fault of the store stops the node.

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::core::due::DueAttempt;
-use crate::core::flow::flow_key_of;
-use crate::core::form::result_body;
-use crate::core::retry::{RetryPolicy, TargetAnswer};
-use crate::core::schedule::Timetable;
-use crate::core::task::{FireKey, Method, Overlap, Success, TaskState, Trigger};
-use crate::id::TaskId;
+use xcron_core::due::DueAttempt;
+use xcron_core::flow::flow_key_of;
+use xcron_core::form::result_body;
+use xcron_core::retry::{RetryPolicy, TargetAnswer};
+use xcron_core::schedule::Timetable;
+use xcron_core::task::{FireKey, Method, Overlap, Success, TaskState, Trigger};
+use xcron_types::id::TaskId;
 
 /// A task that is being fired: the parts of its definition that this needs, and its state.
 pub(super) struct Fired {

@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use url::Url;
 
-use crate::core::apply::View;
-use crate::core::due::DueAttempt;
-use crate::core::facet::Facet;
-use crate::core::instant::rfc3339_ms;
-use crate::core::intent::passed;
-use crate::core::op::{AttemptResult, Claim, FireRef, Op, Reply, Resume, Settle, Stamp};
-use crate::core::reason::Reason;
-use crate::core::retry::Tried;
-use crate::core::schedule::Timetable;
-use crate::core::task::{GONE, LiveFire, Outcome, TaskState, Trigger};
-use crate::events::Event;
-use crate::fire::deliver::{LocalLimit, traceparent};
-use crate::fire::dispatch::fired::{Ended, Fired};
-use crate::fire::dispatch::{Dispatcher, Queued};
-use crate::limits::FAILED_TASKS_MAX;
-use crate::raft::{Group, ProposeError};
+use crate::deliver::{LocalLimit, traceparent};
+use crate::dispatch::fired::{Ended, Fired};
+use crate::dispatch::{Dispatcher, Queued};
+use xcron_cluster::raft::{Group, ProposeError};
+use xcron_core::apply::View;
+use xcron_core::due::DueAttempt;
+use xcron_core::intent::passed;
+use xcron_core::op::{AttemptResult, Claim, FireRef, Op, Reply, Resume, Settle, Stamp};
+use xcron_core::reason::Reason;
+use xcron_core::retry::Tried;
+use xcron_core::schedule::Timetable;
+use xcron_core::secondary_index::Facet;
+use xcron_core::task::{GONE, LiveFire, Outcome, TaskState, Trigger};
+use xcron_runtime::events::Event;
+use xcron_types::instant::rfc3339_ms;
+use xcron_types::limits::FAILED_TASKS_MAX;
 
 /// Delay before a proposal is repeated.
 const PROPOSE_AGAIN_DELAY: Duration = Duration::from_millis(200);

@@ -8,11 +8,11 @@ use std::sync::atomic::Ordering;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use crate::core::apply::{DueEntry, TimerKind};
-use crate::fire::dispatch::attempt::{Made, Requeue, Then};
-use crate::fire::dispatch::{Dispatcher, Queued, REQUEUE_MS};
-use crate::fire::window::Next;
-use crate::raft::{FireGuard, Group};
+use crate::dispatch::attempt::{Made, Requeue, Then};
+use crate::dispatch::{Dispatcher, Queued, REQUEUE_MS};
+use crate::window::Next;
+use xcron_cluster::raft::{FireGuard, Group};
+use xcron_core::apply::{DueEntry, TimerKind};
 
 /// A fire that has its place among those in flight.
 struct Begun {

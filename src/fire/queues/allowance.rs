@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::core::quota::FireQuota;
+use xcron_core::quota::FireQuota;
 
 /// The attempts of this time may begin together: many tasks are due on the full second.
 const BURST: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::hash::Hash;
 
-use crate::fire::queues::health::Health;
+use crate::queues::health::Health;
 
 /// A namespace, and a host within it, takes at most so many places for each one that it leaves free.
 const TAKEN_PER_FREE: usize = 3;

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use crate::core::apply::DueEntry;
-use crate::core::target::Target;
-use crate::fire::window::scan::{Refill, after};
-use crate::fire::window::{DuePosition, Phase, Ticket, Window, Work};
-use crate::id::TaskKey;
+use crate::window::scan::{Refill, after};
+use crate::window::{DuePosition, Phase, Ticket, Window, Work};
+use xcron_core::apply::DueEntry;
+use xcron_core::target::Target;
+use xcron_types::id::TaskKey;
 
 /// Lanes that a namespace may always have.
 const LANES_MIN: usize = 16;

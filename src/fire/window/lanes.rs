@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use crate::core::apply::{DueEntry, TimerKind};
-use crate::core::target::Target;
-use crate::fire::window::DuePosition;
-use crate::id::TaskKey;
+use crate::window::DuePosition;
+use xcron_core::apply::{DueEntry, TimerKind};
+use xcron_core::target::Target;
+use xcron_types::id::TaskKey;
 
 /// The lane of expired records. No URL has this digest.
 pub(super) const HOUSEKEEPING: Target = Target([0xff; 16]);

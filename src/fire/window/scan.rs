@@ -3,11 +3,11 @@
 
 use std::collections::HashMap;
 
-use crate::core::apply::DueEntry;
-use crate::core::target::Target;
-use crate::fire::window::lanes::lane_of;
-use crate::fire::window::{DuePosition, LOWEST_KEY, Window};
-use crate::id::TaskKey;
+use crate::window::lanes::lane_of;
+use crate::window::{DuePosition, LOWEST_KEY, Window};
+use xcron_core::apply::DueEntry;
+use xcron_core::target::Target;
+use xcron_types::id::TaskKey;
 
 /// Most rows that are read at once. This takes about a millisecond.
 pub(super) const ROWS_MAX: usize = 1_024;

@@ -4,7 +4,7 @@ use std::os::unix::ffi::OsStringExt;
 
 use super::*;
 
-fn variables(pairs: &[(&str, &str)]) -> Result<Variables, Complaint> {
+fn variables(pairs: &[(&str, &str)]) -> Result<Variables, CliError> {
     Variables::new(pairs.iter().map(|(name, value)| (name.into(), value.into())))
 }
 

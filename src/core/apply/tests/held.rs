@@ -1,7 +1,7 @@
 //! The calls of clients beside a task's schedule: pause, resume, run, touch.
 
 use super::*;
-use crate::core::op::Seen;
+use crate::op::Seen;
 
 fn pause(until_ms: Option<u64>) -> Op<'static> {
     pause_at(50, until_ms)

@@ -1,8 +1,8 @@
 //! The history: old outcomes move into pages with their attempts, and old pages are removed.
 
 use super::*;
-use crate::core::task::HistoryLimit;
-use crate::limits::{HISTORY_MS, HISTORY_PAGE_OUTCOMES};
+use crate::task::HistoryLimit;
+use xcron_types::limits::{HISTORY_MS, HISTORY_PAGE_OUTCOMES};
 
 /// Delivers the due time number `n` of the task, each one second after the one before.
 fn deliver(n: u64, at_ms: u64) -> Op<'static> {

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::core::op::{Backfill, Redrive, SkipNext};
+use crate::op::{Backfill, Redrive, SkipNext};
 
 fn any_result() -> impl Strategy<Value = AttemptResult> {
     prop_oneof![

@@ -1,8 +1,8 @@
 //! Backfills, redrives and skipped due times.
 
 use super::*;
-use crate::core::op::{Amend, Backfill, Redrive, SkipNext};
-use crate::core::task::testing;
+use crate::op::{Amend, Backfill, Redrive, SkipNext};
+use crate::task::testing;
 
 fn redrive(fire: FireKey, request: u128) -> Op<'static> {
     Op::Redrive(Redrive {

@@ -1,9 +1,9 @@
 //! The calls that tell a client of outcomes (`on_result`).
 
 use super::*;
-use crate::core::target::target_of;
-use crate::core::task::OnResult;
-use crate::limits::RESULTS_MAX;
+use crate::target::target_of;
+use crate::task::OnResult;
+use xcron_types::limits::RESULTS_MAX;
 
 const TOLD_AT: &str = "http://told/";
 

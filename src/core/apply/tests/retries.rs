@@ -1,7 +1,7 @@
 //! Fires after a failed attempt: a claimed fire is retried only if no byte was sent, and the number of waiting fires is bounded.
 
 use super::*;
-use crate::core::reason::NoAnswer;
+use crate::reason::NoAnswer;
 
 fn unsent(of: FireRef, attempt: u16, result: AttemptResult) -> Op<'static> {
     Op::Settle(Settle {

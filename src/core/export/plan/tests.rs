@@ -5,15 +5,15 @@ use proptest::sample::select;
 use proptest::test_runner::RngSeed;
 
 use super::*;
-use crate::core::apply::{Batch, GroupState, View};
-use crate::core::due::{Rules, due_attempts};
-use crate::core::export::text;
-use crate::core::intent::{Intent, Rejection, Request, When, rehearse};
-use crate::core::op::{AttemptResult, FireRef, Op, Settle};
-use crate::core::reason::Reason;
-use crate::core::stored;
-use crate::core::task::{Definition, Task, TaskState, TaskView, Trigger};
-use crate::id::{TaskId, TaskKey};
+use crate::apply::{Batch, GroupState, View};
+use crate::due::{Rules, due_attempts};
+use crate::export::text;
+use crate::intent::{Intent, Rejection, Request, When, rehearse};
+use crate::op::{AttemptResult, FireRef, Op, Settle};
+use crate::reason::Reason;
+use crate::stored;
+use crate::task::{Definition, Task, TaskState, TaskView, Trigger};
+use xcron_types::id::{TaskId, TaskKey};
 
 /// 2027-01-01T00:00:00Z.
 const START_MS: u64 = 1_798_761_600_000;
@@ -111,7 +111,7 @@ impl Alone {
     fn planned(&self, overdue: Overdue, now_ms: u64) -> ImportPlan {
         let text = text(&self.0.task, &self.0.state).expect("JSON");
         assert_eq!(
-            text.find(crate::core::text::is_control),
+            text.find(xcron_types::text::is_control),
             Some(text.len() - 1),
             "one line: {text}"
         );
@@ -234,7 +234,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 /// The definition without what says when it is due.
 fn content(task: &Alone) -> Definition {
-    let (definition, blank) = (task.0.task.definition.clone(), crate::core::task::testing::once(0, ""));
+    let (definition, blank) = (task.0.task.definition.clone(), crate::task::testing::once(0, ""));
     let (schedule, bounds) = (blank.schedule, blank.bounds);
     Definition {
         schedule,
@@ -359,7 +359,7 @@ fn open_and_missed_runs_of_a_periodic_task_are_named() {
 
 #[test]
 fn an_anchor_that_is_rounded_waits_for_the_second_release() {
-    use crate::core::release::{FIRST, SECOND};
+    use crate::release::{FIRST, SECOND};
     for (schedule, release, due_ms) in [
         (r#"{"every":"1h","anchor":"2027-01-01T00:00:01.5Z"}"#, FIRST, 1_500),
         (

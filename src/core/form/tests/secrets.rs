@@ -3,12 +3,12 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::core::form::invalid::Invalid;
-use crate::core::form::read::{batch_item, patch_needs_second_release, refuse_hidden};
-use crate::core::form::table::{FieldKind, Form};
-use crate::core::form::task::TASK;
-use crate::core::task::{Callback, secret};
-use crate::limits::{CONTENT_TYPE_BYTES_MAX, HEADER_BYTES_MAX, URL_BYTES_MAX};
+use crate::form::invalid::Invalid;
+use crate::form::read::{batch_item, patch_needs_second_release, refuse_hidden};
+use crate::form::table::{FieldKind, Form};
+use crate::form::task::TASK;
+use crate::task::{Callback, secret};
+use xcron_types::limits::{CONTENT_TYPE_BYTES_MAX, HEADER_BYTES_MAX, URL_BYTES_MAX};
 
 fn task(callback: &Value) -> Vec<u8> {
     let task = json!({"schedule": {"every": "1h"}, "callback": callback});

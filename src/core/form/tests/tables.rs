@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::core::form::table::{FieldKind, Form, FormField};
-use crate::core::form::task::TASK;
-use crate::core::instant::duration;
+use crate::form::table::{FieldKind, Form, FormField};
+use crate::form::task::TASK;
+use xcron_types::instant::duration;
 
 /// Values at the bounds of a kind, and values just beyond them. Empty for kinds without such bounds.
 fn samples(kind: &FieldKind) -> (Vec<Value>, Vec<Value>) {
@@ -77,7 +77,7 @@ fn with(path: &[&str], value: Value) -> String {
     task.to_string()
 }
 
-const TASK_SCHEDULES: &[&str] = crate::core::form::task::SCHEDULE.one_of;
+const TASK_SCHEDULES: &[&str] = crate::form::task::SCHEDULE.one_of;
 
 /// Checks every field of the form and of the forms below it. Returns how many values were tried.
 fn check(path: &[&'static str], form: &Form) -> usize {

@@ -6,15 +6,16 @@ mod replay;
 mod updates;
 
 use super::*;
-use crate::core::apply::{Batch, GroupState};
-use crate::core::form::invalid::Fault;
-use crate::core::intent::When;
-use crate::core::op::Reply;
-use crate::core::task::testing::{cron, once, task, view};
-use crate::core::task::{Answered, Delivery, Exclusion, FireKey, LiveFire, Outcome, TaskView, Verdict};
-use crate::core::{op, reason::Reason, release};
-use crate::id::{TaskId, TaskKey};
-use crate::limits::BODY_BYTES_MAX;
+use crate::apply::{Batch, GroupState};
+use crate::form::invalid::Fault;
+use crate::intent::When;
+use crate::op::Reply;
+use crate::reason::Reason;
+use crate::task::testing::{cron, once, task, view};
+use crate::task::{Answered, Delivery, Exclusion, FireKey, LiveFire, Outcome, TaskView, Verdict};
+use crate::{op, release};
+use xcron_types::id::{TaskId, TaskKey};
+use xcron_types::limits::BODY_BYTES_MAX;
 
 const HOUR: u64 = 3_600_000;
 const NOW: u64 = 1_000 * HOUR + 500;
@@ -310,7 +311,7 @@ fn a_delete_is_done_once() {
 fn dues_during_a_pause_are_skipped_and_a_one_shot_is_held() {
     let paused = |stored| {
         but(stored, |state: &mut TaskState| {
-            state.pause = Some(crate::core::task::PauseState {
+            state.pause = Some(crate::task::PauseState {
                 at_ms: 0,
                 until_ms: None,
                 note: String::new(),
@@ -364,15 +365,15 @@ fn a_refused_pause_run_or_touch_has_a_reason() {
         "a finished task can be run"
     );
     let full = but(stored, |state| {
-        let live = |number| crate::core::task::LiveFire {
+        let live = |number| crate::task::LiveFire {
             fire: FireKey {
                 due_ms: 1,
-                trigger: crate::core::task::Trigger::Manual,
+                trigger: crate::task::Trigger::Manual,
                 number,
             },
             run: 0,
             attempts: 0,
-            phase: crate::core::task::Phase::Queued { at_ms: 1 },
+            phase: crate::task::Phase::Queued { at_ms: 1 },
         };
         state.live = (1..=8).map(live).collect();
     });
@@ -393,7 +394,7 @@ fn url(url: &str) -> Intent {
 
 fn paused(stored: Stored, at_ms: u64, until_ms: Option<u64>) -> Stored {
     but(stored, |state| {
-        state.pause = Some(crate::core::task::PauseState {
+        state.pause = Some(crate::task::PauseState {
             at_ms,
             until_ms,
             note: String::new(),

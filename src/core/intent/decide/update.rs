@@ -1,15 +1,15 @@
 //! Decides a `PUT` or a `PATCH` of a task that exists: whether anything changes, and which due time comes next
 //! (doc/decisions/029-updates.md). Called by `with_task.rs`.
 
-use crate::core::apply::View;
-use crate::core::form::read;
-use crate::core::intent::decide::{Decided, Decider, Decision, check, without_hidden, written};
-use crate::core::intent::{Condition, Rejection};
-use crate::core::op::{Amend, Op, Replace, Seen};
-use crate::core::stored;
-use crate::core::target::target_in;
-use crate::core::task::{Definition, Life, Schedule, Task, TaskState, Trigger};
-use crate::limits::FAILED_MS_MAX;
+use crate::apply::View;
+use crate::form::read;
+use crate::intent::decide::{Decided, Decider, Decision, check, without_hidden, written};
+use crate::intent::{Condition, Rejection};
+use crate::op::{Amend, Op, Replace, Seen};
+use crate::stored;
+use crate::target::target_in;
+use crate::task::{Definition, Life, Schedule, Task, TaskState, Trigger};
+use xcron_types::limits::FAILED_MS_MAX;
 
 impl<V: View> Decider<'_, V> {
     pub(super) fn put(&self, definition: &Definition, condition: Condition, state: &TaskState) -> Decided<V> {

@@ -1,13 +1,13 @@
 //! Decides what becomes of a write on a task that exists, and all actions on single tasks. `decide.rs` has the writes that set a
 //! definition.
 
-use crate::core::apply::View;
-use crate::core::intent::decide::{Decided, Decider, Decision, is_past, written};
-use crate::core::intent::{Intent, Rejection, When, dues_to_backfill};
-use crate::core::op::{Backfill, Op, Pause, Redrive, Resume, Run, SkipNext, Touch};
-use crate::core::task::{FireKey, Life, TaskState};
-use crate::id::FireId;
-use crate::limits::{LIVE_FIRES_MAX, REPLAYS_MAX, TOUCH_BEFORE_MS};
+use crate::apply::View;
+use crate::intent::decide::{Decided, Decider, Decision, is_past, written};
+use crate::intent::{Intent, Rejection, When, dues_to_backfill};
+use crate::op::{Backfill, Op, Pause, Redrive, Resume, Run, SkipNext, Touch};
+use crate::task::{FireKey, Life, TaskState};
+use xcron_types::id::FireId;
+use xcron_types::limits::{LIVE_FIRES_MAX, REPLAYS_MAX, TOUCH_BEFORE_MS};
 
 impl<V: View> Decider<'_, V> {
     pub(super) fn with_task(&self, state: &TaskState) -> Decided<V> {

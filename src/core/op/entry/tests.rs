@@ -3,15 +3,15 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::core::directory::Edit;
-use crate::core::op::{
+use crate::directory::Edit;
+use crate::op::{
     Amend, AttemptResult, Backfill, Claim, Create, Delete, FireRef, Passed, Pause, Redrive, Replace, Reschedule,
     Resume, Run, Seen, Settle, SkipNext, Skipped, Stamp, Touch,
 };
-use crate::core::reason::Reason;
-use crate::core::target::Target;
-use crate::core::task::{FireKey, Trigger};
-use crate::id::TaskKey;
+use crate::reason::Reason;
+use crate::target::Target;
+use crate::task::{FireKey, Trigger};
+use xcron_types::id::TaskKey;
 
 const KEY: TaskKey = TaskKey([0xab; 16]);
 

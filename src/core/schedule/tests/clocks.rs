@@ -1,7 +1,7 @@
 //! Clock changes one by one, and the count of missed due times over downtimes.
 
 use super::{START_MS, cron, local};
-use crate::core::schedule::Missed;
+use crate::schedule::Missed;
 
 #[test]
 fn spring_in_new_york() {

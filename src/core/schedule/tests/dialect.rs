@@ -1,7 +1,7 @@
 //! The meaning of crontab lines: a table from Linux cron, macros, the day fields, and the extension signs.
 
 use super::{START_MS, cron, dues, local};
-use crate::core::schedule::{Cron, CronError};
+use crate::schedule::{Cron, CronError};
 
 #[test]
 fn four_hundred_lines_fire_when_linux_cron_would() {

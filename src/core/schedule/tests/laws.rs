@@ -5,8 +5,8 @@ use jiff::tz::TimeZone;
 use proptest::prelude::*;
 use xcron_testkit::schedule::{Line, Schedule};
 
-use crate::core::schedule::{Cron, Missed, Seed};
-use crate::id::{TaskId, TaskKey};
+use crate::schedule::{Cron, Missed, Seed};
+use xcron_types::id::{TaskId, TaskKey};
 
 /// Time zones, each with the instant of a clock change: whole and half hours, changes at midnight, a skipped day, a repeated day.
 const CHANGES: [(&str, i64); 14] = [

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use xcron_testkit::schedule::{Exclusion, Schedule};
 
 use super::START_MS;
-use crate::core::schedule::{Cron, Excluded, Missed, Mixed, Rhythm, Seed, Series, Timetable};
+use crate::schedule::{Cron, Excluded, Missed, Mixed, Rhythm, Seed, Series, Timetable};
 
 const DAY: u64 = 86_400_000;
 /// A few hours before the clocks of Berlin and New York change.

@@ -1,8 +1,8 @@
 //! Every refusal with its text.
 
 use super::cron;
-use crate::core::schedule::{Cron, CronError, Field, Problem};
-use crate::limits::CRON_BYTES_MAX;
+use crate::schedule::{Cron, CronError, Field, Problem};
+use xcron_types::limits::CRON_BYTES_MAX;
 
 fn refusal(expression: &str) -> String {
     match Cron::parse(expression, "UTC") {

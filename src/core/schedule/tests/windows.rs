@@ -6,9 +6,9 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::START_MS;
-use crate::core::schedule::days::months;
-use crate::core::schedule::{Cron, Excluded, Missed, Mixed, Rhythm, Seed, Series, Timetable, steps};
-use crate::limits::{CRON_MS_MAX, QUICK_STEPS_MAX, SCHEDULE_STEPS_MAX};
+use crate::schedule::days::months;
+use crate::schedule::{Cron, Excluded, Missed, Mixed, Rhythm, Seed, Series, Timetable, steps};
+use xcron_types::limits::{CRON_MS_MAX, QUICK_STEPS_MAX, SCHEDULE_STEPS_MAX};
 
 const DAY: u64 = 86_400_000;
 /// Shortly before: clock changes in Berlin, New York and Lord Howe; the day that Samoa skipped; the end of Liberia's offset of

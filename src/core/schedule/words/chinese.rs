@@ -1,11 +1,9 @@
 //! Describes a crontab line in one Chinese sentence: from the month down to the second. Called by `words.rs`.
 
-use crate::core::schedule::error::Field;
-use crate::core::schedule::field::{Bits, Parsed, Sign};
-use crate::core::schedule::line::{DayRule, Fields};
-use crate::core::schedule::words::{
-    FULL_MINUTE, TIMES_NAMED_MAX, clock, even_step, is_full, monday_first, numbers, runs,
-};
+use crate::schedule::error::Field;
+use crate::schedule::field::{Bits, Parsed, Sign};
+use crate::schedule::line::{DayRule, Fields};
+use crate::schedule::words::{FULL_MINUTE, TIMES_NAMED_MAX, clock, even_step, is_full, monday_first, numbers, runs};
 
 const WEEKDAYS: [&str; 7] = ["周一", "周二", "周三", "周四", "周五", "周六", "周日"];
 
@@ -94,8 +92,8 @@ fn spans(bits: Bits, to: &str, word: impl Fn(usize) -> String) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::core::language::Language;
-    use crate::core::schedule::Cron;
+    use crate::schedule::Cron;
+    use xcron_types::language::Language;
 
     #[test]
     fn lines_are_described() {

@@ -17,13 +17,13 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use url::{Url, form_urlencoded};
 
-use crate::core::reason::{Cause, NoAnswer};
-use crate::core::target::is_callable;
-use crate::fire::deliver::clients::Clients;
-use crate::fire::deliver::failure::{BoxError, Failure};
-use crate::fire::deliver::tunnel::is_this_machine;
-use crate::limits::{OAUTH_ANSWER_BYTES_MAX, OAUTH_PAUSE_MS};
+use crate::deliver::clients::Clients;
+use crate::deliver::failure::{BoxError, Failure};
+use crate::deliver::tunnel::is_this_machine;
 use crate::target_rules::basic;
+use xcron_core::reason::{Cause, NoAnswer};
+use xcron_core::target::is_callable;
+use xcron_types::limits::{OAUTH_ANSWER_BYTES_MAX, OAUTH_PAUSE_MS};
 
 /// The lifetime of a token whose answer does not tell it.
 const LIFE_UNTOLD: Duration = Duration::from_mins(5);
@@ -68,8 +68,8 @@ enum Auth {
 
 /// The value of the header `Authorization`.
 #[derive(Debug)]
-pub(in crate::fire::deliver) struct Token {
-    pub(in crate::fire::deliver) header: HeaderValue,
+pub(in crate::deliver) struct Token {
+    pub(in crate::deliver) header: HeaderValue,
     /// The monotonic time from which it is not used.
     until: Duration,
 }
@@ -77,7 +77,7 @@ pub(in crate::fire::deliver) struct Token {
 type Fetched = Result<Arc<Token>, Failure>;
 
 /// The tokens of one entry.
-pub(in crate::fire::deliver) struct Tokens {
+pub(in crate::deliver) struct Tokens {
     url: Url,
     headers: HeaderMap,
     form: String,
@@ -139,7 +139,7 @@ impl Tokens {
     }
 
     /// A token that is valid now. If the caller stops waiting, the request continues for the others.
-    pub(in crate::fire::deliver) async fn token(self: &Arc<Self>) -> Fetched {
+    pub(in crate::deliver) async fn token(self: &Arc<Self>) -> Fetched {
         let mut running = {
             let now = self.clients.now();
             let mut state = self.state.lock();
@@ -168,7 +168,7 @@ impl Tokens {
     }
 
     /// The target has refused this token. A newer one stays.
-    pub(in crate::fire::deliver) fn forget(&self, refused: &Arc<Token>) {
+    pub(in crate::deliver) fn forget(&self, refused: &Arc<Token>) {
         self.state.lock().token.take_if(|token| Arc::ptr_eq(token, refused));
     }
 

@@ -3,10 +3,10 @@
 use std::fs;
 
 use super::*;
-use crate::fire::deliver::hostile_target::HostileTarget;
-use crate::fire::deliver::tests::{attempt, made, patient, sent, status};
-use crate::fire::deliver::{DeliverBuildError, DeliverOptions, HttpDeliver};
-use crate::id::TaskId;
+use crate::deliver::hostile_target::HostileTarget;
+use crate::deliver::tests::{attempt, made, patient, sent, status};
+use crate::deliver::{DeliverBuildError, DeliverOptions, HttpDeliver};
+use xcron_types::id::TaskId;
 
 struct File(tempfile::TempDir);
 

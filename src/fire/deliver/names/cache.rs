@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use crate::limits::NAMES_MAX;
+use xcron_types::limits::NAMES_MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct Cache<T> {

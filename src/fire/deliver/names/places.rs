@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use crate::limits::LOOKUP_PROMPT_MS;
+use xcron_types::limits::LOOKUP_PROMPT_MS;
 
 #[derive(Debug)]
 pub(super) struct Places(Mutex<State>);

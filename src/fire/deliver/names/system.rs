@@ -19,10 +19,10 @@ use tokio::sync::OnceCell;
 
 use self::conf::{Conf, Environment};
 use self::servers::Servers;
-use crate::blocking;
-use crate::clock::Clock;
-use crate::fire::deliver::names::{Asked, Found, Lookup, LookupError};
-use crate::limits::{NAME_FILES_CHECK_MS, NAME_FRESH_MS_MIN};
+use crate::deliver::names::{Asked, Found, Lookup, LookupError};
+use xcron_runtime::blocking;
+use xcron_runtime::clock::Clock;
+use xcron_types::limits::{NAME_FILES_CHECK_MS, NAME_FRESH_MS_MIN};
 
 mod conf;
 mod servers;
@@ -32,7 +32,7 @@ const PORT: u16 = 53;
 
 /// The resolver of this machine.
 #[derive(Debug)]
-pub(in crate::fire::deliver) struct SystemLookup {
+pub(in crate::deliver) struct SystemLookup {
     clock: Arc<dyn Clock>,
     sources: Arc<Sources>,
     current: Mutex<Current>,
@@ -69,7 +69,7 @@ struct Resolver {
 }
 
 impl SystemLookup {
-    pub(in crate::fire::deliver) fn new(clock: Arc<dyn Clock>) -> Self {
+    pub(in crate::deliver) fn new(clock: Arc<dyn Clock>) -> Self {
         let variable = |name| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned());
         let environment = Environment {
             domains: variable("LOCALDOMAIN"),

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::limits::NAMES_MAX;
+use xcron_types::limits::NAMES_MAX;
 
 /// Shows the time of tokio.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! Due times of the past, failed fires, and the next due time that is skipped.
 
 use super::*;
-use crate::id::FireId;
+use xcron_types::id::FireId;
 
 #[test]
 fn a_backfill_has_the_due_times_of_its_span() {

@@ -31,7 +31,7 @@ fn an_update_without_another_schedule_leaves_the_due_where_it_is() {
             fire: FireKey::scheduled(HOUR),
             run: 1,
             attempts: 1,
-            phase: crate::core::task::Phase::Queued { at_ms: NOW + 5 },
+            phase: crate::task::Phase::Queued { at_ms: NOW + 5 },
         }];
     });
     assert_eq!(

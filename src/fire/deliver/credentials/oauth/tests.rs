@@ -11,12 +11,12 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::entropy::SystemEntropy;
-use crate::fire::deliver::connection_tests::MovedClock;
-use crate::fire::deliver::hostile_target::HostileTarget;
-use crate::fire::deliver::tests::{attempt, delivered, secret, sent, status, unsent};
-use crate::fire::deliver::{DeliverOptions, Delivered, HttpDeliver};
+use crate::deliver::connection_tests::MovedClock;
+use crate::deliver::hostile_target::HostileTarget;
+use crate::deliver::tests::{attempt, delivered, secret, sent, status, unsent};
+use crate::deliver::{DeliverOptions, Delivered, HttpDeliver};
 use crate::target_rules::TargetRules;
+use xcron_runtime::entropy::SystemEntropy;
 
 const GOOD: &str = r#"{"access_token":"token-#","token_type":"bearer","expires_in":3600}"#;
 

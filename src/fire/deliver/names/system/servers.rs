@@ -16,10 +16,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::{Sleep, sleep, timeout};
 
-use crate::fire::deliver::names::system::conf::Conf;
-use crate::fire::deliver::names::system::of_io;
-use crate::fire::deliver::names::{Found, LookupError};
-use crate::limits::{LOOKUP_HEAD_START_MS, LOOKUP_REPEAT_MS_MAX, LOOKUP_REPEAT_MS_MIN, LOOKUP_TCP_MS, OTHER_KIND_MS};
+use crate::deliver::names::system::conf::Conf;
+use crate::deliver::names::system::of_io;
+use crate::deliver::names::{Found, LookupError};
+use xcron_types::limits::{
+    LOOKUP_HEAD_START_MS, LOOKUP_REPEAT_MS_MAX, LOOKUP_REPEAT_MS_MIN, LOOKUP_TCP_MS, OTHER_KIND_MS,
+};
 
 /// Most aliases (CNAME) that are followed with a further question.
 const ALIASES_MAX: usize = 8;

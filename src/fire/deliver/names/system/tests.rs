@@ -5,7 +5,7 @@ use tokio::net::{TcpListener, UdpSocket};
 use tokio::time::timeout;
 
 use super::*;
-use crate::fire::deliver::names::tests::PausedClock;
+use crate::deliver::names::tests::PausedClock;
 
 const A: u8 = 1;
 const CNAME: u8 = 5;

@@ -1,0 +1,210 @@
+//! Watches the gossip port of a node that founds its cluster by itself for traffic of other clusters.
+//!
+//! Such a node may be a member that has lost its disk, and the secret with it. It cannot read the messages of its former cluster, but
+//! their headers show that they exist. Before the founding this keeps the node from it (`node/wait.rs`). Afterwards it is a problem of
+//! the cluster. See doc/decisions/015-founding.md.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+
+use crate::gossip::{DatagramSender, Datagrams, Network};
+use xcron_runtime::clock::Clock;
+use xcron_runtime::log_limit::LogLimit;
+
+/// How long after its last datagram another cluster is a problem. Each member calls a silent address several times in this time.
+const PROBLEM_LASTS: Duration = Duration::from_mins(2);
+
+/// What has reached the gossip port from outside this node's cluster. A cheap handle.
+#[derive(Clone, Debug)]
+pub struct ForeignTraffic {
+    clock: Arc<dyn Clock>,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    cluster: Option<u128>,
+    /// This node's gossip keys, until it has a cluster.
+    keys: Vec<[u8; 32]>,
+    stranger: Option<SocketAddr>,
+    /// The last datagram of another cluster: that cluster, the sender, and the time.
+    other: Option<(u128, SocketAddr, Duration)>,
+    log: LogLimit<()>,
+}
+
+impl std::fmt::Debug for State {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        // The keys are never shown.
+        f.debug_struct("State")
+            .field("other", &self.other)
+            .finish_non_exhaustive()
+    }
+}
+
+impl ForeignTraffic {
+    pub fn new(keys: Vec<[u8; 32]>, clock: Arc<dyn Clock>) -> Self {
+        let state = State {
+            keys,
+            ..State::default()
+        };
+        Self {
+            clock,
+            state: Arc::new(Mutex::new(state)),
+        }
+    }
+
+    /// The same network, with sockets that show this handle what they receive.
+    pub fn watch(&self, network: Arc<dyn Network>) -> Arc<dyn Network> {
+        Arc::new(Watched(network, self.clone()))
+    }
+
+    /// From now on the datagrams of all other clusters are a problem.
+    pub fn set_cluster(&self, cluster: u128) {
+        let mut state = self.state.lock();
+        state.cluster = Some(cluster);
+        state.keys.clear();
+    }
+
+    /// A node that was heard before this one had a cluster. Nodes that wait with this node's secret do not count: they were started to
+    /// join it.
+    pub fn stranger(&self) -> Option<SocketAddr> {
+        self.state.lock().stranger
+    }
+
+    /// The line for the status of the cluster, while another cluster calls this node.
+    pub fn problem(&self) -> Option<String> {
+        let (cluster, from, at) = self.state.lock().other?;
+        (self.clock.monotonic() < at + PROBLEM_LASTS).then(|| describe(cluster, from))
+    }
+
+    fn received(&self, datagram: &[u8], from: SocketAddr) {
+        let mut state = self.state.lock();
+        let Some(sender) = DatagramSender::of(datagram, &state.keys) else {
+            return;
+        };
+        match (state.cluster, sender.cluster) {
+            (None, None) if sender.has_known_key => {}
+            (None, _) => state.stranger = Some(from),
+            (Some(own), Some(cluster)) if cluster != own => {
+                let now = self.clock.monotonic();
+                state.other = Some((cluster, from, now));
+                if let Some(unlogged) = state.log.line((), now) {
+                    tracing::error!(unlogged, "{}", describe(cluster, from));
+                }
+            }
+            (Some(_), _) => {}
+        }
+    }
+}
+
+fn describe(cluster: u128, from: SocketAddr) -> String {
+    format!(
+        "another cluster, {cluster:032x}, calls this node from {from}. If this node was a member of it and has lost its disk, there are \
+         two clusters now: export this node's tasks, empty its data directory, and start it with --join and the other cluster's secret"
+    )
+}
+
+/// A network or a socket whose datagrams are watched.
+#[derive(Debug)]
+struct Watched<T>(T, ForeignTraffic);
+
+impl Network for Watched<Arc<dyn Network>> {
+    fn bind(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Datagrams>>> {
+        Box::pin(async move {
+            let socket = self.0.bind(address).await?;
+            Ok(Box::new(Watched(socket, self.1.clone())) as Box<dyn Datagrams>)
+        })
+    }
+
+    fn resolve<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        self.0.resolve(host)
+    }
+}
+
+impl Datagrams for Watched<Box<dyn Datagrams>> {
+    fn send<'a>(&'a self, datagram: &'a [u8], to: SocketAddr) -> BoxFuture<'a, io::Result<()>> {
+        self.0.send(datagram, to)
+    }
+
+    fn receive<'a>(&'a self, buffer: &'a mut [u8]) -> BoxFuture<'a, io::Result<(usize, SocketAddr)>> {
+        Box::pin(async move {
+            let (bytes, from) = self.0.receive(buffer).await?;
+            self.1.received(&buffer[..bytes], from);
+            Ok((bytes, from))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gossip::Sealer;
+    use xcron_runtime::entropy::SystemEntropy;
+
+    const OWN_KEY: [u8; 32] = [1; 32];
+    const OTHER_KEY: [u8; 32] = [2; 32];
+    const FROM: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2)), 8_100);
+
+    #[derive(Debug, Default)]
+    struct SetClock(Mutex<Duration>);
+
+    impl Clock for SetClock {
+        fn wall_ms(&self) -> u64 {
+            0
+        }
+
+        fn monotonic(&self) -> Duration {
+            *self.0.lock()
+        }
+    }
+
+    fn datagram(key: [u8; 32], cluster: Option<u128>) -> Vec<u8> {
+        let sealer = Sealer::new(
+            &[key],
+            cluster,
+            Arc::<SetClock>::default(),
+            Arc::<SystemEntropy>::default(),
+        );
+        let mut datagram = Vec::new();
+        sealer.expect("one key").seal(b"gossip", &mut datagram);
+        datagram
+    }
+
+    #[test]
+    fn every_node_is_a_stranger_unless_it_waits_with_the_same_secret() {
+        let mut other_version = datagram(OWN_KEY, None);
+        other_version[3] += 1;
+        for (what, datagram, is_stranger) in [
+            ("a member with another secret", datagram(OTHER_KEY, Some(7)), true),
+            ("a waiting node with another secret", datagram(OTHER_KEY, None), true),
+            ("a member with this secret", datagram(OWN_KEY, Some(7)), true),
+            ("another version", other_version, true),
+            ("a waiting node with this secret", datagram(OWN_KEY, None), false),
+            ("another protocol", vec![b'x'; 100], false),
+        ] {
+            let traffic = ForeignTraffic::new(vec![OWN_KEY], Arc::<SetClock>::default());
+            traffic.received(&datagram, FROM);
+            assert_eq!(traffic.stranger().is_some(), is_stranger, "{what}");
+        }
+    }
+
+    #[test]
+    fn another_cluster_is_a_problem_while_it_calls() {
+        let clock = Arc::<SetClock>::default();
+        let traffic = ForeignTraffic::new(vec![OWN_KEY], clock.clone());
+        traffic.set_cluster(1);
+        for cluster in [None, Some(1)] {
+            traffic.received(&datagram(OTHER_KEY, cluster), FROM);
+        }
+        assert_eq!(traffic.problem(), None);
+        traffic.received(&datagram(OTHER_KEY, Some(7)), FROM);
+        assert_eq!(traffic.problem(), Some(describe(7, FROM)));
+        *clock.0.lock() = PROBLEM_LASTS;
+        assert_eq!(traffic.problem(), None);
+    }
+}

@@ -1,0 +1,119 @@
+//! Which other nodes this one can reach over TCP, and through which third node it reaches the rest. `clocks.rs` pings every
+//! node about once a second, and reports the results here. Does no I/O.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+
+use crate::gossip::{ClusterView, Member};
+use xcron_core::release::SECOND;
+use xcron_types::id::NodeId;
+
+/// After this many failed pings in a row, calls take another route.
+const DOWN_PINGS: u32 = 2;
+/// After this many, the link is reported. Gossip detects a dead node sooner, so that is not taken for a cut link.
+const REPORTED_PINGS: u32 = 7;
+
+#[derive(Clone, Copy, Debug)]
+struct Link {
+    /// Failed pings in a row.
+    failures: u32,
+    /// `Member::since_ms` at the last ping. The failures of a node that was dead say nothing once it is back.
+    since_ms: u64,
+}
+
+#[derive(Debug, Default)]
+pub struct Links(Mutex<BTreeMap<NodeId, Link>>);
+
+impl Links {
+    /// Records one round of pings: each node, and whether it has answered.
+    pub(super) fn record(&self, view: &ClusterView, pings: impl IntoIterator<Item = (NodeId, bool)>) {
+        let mut links = self.0.lock();
+        let before = std::mem::take(&mut *links);
+        for (node, has_answered) in pings {
+            let Some(&Member { since_ms, .. }) = view.members.get(&node) else {
+                continue;
+            };
+            let same = before.get(&node).filter(|link| link.since_ms == since_ms);
+            let failed = same.map_or(0, |link| link.failures).saturating_add(1);
+            let failures = if has_answered { 0 } else { failed };
+            links.insert(node, Link { failures, since_ms });
+        }
+    }
+
+    fn failures(&self, member: &Member) -> Option<u32> {
+        let link = *self.0.lock().get(&member.facts.node)?;
+        (link.failures == 0 || link.since_ms == member.since_ms).then_some(link.failures)
+    }
+
+    /// Whether the node has answered the last ping.
+    pub(super) fn is_up(&self, member: &Member) -> bool {
+        self.failures(member) == Some(0)
+    }
+
+    pub(super) fn is_down(&self, member: &Member) -> bool {
+        self.failures(member) >= Some(DOWN_PINGS)
+    }
+
+    /// The nodes that gossip shows alive, and that have not answered for a while.
+    pub(super) fn unreachable(&self, view: &ClusterView) -> Vec<NodeId> {
+        // A node that has no cluster yet takes no calls.
+        let members = view.live().filter(|member| member.facts.cluster.is_some());
+        let cut = members.filter(|member| member.successor.is_none() && self.failures(member) >= Some(REPORTED_PINGS));
+        cut.map(|member| member.facts.node).collect()
+    }
+
+    /// The node that should pass calls on to `to`. `None` if the direct link works, or if no other route is known.
+    pub(super) fn relay_for(&self, view: &ClusterView, to: NodeId) -> Option<NodeId> {
+        let target = view.members.get(&to)?;
+        if !target.is_alive || !self.is_down(target) {
+            return None;
+        }
+        let can_relay = |member: &&Member| member.facts.commands >= SECOND && !member.facts.unreachable.contains(&to);
+        let relay = view.live().filter(can_relay).find(|member| self.is_up(member));
+        relay.map(|member| member.facts.node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gossip::testing::view;
+    use xcron_core::release::FIRST;
+
+    /// Node 2 does not answer, and the others do.
+    fn ping(links: &Links, view: &ClusterView, times: u32) {
+        for _ in 0..times {
+            links.record(view, [(2, false), (3, true), (4, true)]);
+        }
+    }
+
+    #[test]
+    fn calls_take_a_third_node_that_can_pass_them_on() {
+        let (links, mut view) = (Links::default(), view(1, 1..=4));
+        ping(&links, &view, DOWN_PINGS - 1);
+        assert_eq!(links.relay_for(&view, 2), None, "one ping may be lost");
+        ping(&links, &view, 1);
+        assert_eq!((links.relay_for(&view, 2), links.relay_for(&view, 3)), (Some(3), None));
+        view.members.get_mut(&3).expect("shown").facts.unreachable = vec![2];
+        assert_eq!(links.relay_for(&view, 2), Some(4));
+        view.members.get_mut(&4).expect("shown").facts.commands = FIRST;
+        assert_eq!(links.relay_for(&view, 2), None, "it cannot read the request");
+    }
+
+    #[test]
+    fn a_dead_node_is_no_cut_link_nor_is_one_that_has_just_returned() {
+        let (links, mut view) = (Links::default(), view(1, 1..=4));
+        ping(&links, &view, REPORTED_PINGS - 1);
+        assert!(links.unreachable(&view).is_empty());
+        ping(&links, &view, 1);
+        assert_eq!(links.unreachable(&view), [2]);
+        for (is_alive, since_ms) in [(false, 1), (true, 2)] {
+            let member = view.members.get_mut(&2).expect("shown");
+            (member.is_alive, member.since_ms) = (is_alive, since_ms);
+            assert_eq!((links.unreachable(&view), links.relay_for(&view, 2)), (vec![], None));
+            ping(&links, &view, REPORTED_PINGS);
+            assert_eq!(links.unreachable(&view).is_empty(), !is_alive);
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! The loop that publishes this node's health and its cut links, and follows what the directory says of it.
+
+use std::collections::BTreeSet;
+
+use crate::admin::Cluster;
+use crate::admin::health::{HealthMonitor, SAMPLE_INTERVAL, Sample, election_delay, log_change};
+use crate::admin::status::fewer_replicas;
+use crate::gossip::{ClusterView, Health, Member, UNREACHABLE_MAX};
+use xcron_types::id::{NodeId, nodes_text};
+
+impl Cluster {
+    /// Runs until it is dropped.
+    pub async fn watch_health(self) {
+        let (mut monitor, mut replicas) = (HealthMonitor::default(), None);
+        loop {
+            let view = self.0.view.borrow().clone();
+            self.publish_health(&mut monitor, &view);
+            self.publish_links(&view);
+            let directory = self.0.directory.borrow().clone();
+            if let Some(directory) = directory {
+                if directory.removed_nodes.contains(&self.0.node) && !view.own().facts.draining {
+                    tracing::warn!("this node was removed from its cluster while it was down");
+                    self.begin_drain();
+                }
+                let now = self.wanted_replicas();
+                if let Some(warning) = replicas.replace(now).and_then(|before| fewer_replicas(before, now)) {
+                    tracing::warn!("{warning}");
+                }
+            }
+            tokio::time::sleep(SAMPLE_INTERVAL).await;
+        }
+    }
+
+    fn publish_health(&self, monitor: &mut HealthMonitor, view: &ClusterView) {
+        let parts = &self.0;
+        let sample = Sample {
+            backlog: parts.groups.kv().backlog(),
+            is_in_reserve: !parts.space.takes_more(),
+            progress: parts.groups.progress(),
+        };
+        let health = monitor.observe(sample);
+        parts.metrics.disk_in_reserve.set(sample.is_in_reserve);
+        parts.metrics.store_stalled.set(health == Health::Stalled);
+        parts.groups.delay_elections(election_delay(health, view));
+        let before = std::mem::replace(&mut *parts.health.lock(), health);
+        if before != health {
+            log_change(before, health);
+            self.tell(|facts| facts.health = health);
+        }
+    }
+
+    fn publish_links(&self, view: &ClusterView) {
+        let mut unreachable = self.0.routes.links.unreachable(view);
+        self.0.metrics.peers_unreachable.set(unreachable.len());
+        unreachable.truncate(UNREACHABLE_MAX);
+        let before = &view.own().facts.unreachable;
+        if unreachable.iter().any(|node| !before.contains(node)) {
+            tracing::warn!(
+                nodes = nodes_text(&unreachable),
+                "gossip (UDP) shows these nodes alive, but this node cannot reach their peer ports over TCP"
+            );
+        }
+        if unreachable != *before {
+            self.tell(|facts| facts.unreachable = unreachable);
+        }
+    }
+
+    /// The health of this node.
+    pub fn health(&self) -> Health {
+        *self.0.health.lock()
+    }
+
+    /// This node, and the nodes that a call reaches, directly or through a third one.
+    pub fn reachable(&self) -> BTreeSet<NodeId> {
+        let (view, links) = (self.0.view.borrow().clone(), &self.0.routes.links);
+        // Any answer gives an offset, so a starting node need not wait for its first round of pings.
+        let answered = self
+            .0
+            .peers
+            .as_ref()
+            .map(crate::net::Peers::offsets)
+            .unwrap_or_default();
+        let is_reached = |(node, member): &(&NodeId, &Member)| {
+            if links.is_down(member) {
+                return links.relay_for(&view, **node).is_some();
+            }
+            **node == view.me || links.is_up(member) || answered.contains_key(*node)
+        };
+        view.members.iter().filter(is_reached).map(|(node, _)| *node).collect()
+    }
+}

@@ -1,0 +1,183 @@
+//! Migrates a data directory of format 1 when a node starts. See doc/decisions/038-migration.md.
+//!
+//! The new log and state are written to a subdirectory, and verified. One atomic write of the identity file then commits the
+//! migration: before it the old files are whole and a crash starts the migration again, after it the next start finishes the switch.
+//! Called by `node/open.rs` alone.
+//!
+//! - `records.rs` has the old bytes, `machine.rs` what the old operations do, and `convert.rs` today's form of a task.
+//! - `state.rs` reads the old store, and `group.rs` migrates one group.
+
+mod convert;
+mod error;
+mod files;
+mod group;
+mod machine;
+mod records;
+mod state;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::raft::recover;
+use xcron_runtime::clock::SystemClock;
+use xcron_runtime::disk::Disk;
+use xcron_runtime::entropy::{Entropy, SystemEntropy};
+use xcron_storage::identity::{
+    DataDirectory, IDENTITY_FILE, IDENTITY_MIGRATED, IDENTITY_V1, Identity, IdentityStore, LOG_DIRECTORY,
+    SPOOL_DIRECTORY, STATE_DIRECTORY, Stage,
+};
+use xcron_storage::store::fjall_kv::{self, FjallKv};
+use xcron_storage::store::overlay::Overlay;
+use xcron_storage::store::{Kv, KvError};
+use xcron_storage::wal::{self, Wal, Writer};
+use xcron_types::id::GroupId;
+
+pub use error::MigrationError;
+
+use group::{Fingerprint, GroupMigration};
+use state::OldState;
+
+/// The subdirectory in which the new files are made.
+const WORK_DIRECTORY: &str = "format1-migration";
+/// The cache of each store, in bytes, and its open files.
+const CACHE_BYTES: u64 = 32 << 20;
+const TABLES_OPEN_MAX: u32 = 64;
+/// The new store has more indexes than the old one, and its merges need space too.
+const GROWTH: u64 = 4;
+/// The first two segments of the new log, and a copy of the old store's journal.
+const FIXED_BYTES: u64 = 160 << 20;
+
+/// Migrates the directory if it has format 1. Does the work on a thread that a stopping process need not wait for.
+pub async fn migrate(data: Arc<DataDirectory>, disk: impl Disk) -> Result<(), MigrationError> {
+    let version = data.identity_record()?.and_then(|record| record.first().copied());
+    if !matches!(version, Some(IDENTITY_V1 | IDENTITY_MIGRATED)) {
+        return files::remove(&data.path().join(WORK_DIRECTORY));
+    }
+    let (path, (done, result)) = (data.path().to_owned(), tokio::sync::oneshot::channel());
+    let thread = std::thread::Builder::new().name("xcron-migrate".to_owned());
+    let work = move || drop(done.send(migrate_now(&data, &disk)));
+    thread.spawn(work).map_err(files::refused(&path))?;
+    result.await.expect("the migration has panicked")
+}
+
+fn migrate_now(data: &DataDirectory, disk: &dyn Disk) -> Result<(), MigrationError> {
+    let work = data.path().join(WORK_DIRECTORY);
+    let record = data.identity_record()?.unwrap_or_default();
+    if record.first() == Some(&IDENTITY_V1) {
+        tracing::info!(directory = %data.path().display(), "the data has format 1, and is migrated");
+        files::remove(&work)?;
+        let prepared = records::identity(&record).and_then(|identity| prepare(data, &work, &identity, disk));
+        if let Err(error) = prepared {
+            // The space is given back. If that fails too, the first error is the one to mend.
+            drop(files::remove(&work));
+            return Err(error.before_commit(data.path()));
+        }
+        data.save_identity_record(&[IDENTITY_MIGRATED])?;
+    }
+    switch(data.path(), &work)?;
+    tracing::info!(directory = %data.path().display(), "the migration is finished");
+    Ok(())
+}
+
+/// Makes a whole data directory in `work`.
+fn prepare(data: &DataDirectory, work: &Path, identity: &Identity, disk: &dyn Disk) -> Result<(), MigrationError> {
+    let old_state = data.state();
+    let needed_bytes = FIXED_BYTES + GROWTH * files::allocated_bytes(&old_state);
+    let room = disk.room().map_err(files::refused(data.path()))?;
+    // Some file systems report no size.
+    if room.total_bytes > 0 && room.free_bytes < needed_bytes {
+        return Err(MigrationError::Space {
+            needed_bytes,
+            free_bytes: room.free_bytes,
+        });
+    }
+    let new = DataDirectory::open(work)?;
+    // A node has acknowledged nothing before it was settled.
+    if identity.stage == Stage::Settled {
+        data.with_its_data(identity.clone())?;
+        fjall_kv::verify(&old_state)?;
+        let copy = work.join("old-state");
+        files::copy(&old_state, &copy)?;
+        let (old_log, _idle) = open_log(data)?;
+        let written = write(&OldState::open(&copy)?, &old_log, &new, identity)?;
+        files::remove(&copy)?;
+        verify(&new, identity, written)?;
+    }
+    Ok(new.save(identity)?)
+}
+
+/// Writes all groups. Returns the fingerprint that their tasks must have at the end of the logs.
+fn write(
+    old_state: &OldState,
+    old_log: &Wal,
+    new: &DataDirectory,
+    identity: &Identity,
+) -> Result<Fingerprint, MigrationError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    let runtime = runtime.map_err(files::refused(new.path()))?;
+    let (kv, (log, mut writer)) = (open_state(new)?, open_log(new)?);
+    let mut fingerprint = Fingerprint::default();
+    for group in identity.groups.with_directory() {
+        let migration = GroupMigration {
+            old_state,
+            old_log,
+            // Format 1 has no directory. It gets the history of group 0 without the tasks, so the nodes agree on its members.
+            source: if group == GroupId::DIRECTORY { GroupId(0) } else { group },
+            group,
+            identity,
+            kv: &kv,
+            log: &log,
+        };
+        runtime.block_on(migration.run(&mut writer, &mut fingerprint))?;
+    }
+    runtime.block_on(async { kv.persist().await })?;
+    drop(log);
+    writer.run().map_or(Ok(fingerprint), |error| Err(error.into()))
+}
+
+/// Opens the new files as a start does, applies the logs in memory, and reads every task.
+fn verify(new: &DataDirectory, identity: &Identity, written: Fingerprint) -> Result<(), MigrationError> {
+    let (log, _idle) = open_log(new)?;
+    let kv: Arc<dyn Kv> = Arc::new(Overlay::new(open_state(new)?));
+    recover::replay(&log, &kv, identity.groups)?;
+    if Fingerprint::of(kv.as_ref())? == written {
+        Ok(())
+    } else {
+        Err(MigrationError::Differs)
+    }
+}
+
+/// Replaces the old files by the new ones, the identity last. Can be repeated from any point.
+fn switch(data: &Path, work: &Path) -> Result<(), MigrationError> {
+    let identity = DataDirectory::open(work)?.stored()?;
+    let identity = identity.ok_or_else(|| MigrationError::Lost(work.to_owned()))?;
+    files::remove(&data.join(SPOOL_DIRECTORY))?;
+    for name in [LOG_DIRECTORY, STATE_DIRECTORY] {
+        let is_new = work.join(name).try_exists().map_err(files::refused(work))?;
+        if is_new || identity.stage != Stage::Settled {
+            files::remove(&data.join(name))?;
+        }
+        if is_new {
+            files::rename(work, data, name)?;
+        }
+    }
+    files::rename(work, data, IDENTITY_FILE)?;
+    files::remove(work)
+}
+
+fn open_state(data: &DataDirectory) -> Result<Arc<dyn Kv>, KvError> {
+    Ok(Arc::new(FjallKv::open(&data.state(), CACHE_BYTES, TABLES_OPEN_MAX)?))
+}
+
+/// The frames of both formats are the same. Nothing is appended unless the writer runs.
+fn open_log(data: &DataDirectory) -> Result<(Wal, Writer), MigrationError> {
+    let options = wal::Options {
+        new_log_id: SystemEntropy::default().next_u64(),
+        ..wal::Options::default()
+    };
+    let (files, clock) = (Arc::new(data.open_log()?), Arc::new(SystemClock::default()));
+    Ok(wal::open(files, options, clock, Arc::default(), Arc::default())?)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,185 @@
+//! Today's form of the records of format 1. Each is a pure function of one record, so all nodes get the same bytes.
+
+use bytes::Bytes;
+
+use crate::format1::records as old;
+use crate::raft::records::{AppliedPosition, Configuration, LogId, Vote};
+use xcron_core::reason::{NoAnswer, Reason};
+use xcron_core::stored;
+use xcron_core::target::{Target, target_of};
+use xcron_core::task::{
+    Bounds, Callback, Definition, Delivery, FireKey, GONE, HistoryLimit, Life, LiveFire, Misfire, Outcome, Overlap,
+    Phase, Schedule, Task, TaskState, Verdict,
+};
+
+/// Format 1 does not say why an attempt had no answer, nor why a fire waits for a retry.
+const NOT_RECORDED: Reason = Reason::None(NoAnswer::Other);
+
+/// The encoded rows of a task.
+#[derive(Debug)]
+pub(super) struct NewRows {
+    pub task: Option<Bytes>,
+    pub state: Bytes,
+}
+
+pub(super) fn rows(rows: &old::Rows) -> NewRows {
+    let (spec, old) = (rows.spec.as_ref(), &rows.state);
+    let task = spec.map(|spec| stored::encode_task(&task(spec)));
+    let (live, outcomes) = (live(old), outcomes(old));
+    let can_be_redriven = |outcome: &&Outcome| outcome.verdict == Verdict::Failed && old.life != Life::Deleted;
+    let state = TaskState {
+        revision: old.revision,
+        life: old.life,
+        next_due_ms: old.next_due_ms,
+        dues_past: old.dues_past,
+        begun: old.counts.delivered + old.counts.failed + live.len() as u64,
+        counts: old.counts,
+        extract: task.as_deref().map(stored::extract_of).unwrap_or_default(),
+        failed: outcomes.iter().filter(can_be_redriven).copied().collect(),
+        repeated: old.repeated,
+        live,
+        outcomes,
+        expire_ms: old.expire_ms,
+        ..TaskState::new(0, spec.map_or_else(Target::default, |spec| target_of(&spec.url)))
+    };
+    NewRows {
+        task: task.map(Bytes::from),
+        state: stored::encode_state(&state).into(),
+    }
+}
+
+fn task(spec: &old::Spec) -> Task {
+    let definition = Definition {
+        schedule: match spec.schedule.clone() {
+            old::Schedule::Once { at_ms } => Schedule::Once { at_ms },
+            old::Schedule::Cron { expression, timezone } => Schedule::Cron { expression, timezone },
+        },
+        callback: Callback {
+            url: spec.url.clone(),
+            body: spec.body.to_vec(),
+            ..Callback::default()
+        },
+        delivery: if spec.is_at_most_once {
+            Delivery::AtMostOnce
+        } else {
+            Delivery::AtLeastOnce
+        },
+        overlap: Overlap::Allow,
+        misfire: Misfire::default(),
+        bounds: Bounds::default(),
+        history: HistoryLimit::default(),
+        name: String::new(),
+        labels: Vec::new(),
+        flow: None,
+        retry: None,
+        retention_ms: None,
+    };
+    Task {
+        id: spec.id.clone(),
+        definition,
+        created_ms: spec.created_ms,
+        revision: spec.revision,
+    }
+}
+
+fn live(state: &old::State) -> Vec<LiveFire> {
+    let retries = state.open.iter().map(|open| LiveFire {
+        fire: FireKey::scheduled(open.due_ms),
+        run: open.run,
+        attempts: open.attempts,
+        phase: Phase::Retrying {
+            at_ms: open.retry_ms,
+            reason: NOT_RECORDED,
+            is_sent: true,
+        },
+    });
+    let claimed = state.claim.map(|claim| LiveFire {
+        fire: FireKey::scheduled(claim.due_ms),
+        run: claim.run,
+        attempts: 0,
+        phase: Phase::Claimed {
+            generation: claim.generation,
+            at_ms: claim.at_ms,
+        },
+    });
+    let mut live: Vec<_> = retries.chain(claimed).collect();
+    live.sort_by_key(|live| live.fire);
+    live
+}
+
+/// Format 1 records neither the revision of an outcome nor who has cancelled a fire. Both are inferred, from the newest outcome back:
+/// the outcomes of one operation have the same instant. The update of a finished task leaves no outcome, and is not seen.
+fn outcomes(state: &old::State) -> Vec<Outcome> {
+    let (mut revision, mut outcomes) = (state.revision, Vec::new());
+    for together in state.outcomes.chunk_by(|one, next| one.at_ms == next.at_ms).rev() {
+        let cancelled_by = if together.iter().any(|outcome| outcome.status == GONE) {
+            Reason::Gone
+        } else if state.life == Life::Deleted && outcomes.is_empty() {
+            Reason::Deleted
+        } else {
+            Reason::Updated
+        };
+        let cancels = together.iter().any(|old| old.verdict == old::Verdict::Cancelled);
+        if cancels && cancelled_by == Reason::Updated {
+            revision = revision.saturating_sub(1).max(1);
+        }
+        outcomes.extend(together.iter().rev().map(|old| Outcome {
+            fire: FireKey::scheduled(old.due_ms),
+            revision,
+            count: old.count,
+            attempts: old.attempts,
+            verdict: old.verdict.today(),
+            reason: match (old.verdict, old.status) {
+                (old::Verdict::Cancelled, _) => cancelled_by,
+                (old::Verdict::SkippedMisfire, _) => Reason::Misfire,
+                (old::Verdict::SkippedUnknown, _) => Reason::Unknown,
+                (_, 0) => NOT_RECORDED,
+                (_, GONE) => Reason::Gone,
+                (_, status) => Reason::Http(status),
+            },
+            is_sent: old.attempts > 0,
+            at_ms: old.at_ms,
+        }));
+    }
+    outcomes.reverse();
+    outcomes
+}
+
+/// Today a term has one leader. So each old leader gets a term of its own, in the same order: the old term, and then the upper half
+/// of its random id.
+fn term(leader: old::Leader) -> u64 {
+    (leader.term + 1) << 32 | leader.node >> 32
+}
+
+/// Today the indexes begin at 1.
+pub(super) fn log_id(id: old::LogId) -> LogId {
+    LogId {
+        term: term(id.leader),
+        index: id.index + 1,
+    }
+}
+
+pub(super) fn vote(vote: old::Vote) -> Vote {
+    Vote {
+        term: term(vote.leader),
+        candidate: vote.leader.node,
+    }
+}
+
+pub(super) fn members(members: &old::Membership) -> Configuration {
+    let mut sets = members.voters.iter().rev().cloned();
+    let voters = sets.next().unwrap_or_default();
+    Configuration {
+        outgoing: sets.next().unwrap_or_default(),
+        learners: &members.nodes - &voters,
+        voters,
+    }
+}
+
+pub(super) fn position(position: &old::Position) -> AppliedPosition {
+    AppliedPosition {
+        applied: position.applied.map(log_id).unwrap_or_default(),
+        members_index: position.members_id.map_or(0, |id| log_id(id).index),
+        members: members(&position.members),
+    }
+}

@@ -1,0 +1,71 @@
+//! Why a migration has failed, and what the operator can do.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::raft::StartError;
+use xcron_core::stored::RecordError;
+use xcron_storage::identity::IdentityError;
+use xcron_storage::store::{KvError, StoreError};
+use xcron_storage::wal::{OpenError, WalError};
+use xcron_types::id::GroupId;
+
+#[derive(Debug, thiserror::Error)]
+pub enum MigrationError {
+    /// One of the other errors, while the old files were still in use.
+    #[error(
+        "data directory {} has format 1, and cannot be migrated: {cause}. It still has its old files", path.display()
+    )]
+    Refused { path: PathBuf, cause: Box<Self> },
+    #[error(
+        "it needs {} MiB of free space, and the disk has {} MiB. Make room, and start again",
+        needed_bytes.div_ceil(1 << 20), free_bytes >> 20
+    )]
+    Space { needed_bytes: u64, free_bytes: u64 },
+    #[error(
+        "it is damaged: {0}. Restore a copy of it, or, if other nodes have the tasks, start with --rejoin to return as a new node"
+    )]
+    Damaged(String),
+    #[error(
+        "the node was stopped while group {0} changed its voters. Run the release that has written it on all nodes until no \
+         replica moves any more. If other nodes are migrated already, start this one with --rejoin to return as a new node"
+    )]
+    ChangingVoters(GroupId),
+    #[error("the new files do not have the tasks that were written to them")]
+    Differs,
+    #[error(
+        "the new files of an interrupted migration are missing from {}. Restore a copy of the data directory, or, if other \
+         nodes have the tasks, start with --rejoin to return as a new node", .0.display()
+    )]
+    Lost(PathBuf),
+    #[error("{}: {error}", path.display())]
+    Io { path: PathBuf, error: io::Error },
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    OpenLog(#[from] OpenError),
+    #[error(transparent)]
+    Log(#[from] WalError),
+    #[error(transparent)]
+    Kv(#[from] KvError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Groups(#[from] StartError),
+}
+
+impl MigrationError {
+    pub(super) fn before_commit(self, path: &Path) -> Self {
+        Self::Refused {
+            path: path.to_owned(),
+            cause: Box::new(self),
+        }
+    }
+}
+
+/// Only old records are decoded here.
+impl From<RecordError> for MigrationError {
+    fn from(error: RecordError) -> Self {
+        Self::Damaged(error.to_string())
+    }
+}

@@ -1,0 +1,278 @@
+//! Migrates the replica of one group: its rows, its vote, and the entries of its log that the rows do not have yet.
+//!
+//! An entry keeps its place and its leader, and nothing is committed that was not known to be. Its operations become the rows that
+//! they result in. These depend only on the log up to that entry, so replicas at different positions reach the same rows.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::format1::convert::{self, NewRows};
+use crate::format1::error::MigrationError;
+use crate::format1::machine;
+use crate::format1::records as old;
+use crate::format1::records::{Meta, Payload, Promised, Rows};
+use crate::format1::state::OldState;
+use crate::raft::records::{self, AppliedPosition, Content, EntryRecord, LogId, Vote};
+use xcron_core::apply::digest_of_row;
+use xcron_core::backup::BackupRow;
+use xcron_core::op::{self, EncodedOps, Op};
+use xcron_storage::identity::Identity;
+use xcron_storage::store::departure::{self, Departure};
+use xcron_storage::store::key::{self, Table};
+use xcron_storage::store::{GroupStore, Kv, KvError};
+use xcron_storage::wal::{Done, Wal, Writer};
+use xcron_types::id::{GroupId, TaskKey};
+use xcron_types::limits::SHARDS;
+
+/// Most bytes of rows or entries that are handled at once.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+const SCAN_ROWS: usize = 256;
+
+/// The wrapping sum of the hashes of task rows and state rows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Fingerprint(u64);
+
+impl Fingerprint {
+    pub fn of(kv: &dyn Kv) -> Result<Self, KvError> {
+        let mut sum = 0_u64;
+        for table in [Table::Task, Table::State] {
+            let mut from = key::shard(0).to_vec();
+            loop {
+                let rows = kv.scan(table, &from, &key::shard(SHARDS), SCAN_ROWS)?;
+                let Some((last, _)) = rows.last() else { break };
+                from = [last, &[0][..]].concat();
+                for (row, value) in rows {
+                    let hash = key::parse_task(&row).map_or(1, |key| digest_of_row(key, &value));
+                    sum = sum.wrapping_add(hash);
+                }
+            }
+        }
+        Ok(Self(sum))
+    }
+
+    fn replace(&mut self, key: TaskKey, before: Option<&NewRows>, after: Option<&NewRows>) {
+        let hash = |rows: &NewRows| {
+            let task = rows.task.as_ref().map_or(0, |task| digest_of_row(key, task));
+            task.wrapping_add(digest_of_row(key, &rows.state))
+        };
+        self.0 = (self.0.wrapping_sub(before.map_or(0, hash))).wrapping_add(after.map_or(0, hash));
+    }
+}
+
+/// Makes the replica of `group` from the old one of `source`. If they differ, it gets no tasks.
+pub(super) struct GroupMigration<'a> {
+    pub old_state: &'a OldState,
+    pub old_log: &'a Wal,
+    pub source: GroupId,
+    pub group: GroupId,
+    pub identity: &'a Identity,
+    pub kv: &'a Arc<dyn Kv>,
+    pub log: &'a Wal,
+}
+
+/// The group after the entries that were translated so far.
+struct Ahead<'a> {
+    generation: u64,
+    /// The tasks that these entries have touched.
+    tasks: BTreeMap<TaskKey, Option<Rows>>,
+    fingerprint: &'a mut Fingerprint,
+}
+
+impl GroupMigration<'_> {
+    pub async fn run(&self, writer: &mut Writer, fingerprint: &mut Fingerprint) -> Result<(), MigrationError> {
+        let stored = self.old_log.group(self.source.0);
+        let vote = stored.vote.as_deref().map(|vote| old::read("vote", vote)).transpose()?;
+        let vote = vote.map(convert::vote);
+        let purged = stored.purged.as_ref().map(|(_, mark)| old::read("purge mark", mark));
+        let purged = purged.transpose()?.map(convert::log_id).unwrap_or_default();
+        let last = stored.last_index.map_or(Ok(purged), |index| self.id_at(index))?;
+        let departure = self.old_state.departure(self.source)?;
+        let is_leaving = departure.as_ref().is_some_and(|(_, is_done)| !is_done);
+        // Its rows are incomplete. The leader sends them again, if the node is still a member.
+        let is_dropped = is_leaving || self.old_state.is_installing(self.source)?;
+        if departure.is_some() || is_dropped {
+            let promised = departure.map(|(promised, _)| promised).unwrap_or_default();
+            let (own_vote, own_last) = if is_dropped { (vote, last) } else { Default::default() };
+            self.keep_promises(&promised, own_vote, own_last).await?;
+        }
+        if let Some(vote) = vote.filter(|_| !is_leaving) {
+            self.written(writer, |done| {
+                self.log.save_vote(self.group.0, records::encode(&vote), done);
+            })?;
+        }
+        if is_dropped {
+            return Ok(());
+        }
+        let meta = self.old_state.meta(self.source)?;
+        let position = meta.as_ref().map(|meta| old::read("position", &meta.position));
+        let position = convert::position(&position.transpose()?.unwrap_or_default());
+        let (meta, applied) = (meta.unwrap_or_default(), position.applied);
+        let is_alone = position.members.is_only_voter(self.identity.node);
+        if applied.index < purged.index || is_alone && last.index < applied.index {
+            return Err(MigrationError::Damaged(format!(
+                "group {}: the state is at entry {}, but the log has the entries after {} up to {}",
+                self.source, applied.index, purged.index, last.index
+            )));
+        }
+        self.write_rows(&meta, &position, fingerprint)?;
+        if applied.index > 0 {
+            let mark = records::encode(&applied);
+            self.written(writer, |done| self.log.purge(self.group.0, applied.index, mark, done))?;
+        }
+        // After the install of a snapshot, the log may still have entries that another leader has replaced.
+        if applied.index < last.index && (applied == purged || self.id_at(applied.index - 1)? == applied) {
+            let committed = stored.committed.as_deref().map(|id| old::read("commit index", id));
+            let committed: Option<old::LogId> = committed.transpose()?.flatten();
+            let ahead = Ahead {
+                generation: meta.generation,
+                tasks: BTreeMap::new(),
+                fingerprint,
+            };
+            self.write_entries(writer, (applied.index, last.index), committed, ahead)?;
+        }
+        Ok(())
+    }
+
+    /// The new id of the entry with this old index.
+    fn id_at(&self, index: u64) -> Result<LogId, MigrationError> {
+        let entries = self.old_log.read(self.source.0, index, index + 1, BATCH_BYTES_MAX)?;
+        let entry = entries.first().ok_or_else(|| self.missing(index))?;
+        let (id, _): (old::LogId, Payload<'_>) = old::read("log entry", entry)?;
+        Ok(convert::log_id(id))
+    }
+
+    fn missing(&self, index: u64) -> MigrationError {
+        MigrationError::Damaged(format!("group {}: the log lacks entry {index}", self.source))
+    }
+
+    /// Stores them as `cluster/raft/tombstone.rs` does.
+    async fn keep_promises(&self, earlier: &Promised, vote: Option<Vote>, last: LogId) -> Result<(), MigrationError> {
+        let vote = vote.or(earlier.vote.map(convert::vote)).unwrap_or_default();
+        let last = last.max(earlier.last.map(convert::log_id).unwrap_or_default());
+        let departure = Departure {
+            is_done: true,
+            promised: records::encode(&(vote, last)).into(),
+        };
+        Ok(departure::keep(self.kv.as_ref(), self.group, &departure).await?)
+    }
+
+    /// Submits a job to the new log, and runs the writer until it is done.
+    fn written(&self, writer: &mut Writer, submit: impl FnOnce(Done)) -> Result<(), MigrationError> {
+        let (done, result) = mpsc::channel();
+        submit(Box::new(move |result| drop(done.send(result))));
+        loop {
+            if let Some(result) = result.try_recv().ok().or_else(|| self.log.failure().map(Err)) {
+                return Ok(result?);
+            }
+            writer.step(Some(Duration::ZERO));
+        }
+    }
+
+    fn write_rows(
+        &self,
+        old: &Meta,
+        position: &AppliedPosition,
+        fingerprint: &mut Fingerprint,
+    ) -> Result<(), MigrationError> {
+        let (store, mut meta) = GroupStore::open(self.kv.clone(), self.identity.groups, self.group)?;
+        meta.applied = records::encode(position).into();
+        (meta.state.generation, meta.state.leader) = (old.generation, old.leader);
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        if self.source == self.group {
+            let of = (self.identity.groups, self.group);
+            self.old_state.each_task(of, old.digest, |key, rows| {
+                let rows = convert::rows(rows);
+                fingerprint.replace(key, None, Some(&rows));
+                bytes += rows.state.len() + rows.task.as_ref().map_or(0, Bytes::len);
+                batch.extend(rows.task.map(|task| BackupRow::Task(key, task)));
+                batch.push(BackupRow::State(key, rows.state));
+                if bytes >= BATCH_BYTES_MAX {
+                    bytes = 0;
+                    store.restore(&mut meta, std::mem::take(&mut batch))?;
+                }
+                Ok(())
+            })?;
+        }
+        if position.applied.index > 0 {
+            store.restore(&mut meta, batch)?;
+        }
+        Ok(())
+    }
+
+    /// Translates the entries with the old indexes `next..end`.
+    fn write_entries(
+        &self,
+        writer: &mut Writer,
+        (mut next, end): (u64, u64),
+        committed: Option<old::LogId>,
+        mut ahead: Ahead<'_>,
+    ) -> Result<(), MigrationError> {
+        let (mut commit, mut joint_at) = (next, None);
+        while next < end {
+            let (first, mut entries) = (next + 1, Vec::new());
+            for bytes in self.old_log.read(self.source.0, next, end, BATCH_BYTES_MAX)? {
+                let (id, payload): (old::LogId, Payload<'_>) = old::read("log entry", &bytes)?;
+                if id.index != next {
+                    return Err(self.missing(next));
+                }
+                next += 1;
+                let ops;
+                let content = match payload {
+                    Payload::Blank => Content::Blank,
+                    Payload::Operations(old) => {
+                        ops = self.translate(old, &mut ahead)?;
+                        Content::Operations(&ops)
+                    }
+                    Payload::Members(members) => {
+                        joint_at = (members.voters.len() > 1).then_some(next);
+                        Content::Members(convert::members(&members))
+                    }
+                };
+                let term = convert::log_id(id).term;
+                entries.push(records::encode(&EntryRecord { term, content }));
+                commit = if Some(id) == committed { next } else { commit };
+            }
+            if entries.is_empty() {
+                return Err(self.missing(next));
+            }
+            self.written(writer, |done| self.log.append(self.group.0, first, entries, done))?;
+        }
+        // In format 1 a change counts as soon as it is in the log, today only when it is committed. So this replica would elect a
+        // leader with the old voters alone, while the new ones may have gone on without them.
+        if joint_at.is_some_and(|index| index > commit) {
+            return Err(MigrationError::ChangingVoters(self.source));
+        }
+        self.log.save_committed(self.group.0, records::encode(&commit));
+        Ok(())
+    }
+
+    /// The operations of one entry.
+    fn translate(&self, bytes: &[u8], ahead: &mut Ahead<'_>) -> Result<Vec<u8>, MigrationError> {
+        let mut ops = Vec::new();
+        for op in old::read::<Vec<old::Op<'_>>>("operations", bytes)? {
+            if let old::Op::Lead(node) = op {
+                ahead.generation += 1;
+                ops.push(EncodedOps::one(&Op::Lead { node }));
+            }
+            let Some(key) = machine::task_of(&op, ahead.generation).filter(|_| self.source == self.group) else {
+                continue;
+            };
+            let rows = match ahead.tasks.entry(key) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(unknown) => unknown.insert(self.old_state.task(key)?),
+            };
+            let before = rows.as_ref().map(convert::rows);
+            let has_new_spec = machine::apply(&op, rows)?;
+            let after = rows.as_ref().map(convert::rows);
+            ahead.fingerprint.replace(key, before.as_ref(), after.as_ref());
+            let (task, state) = after.map(|rows| (rows.task, rows.state)).unzip();
+            let task = task.flatten().filter(|_| has_new_spec);
+            ops.push(EncodedOps::one(&Op::Migrated { key, task, state }));
+        }
+        Ok(op::join(ops.iter()))
+    }
+}

@@ -1,0 +1,169 @@
+//! What the operations of format 1 do to a task. Frozen: the result must be the one that the release of that format computes.
+
+use crate::format1::records::{
+    AttemptResult, Claim, FireRef, Op, OpenFire, Outcome, Rows, Settle, Spec, State, Verdict,
+};
+use xcron_core::stored::RecordError;
+use xcron_core::task::Life;
+use xcron_types::id::TaskKey;
+
+const OPEN_FIRES_MAX: usize = 8;
+const OUTCOMES_KEPT: usize = 8;
+
+/// The task that an operation may change in this generation.
+pub(super) fn task_of(op: &Op<'_>, generation: u64) -> Option<TaskKey> {
+    match op {
+        Op::Lead(_) => None,
+        Op::Create { key, .. } | Op::Delete { key, .. } | Op::Expire { key, .. } | Op::Update { key, .. } => Some(*key),
+        Op::Settle(of, _) | Op::Claim { of, .. } => (of.generation == generation).then_some(of.key),
+    }
+}
+
+/// Applies an operation to its task. Returns whether it has stored a spec.
+pub(super) fn apply(op: &Op<'_>, task: &mut Option<Rows>) -> Result<bool, RecordError> {
+    let Some(Rows { spec: stored, state }) = task else {
+        if let Op::Create { spec, due_ms, .. } = *op {
+            *task = Some(Rows {
+                spec: Some(Spec::decode(spec)?),
+                state: State::new(due_ms),
+            });
+        }
+        return Ok(task.is_some());
+    };
+    let is_firing = |of: &FireRef| state.life == Life::Pending && state.revision == of.revision;
+    match *op {
+        Op::Update {
+            spec,
+            due_ms,
+            revision,
+            at_ms,
+            ..
+        } if state.life != Life::Deleted && state.revision.checked_add(1) == Some(revision) => {
+            cancel_all(state, at_ms);
+            (state.revision, state.life) = (revision, Life::Pending);
+            (state.next_due_ms, state.expire_ms) = (Some(due_ms), None);
+            *stored = Some(Spec::decode(spec)?);
+            return Ok(true);
+        }
+        Op::Delete { at_ms, expire_ms, .. } if state.life != Life::Deleted => {
+            cancel_all(state, at_ms);
+            (state.life, state.expire_ms, *stored) = (Life::Deleted, Some(expire_ms), None);
+        }
+        Op::Expire { at_ms, .. } if state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms) => *task = None,
+        Op::Settle(ref of, ref report) if is_firing(of) => settle(state, of, report),
+        Op::Claim {
+            ref of,
+            at_ms,
+            next_due_ms,
+        } if is_firing(of) && state.claim.is_none() => {
+            state.claim = take(state, of, 1, at_ms, next_due_ms).map(|run| Claim {
+                due_ms: of.due_ms,
+                run,
+                generation: of.generation,
+                at_ms,
+            });
+        }
+        _ => {}
+    }
+    Ok(false)
+}
+
+fn settle(state: &mut State, of: &FireRef, report: &Settle) {
+    let is_claimed = state.claim.is_some_and(|claim| claim.due_ms == of.due_ms);
+    let Some(run) = take(state, of, report.attempt, report.at_ms, report.next_due_ms) else {
+        state.repeated += 1;
+        return;
+    };
+    let outcome = |due_ms, attempts, verdict| Outcome {
+        due_ms,
+        count: 1,
+        attempts,
+        verdict,
+        status: report.status,
+        at_ms: report.at_ms,
+    };
+    match report.result {
+        AttemptResult::Retry { at_ms } if !is_claimed => {
+            let fire = OpenFire {
+                due_ms: of.due_ms,
+                run,
+                attempts: report.attempt,
+                retry_ms: at_ms,
+            };
+            let at = state.open.partition_point(|open| open.due_ms < fire.due_ms);
+            state.open.insert(at, fire);
+            if state.open.len() > OPEN_FIRES_MAX {
+                let oldest = state.open.remove(0);
+                conclude(state, outcome(oldest.due_ms, oldest.attempts, Verdict::Failed));
+            }
+        }
+        result => {
+            let verdict = match result {
+                AttemptResult::Delivered => Verdict::Delivered,
+                AttemptResult::Unknown => Verdict::SkippedUnknown,
+                AttemptResult::Retry { .. } | AttemptResult::Failed | AttemptResult::Stop => Verdict::Failed,
+            };
+            conclude(state, outcome(of.due_ms, report.attempt, verdict));
+        }
+    }
+    if report.result == AttemptResult::Stop {
+        cancel_all(state, report.at_ms);
+    }
+    if state.next_due_ms.is_none() && state.open.is_empty() && state.claim.is_none() {
+        (state.life, state.expire_ms) = (Life::Finished, Some(report.expire_ms));
+    }
+}
+
+/// Takes the fire out of the state, and returns the number of its run. `None` if this attempt or a later one was reported before.
+fn take(state: &mut State, of: &FireRef, attempt: u16, at_ms: u64, next_due_ms: Option<u64>) -> Option<u64> {
+    if let Some(claim) = state.claim.take_if(|claim| claim.due_ms == of.due_ms) {
+        return Some(claim.run);
+    }
+    if let Some(at) = state.open.iter().position(|open| open.due_ms == of.due_ms) {
+        return (attempt > state.open[at].attempts).then(|| state.open.remove(at).run);
+    }
+    if state.next_due_ms != Some(of.expected_ms) {
+        return None;
+    }
+    if of.skipped > 0 {
+        let skipped = Outcome {
+            due_ms: of.expected_ms,
+            count: of.skipped,
+            attempts: 0,
+            verdict: Verdict::SkippedMisfire,
+            status: 0,
+            at_ms,
+        };
+        conclude(state, skipped);
+    }
+    state.dues_past += of.skipped + 1;
+    state.next_due_ms = next_due_ms;
+    Some(state.dues_past)
+}
+
+fn conclude(state: &mut State, outcome: Outcome) {
+    *state.counts.of(outcome.verdict.today()) += outcome.count;
+    state.outcomes.push(outcome);
+    if state.outcomes.len() > OUTCOMES_KEPT {
+        state.outcomes.remove(0);
+    }
+}
+
+fn cancel_all(state: &mut State, at_ms: u64) {
+    let open = std::mem::take(&mut state.open).into_iter();
+    let open = open.map(|open| (open.due_ms, open.attempts));
+    let claim = state.claim.take().map(|claim| (claim.due_ms, 1));
+    let next = state.next_due_ms.take().map(|due_ms| (due_ms, 0));
+    state.dues_past += u64::from(next.is_some());
+    for (due_ms, attempts) in open.chain(claim).chain(next) {
+        let cancelled = Outcome {
+            due_ms,
+            count: 1,
+            attempts,
+            verdict: Verdict::Cancelled,
+            status: 0,
+            at_ms,
+        };
+        conclude(state, cancelled);
+    }
+}

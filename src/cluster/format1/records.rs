@@ -1,0 +1,292 @@
+//! The records of format 1: one version byte, then the postcard encoding of these types. They are only read.
+//!
+//! The fields and variants are in their stored order. Raft's records are those of openraft 0.10.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use serde::Deserialize;
+
+use crate::format1::error::MigrationError;
+use xcron_core::stored::{RecordError, decode};
+use xcron_core::task::{self, Counts, Life};
+use xcron_storage::identity::{Identity, Stage};
+use xcron_types::id::{GroupCount, NodeId, TaskId, TaskKey};
+
+const V1: u8 = 1;
+/// Of tasks and states: version 1, and further fields after it.
+const V2: u8 = 2;
+
+/// Reads a record that has only one version.
+pub(super) fn read<'a, T: Deserialize<'a>>(what: &'static str, bytes: &'a [u8]) -> Result<T, RecordError> {
+    decode(what, V1, bytes)
+}
+
+/// The identity, as today's format has it. The next start adds its key.
+pub(super) fn identity(bytes: &[u8]) -> Result<Identity, MigrationError> {
+    let (node, cluster, groups, stage): (NodeId, u128, GroupCount, Stage) = read("identity", bytes)?;
+    Ok(Identity {
+        stage,
+        ..Identity::joining(node, cluster, groups)
+    })
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub(super) enum Schedule {
+    Once { at_ms: u64 },
+    Cron { expression: String, timezone: String },
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct Spec {
+    pub id: TaskId,
+    pub schedule: Schedule,
+    pub url: String,
+    pub body: Bytes,
+    pub created_ms: u64,
+    #[serde(skip)]
+    pub is_at_most_once: bool,
+    #[serde(skip)]
+    pub revision: u32,
+}
+
+impl Spec {
+    pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
+        let (spec, is_at_most_once, revision) = match bytes.first() {
+            Some(&V2) => decode("task", V2, bytes)?,
+            _ => (read("task", bytes)?, false, 1),
+        };
+        Ok(Self {
+            is_at_most_once,
+            revision,
+            ..spec
+        })
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub(super) enum Verdict {
+    Delivered,
+    Failed,
+    SkippedMisfire,
+    Cancelled,
+    SkippedUnknown,
+}
+
+impl Verdict {
+    pub fn today(self) -> task::Verdict {
+        match self {
+            Self::Delivered => task::Verdict::Delivered,
+            Self::Failed => task::Verdict::Failed,
+            Self::SkippedMisfire | Self::SkippedUnknown => task::Verdict::Skipped,
+            Self::Cancelled => task::Verdict::Cancelled,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(super) struct Outcome {
+    pub due_ms: u64,
+    pub count: u64,
+    pub attempts: u16,
+    pub verdict: Verdict,
+    /// 0 without an answer.
+    pub status: u16,
+    pub at_ms: u64,
+}
+
+/// A fire that waits for a retry.
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(super) struct OpenFire {
+    pub due_ms: u64,
+    pub run: u64,
+    pub attempts: u16,
+    pub retry_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(super) struct Claim {
+    pub due_ms: u64,
+    pub run: u64,
+    pub generation: u64,
+    pub at_ms: u64,
+}
+
+/// A hash that today's format computes anew from the URL.
+type TargetHash = u32;
+
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct State {
+    _target: TargetHash,
+    pub revision: u32,
+    pub life: Life,
+    pub next_due_ms: Option<u64>,
+    pub dues_past: u64,
+    pub counts: Counts,
+    pub repeated: u64,
+    pub open: Vec<OpenFire>,
+    pub outcomes: Vec<Outcome>,
+    pub expire_ms: Option<u64>,
+    #[serde(skip)]
+    pub claim: Option<Claim>,
+}
+
+impl State {
+    pub fn new(due_ms: u64) -> Self {
+        Self {
+            _target: 0,
+            revision: 1,
+            life: Life::Pending,
+            next_due_ms: Some(due_ms),
+            dues_past: 0,
+            counts: Counts::default(),
+            repeated: 0,
+            open: Vec::new(),
+            outcomes: Vec::new(),
+            expire_ms: None,
+            claim: None,
+        }
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
+        let (state, claim) = match bytes.first() {
+            Some(&V2) => decode("task state", V2, bytes)?,
+            _ => (read("task state", bytes)?, None),
+        };
+        Ok(Self { claim, ..state })
+    }
+}
+
+/// Both rows of a task. A deleted task has no spec.
+#[derive(Clone, Debug)]
+pub(super) struct Rows {
+    pub spec: Option<Spec>,
+    pub state: State,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) enum Op<'a> {
+    Lead(NodeId),
+    Create {
+        key: TaskKey,
+        spec: &'a [u8],
+        due_ms: u64,
+        _target: TargetHash,
+    },
+    Delete {
+        key: TaskKey,
+        at_ms: u64,
+        expire_ms: u64,
+    },
+    Settle(FireRef, Settle),
+    Expire {
+        key: TaskKey,
+        at_ms: u64,
+    },
+    Update {
+        key: TaskKey,
+        spec: &'a [u8],
+        due_ms: u64,
+        _target: TargetHash,
+        revision: u32,
+        at_ms: u64,
+    },
+    Claim {
+        of: FireRef,
+        at_ms: u64,
+        next_due_ms: Option<u64>,
+    },
+}
+
+/// The fire that an operation is about.
+#[derive(Debug, Deserialize)]
+pub(super) struct FireRef {
+    pub key: TaskKey,
+    pub generation: u64,
+    pub revision: u32,
+    pub due_ms: u64,
+    /// The task's next due time when the fire started, and how many due times from there on it skips.
+    pub expected_ms: u64,
+    pub skipped: u64,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Settle {
+    pub attempt: u16,
+    pub result: AttemptResult,
+    pub status: u16,
+    pub at_ms: u64,
+    pub next_due_ms: Option<u64>,
+    pub expire_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub(super) enum AttemptResult {
+    Delivered,
+    Retry { at_ms: u64 },
+    Failed,
+    Stop,
+    Unknown,
+}
+
+/// One term may have several leaders, in the order of their ids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub(super) struct Leader {
+    pub term: u64,
+    pub node: NodeId,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub(super) struct LogId {
+    pub leader: Leader,
+    /// From 0.
+    pub index: u64,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(super) struct Vote {
+    pub leader: Leader,
+    _is_committed: bool,
+}
+
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct Membership {
+    /// The voters. During a joint consensus there are two sets, the old one first.
+    pub voters: Vec<BTreeSet<NodeId>>,
+    /// Voters and learners.
+    pub nodes: BTreeSet<NodeId>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) enum Payload<'a> {
+    Blank,
+    Operations(&'a [u8]),
+    Members(Membership),
+}
+
+/// How far the store has applied a log.
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct Position {
+    pub applied: Option<LogId>,
+    pub members_id: Option<LogId>,
+    pub members: Membership,
+}
+
+/// The facts of a group as a whole.
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct Meta {
+    /// A [`Position`].
+    pub position: Bytes,
+    pub generation: u64,
+    pub leader: Option<NodeId>,
+    _pending: u64,
+    /// The wrapping sum of the hashes of all states.
+    pub digest: u64,
+}
+
+/// What a removed replica had promised.
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct Promised {
+    pub vote: Option<Vote>,
+    pub last: Option<LogId>,
+}

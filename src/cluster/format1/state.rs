@@ -1,0 +1,125 @@
+//! Reads the store of format 1: a fjall database with the keyspaces `spec`, `state` and `due`. The keys are laid out as today.
+//!
+//! The due index follows from the states, and is not read.
+
+use std::fmt::Display;
+use std::path::Path;
+
+use fjall::{Database, Keyspace, KeyspaceCreateOptions, Slice};
+
+use crate::format1::error::MigrationError;
+use crate::format1::files;
+use crate::format1::records::{self, Meta, Promised, Rows, Spec, State};
+use xcron_core::apply::digest_of_row;
+use xcron_core::task::Life;
+use xcron_storage::store::fjall_kv::{OPENING_THREAD, check_journals};
+use xcron_storage::store::key::{self, Fact};
+use xcron_types::id::{GroupCount, GroupId, TaskKey};
+
+/// The database must fit the limit of open files beside the new one.
+const FILES_OPEN_MAX: usize = 64;
+
+pub(super) struct OldState {
+    specs: Keyspace,
+    states: Keyspace,
+    _database: Database,
+}
+
+fn damaged(what: impl Display) -> MigrationError {
+    MigrationError::Damaged(format!("the state cannot be read: {what}"))
+}
+
+impl OldState {
+    /// Opens a copy of the store, which it changes.
+    pub fn open(path: &Path) -> Result<Self, MigrationError> {
+        check_journals(path).map_err(damaged)?;
+        let builder = Database::builder(path).worker_threads(1);
+        let builder = builder.max_cached_files(Some(FILES_OPEN_MAX));
+        // fjall panics on some kinds of damage.
+        let thread = std::thread::Builder::new().name(OPENING_THREAD.to_owned());
+        let opening = thread.spawn(move || builder.open()).map_err(files::refused(path))?;
+        let opened = opening.join().map_err(|_| damaged("its files are inconsistent"))?;
+        let database = opened.map_err(|error| match error {
+            fjall::Error::Io(error) if error.kind() == std::io::ErrorKind::StorageFull => files::refused(path)(error),
+            error => damaged(error),
+        })?;
+        let table = |name| {
+            if !database.keyspace_exists(name) {
+                return Err(damaged(format!("the table `{name}` is missing")));
+            }
+            database.keyspace(name, KeyspaceCreateOptions::default).map_err(damaged)
+        };
+        Ok(Self {
+            specs: table("spec")?,
+            states: table("state")?,
+            _database: database,
+        })
+    }
+
+    fn fact(&self, fact: Fact, group: GroupId) -> Result<Option<Slice>, MigrationError> {
+        self.states.get(key::fact(fact, group)).map_err(damaged)
+    }
+
+    /// `None` before the first entry.
+    pub fn meta(&self, group: GroupId) -> Result<Option<Meta>, MigrationError> {
+        let row = self.fact(Fact::Applied, group)?;
+        let meta: Option<Meta> = row.map(|row| records::read("group", &row)).transpose()?;
+        let of_specs = self.specs.get(key::fact(Fact::Applied, group)).map_err(damaged)?;
+        if of_specs.as_deref() != meta.as_ref().map(|meta| &meta.position[..]) {
+            return Err(damaged(format!(
+                "the tables of group {group} are at different positions"
+            )));
+        }
+        Ok(meta)
+    }
+
+    /// The promises of the last replica that was removed, and whether its removal has ended.
+    pub fn departure(&self, group: GroupId) -> Result<Option<(Promised, bool)>, MigrationError> {
+        let Some(row) = self.fact(Fact::Departed, group)? else {
+            return Ok(None);
+        };
+        let (is_done, promised): (bool, &[u8]) = records::read("departure", &row)?;
+        Ok(Some((records::read("departure", promised)?, is_done)))
+    }
+
+    /// Whether a snapshot was replacing the rows.
+    pub fn is_installing(&self, group: GroupId) -> Result<bool, MigrationError> {
+        Ok(self.fact(Fact::Installing, group)?.is_some())
+    }
+
+    pub fn task(&self, key: TaskKey) -> Result<Option<Rows>, MigrationError> {
+        let state = self.states.get(key::task(key)).map_err(damaged)?;
+        state.map(|state| self.with_spec(key, &state)).transpose()
+    }
+
+    /// Calls `take` with each task of the group. Fails after the last one if the states do not have this digest.
+    pub fn each_task(
+        &self,
+        (groups, group): (GroupCount, GroupId),
+        digest: u64,
+        mut take: impl FnMut(TaskKey, &Rows) -> Result<(), MigrationError>,
+    ) -> Result<(), MigrationError> {
+        let (shards, mut found) = (groups.shards_of(group), 0_u64);
+        for row in self.states.range(key::shard(shards.start)..key::shard(shards.end)) {
+            let (row, state) = row.into_inner().map_err(damaged)?;
+            let key = key::parse_task(&row).ok_or_else(|| damaged("a row has another layout"))?;
+            found = found.wrapping_add(digest_of_row(key, &state));
+            take(key, &self.with_spec(key, &state)?)?;
+        }
+        if found != digest {
+            return Err(damaged(format!("the tasks of group {group} do not match their digest")));
+        }
+        Ok(())
+    }
+
+    /// The digest does not cover the specs, so each is compared with its state.
+    fn with_spec(&self, key: TaskKey, state: &[u8]) -> Result<Rows, MigrationError> {
+        let spec = self.specs.get(key::task(key)).map_err(damaged)?;
+        let (spec, state) = (spec.as_deref().map(Spec::decode).transpose()?, State::decode(state)?);
+        let wanted = (state.life != Life::Deleted).then_some((key, state.revision));
+        if spec.as_ref().map(|spec| (spec.id.key(), spec.revision)) != wanted {
+            return Err(damaged(format!("task {key:?} lacks the definition of its revision")));
+        }
+        Ok(Rows { spec, state })
+    }
+}

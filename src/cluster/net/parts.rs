@@ -1,0 +1,202 @@
+//! Requests and answers that are too large for one frame: divides them, and puts them together again. Does no I/O.
+//!
+//! Such a message is a series of [`Kind::Part`] frames with its id, and then its ordinary frame with the last bytes. Each direction of a
+//! connection sends one at a time, and one part in each batch of frames, so everything else passes between the parts.
+//!
+//! A part without bytes says that the message has none so far. It announces a message that waits for its turn, or withdraws one.
+
+use std::collections::VecDeque;
+
+use crate::net::frame::{Breach, Kind, PeerFrame, Stamp};
+use crate::net::hello::VERSION_PARTS;
+use xcron_types::limits::{PEER_MESSAGE_BYTES_MAX, PEER_PARTS_BYTES_MAX};
+
+/// Bytes of one part. A heartbeat may have to wait until one is sent.
+pub(super) const PART_BYTES: usize = 128 << 10;
+
+/// Whether a body of this size is sent in parts.
+pub(super) fn needs_parts(bytes: usize) -> bool {
+    bytes > PEER_MESSAGE_BYTES_MAX
+}
+
+/// Why a message cannot be sent in parts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum NoParts {
+    #[error("a message of {0} bytes: the peer runs an older release, which takes at most {PEER_MESSAGE_BYTES_MAX}")]
+    OlderPeer(usize),
+    #[error("a message of {0} bytes: at most {PEER_PARTS_BYTES_MAX} can wait to be sent in parts")]
+    Full(usize),
+}
+
+/// The large messages that one side of a connection has to send.
+#[derive(Debug, Default)]
+pub(super) struct Outgoing {
+    is_older_peer: bool,
+    /// The ids of messages to announce or withdraw.
+    marks: Vec<u64>,
+    /// Each with the rest of its body, and its whole size: the memory is free only after the last part.
+    messages: VecDeque<(PeerFrame, usize)>,
+}
+
+impl Outgoing {
+    /// The handshake has agreed on this version. Returns the messages that the peer cannot take.
+    pub(super) fn set_version(&mut self, version: u16) -> Vec<(u64, NoParts)> {
+        self.is_older_peer = version < VERSION_PARTS;
+        if !self.is_older_peer {
+            return Vec::new();
+        }
+        self.marks.clear();
+        let refused = self.messages.drain(..);
+        refused
+            .map(|(frame, bytes)| (frame.id, NoParts::OlderPeer(bytes)))
+            .collect()
+    }
+
+    pub(super) fn push(&mut self, frame: PeerFrame) -> Result<(), NoParts> {
+        let bytes = frame.body.len();
+        if self.is_older_peer {
+            return Err(NoParts::OlderPeer(bytes));
+        }
+        if bytes + self.messages.iter().map(|(_, bytes)| bytes).sum::<usize>() > PEER_PARTS_BYTES_MAX {
+            return Err(NoParts::Full(bytes));
+        }
+        self.marks.push(frame.id);
+        self.messages.push_back((frame, bytes));
+        Ok(())
+    }
+
+    /// Withdraws a message whose last frame has not been taken.
+    pub(super) fn remove(&mut self, id: u64) -> Option<PeerFrame> {
+        let at = self.messages.iter().position(|(frame, _)| frame.id == id)?;
+        let (frame, bytes) = self.messages.remove(at)?;
+        self.marks.retain(|marked| *marked != id);
+        if frame.body.len() < bytes {
+            self.marks.push(id);
+        }
+        Some(frame)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.marks.is_empty() && self.messages.is_empty()
+    }
+
+    /// Moves the marks and one part into `frames`. Returns the kind of the frame with that part.
+    pub(super) fn take(&mut self, stamp: Stamp, frames: &mut Vec<PeerFrame>) -> Option<Kind> {
+        let marks = self.marks.drain(..);
+        frames.extend(marks.map(|id| PeerFrame::bare(Kind::Part, id).stamped(stamp)));
+        let (first, _) = self.messages.front_mut()?;
+        let frame = if first.body.len() > PART_BYTES {
+            PeerFrame {
+                body: first.body.split_to(PART_BYTES),
+                ..PeerFrame::bare(Kind::Part, first.id)
+            }
+        } else {
+            self.messages.pop_front()?.0
+        };
+        let kind = frame.kind;
+        frames.push(frame.stamped(stamp));
+        Some(kind)
+    }
+}
+
+/// The large message that one side of a connection is receiving.
+#[derive(Debug, Default)]
+pub(super) struct Incoming {
+    id: u64,
+    body: Vec<u8>,
+}
+
+impl Incoming {
+    /// Takes each frame that arrives. Returns it with its whole body, or `None` for a part.
+    pub(super) fn take(&mut self, frame: PeerFrame) -> Result<Option<PeerFrame>, Breach> {
+        let is_begun = frame.id == self.id && !self.body.is_empty();
+        match frame.kind {
+            Kind::Part if frame.body.is_empty() => {
+                if is_begun {
+                    self.body = Vec::new();
+                }
+                Ok(None)
+            }
+            Kind::Part if is_begun || self.body.is_empty() => {
+                self.id = frame.id;
+                self.add(&frame.body).map(|()| None)
+            }
+            Kind::Part => Err(Breach::Garbage),
+            Kind::Request | Kind::Response if is_begun => {
+                self.add(&frame.body)?;
+                let body = std::mem::take(&mut self.body).into();
+                Ok(Some(PeerFrame { body, ..frame }))
+            }
+            _ => Ok(Some(frame)),
+        }
+    }
+
+    fn add(&mut self, bytes: &[u8]) -> Result<(), Breach> {
+        if self.body.len() + bytes.len() > PEER_PARTS_BYTES_MAX {
+            return Err(Breach::TooManyParts);
+        }
+        self.body.extend_from_slice(bytes);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    fn message(id: u64, bytes: usize) -> PeerFrame {
+        PeerFrame {
+            body: vec![0; bytes].into(),
+            ..PeerFrame::bare(Kind::Request, id)
+        }
+    }
+
+    /// The whole messages in the next batch.
+    fn pass(outgoing: &mut Outgoing, incoming: &mut Incoming) -> Vec<PeerFrame> {
+        let mut frames = Vec::new();
+        outgoing.take(Stamp::default(), &mut frames);
+        let whole = frames.into_iter().map(|frame| incoming.take(frame).expect("valid"));
+        whole.flatten().collect()
+    }
+
+    #[test]
+    fn the_messages_that_wait_are_bounded_together() {
+        let mut outgoing = Outgoing::default();
+        for bytes in [PEER_PARTS_BYTES_MAX + 1, 10 * PEER_PARTS_BYTES_MAX] {
+            assert_eq!(outgoing.push(message(1, bytes)), Err(NoParts::Full(bytes)));
+        }
+        let half = PEER_PARTS_BYTES_MAX / 2;
+        assert_eq!(outgoing.push(message(1, half)), Ok(()));
+        assert_eq!(outgoing.push(message(2, half + 1)), Err(NoParts::Full(half + 1)));
+        assert_eq!(outgoing.push(message(2, half)), Ok(()));
+    }
+
+    #[test]
+    fn a_withdrawn_message_is_forgotten_by_its_receiver() {
+        let (mut outgoing, mut incoming) = (Outgoing::default(), Incoming::default());
+        for id in [1, 2] {
+            outgoing.push(message(id, 2 * PART_BYTES)).expect("there is room");
+        }
+        assert_eq!(pass(&mut outgoing, &mut incoming), []);
+        assert!(outgoing.remove(1).is_some());
+        assert_eq!(pass(&mut outgoing, &mut incoming), []);
+        assert!(pass(&mut outgoing, &mut incoming) == [message(2, 2 * PART_BYTES)]);
+        assert!(outgoing.is_empty() && incoming.body.is_empty());
+    }
+
+    #[test]
+    fn a_receiver_takes_one_message_at_a_time_and_no_more_than_the_bound() {
+        let part = |id, body: &Bytes| PeerFrame {
+            body: body.clone(),
+            ..PeerFrame::bare(Kind::Part, id)
+        };
+        let (mut incoming, body) = (Incoming::default(), Bytes::from(vec![0; PEER_MESSAGE_BYTES_MAX]));
+        for _ in 0..PEER_PARTS_BYTES_MAX / body.len() {
+            assert_eq!(incoming.take(part(1, &body)), Ok(None));
+        }
+        assert_eq!(incoming.take(part(2, &body)), Err(Breach::Garbage));
+        assert_eq!(incoming.take(part(1, &body.slice(..1))), Err(Breach::TooManyParts));
+    }
+}

@@ -1,0 +1,167 @@
+//! A replica's part in a verification: it checks its rows at a position of the log, and acts on the leader's verdict.
+//!
+//! The position is the next blank entry. A leader appends one when all replicas wait for it, so the log needs no new kind of
+//! entry. `verify.rs` is the leader's part. See doc/decisions/043-verification.md.
+
+use std::time::Duration;
+
+use tokio::sync::{oneshot, watch};
+use tokio::time::{sleep, timeout};
+
+use crate::raft::checks::{Check, Progress};
+use crate::raft::group::Group;
+use crate::raft::groups::Groups;
+use crate::raft::records::LogId;
+use crate::raft::replica::Replica;
+use crate::raft::wire::{CheckPace, RaftAnswer};
+use xcron_core::release::RELEASE;
+use xcron_core::verify::{Checked, Integrity};
+use xcron_storage::store::{Snapshot, StoreError};
+use xcron_types::id::GroupId;
+
+/// How long a replica may take to reach the position of a check.
+const POSITION_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a request for the result waits before it is answered with the progress.
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+
+impl CheckPace {
+    /// The pause after a step that has taken `worked` and read `bytes`.
+    fn pause(self, worked: Duration, bytes: u64) -> Duration {
+        let (parts_of_core, bytes_per_ms) = match self {
+            Self::Background => (50, 4 << 10),
+            Self::OnDemand => (2, 128 << 10),
+        };
+        (worked * (parts_of_core - 1)).max(Duration::from_millis(bytes / bytes_per_ms))
+    }
+}
+
+impl Groups {
+    /// Begins a check at the first blank entry after `after`. It replaces an earlier check of the group.
+    pub(super) fn begin_check(&self, group: &Group, after: LogId, pace: CheckPace) -> RaftAnswer {
+        if let Integrity::Damaged(cause) = group.integrity() {
+            return RaftAnswer::Damaged(cause);
+        }
+        let (publish, progress) = watch::channel(Progress::Steps(0));
+        let view = group.machine().view_at_blank(after.index);
+        let task = tokio::spawn(check(group.clone(), view, pace, publish)).abort_handle();
+        let mut checks = self.0.checks.lock();
+        checks.insert(group.id(), Check { after, progress, task });
+        RaftAnswer::Checking(0)
+    }
+
+    /// The result of that check, or its progress.
+    pub(super) async fn check_result(&self, group: GroupId, after: LogId) -> Result<RaftAnswer, String> {
+        let progress = (self.0.checks.lock().get(&group))
+            .filter(|check| check.after == after)
+            .map(|check| check.progress.clone());
+        let mut progress = progress.ok_or("this replica has no such check")?;
+        let done = progress.wait_for(|progress| matches!(progress, Progress::Done(_)));
+        if timeout(REPORT_EVERY, done).await.is_ok_and(|done| done.is_err()) {
+            return Err("the check has ended without a result".into());
+        }
+        Ok(match &*progress.borrow() {
+            Progress::Steps(steps) => RaftAnswer::Checking(*steps),
+            Progress::Done(checked) => RaftAnswer::Checked(checked.clone()),
+        })
+    }
+}
+
+async fn check(
+    group: Group,
+    view: oneshot::Receiver<(Snapshot, LogId)>,
+    pace: CheckPace,
+    publish: watch::Sender<Progress>,
+) {
+    let Ok(Ok((snapshot, position))) = timeout(POSITION_TIMEOUT, view).await else {
+        return;
+    };
+    let (shared, mut chunks) = (&group.0.shared, snapshot.chunks());
+    for steps in 1.. {
+        // Held during the pause, so that all checks of one pace share its budget.
+        let _turn = shared.check_turns[pace as usize].lock().await;
+        let clock = shared.parts.clock.clone();
+        let step = move || {
+            let began = clock.monotonic();
+            (chunks.skip_chunk(), clock.monotonic().saturating_sub(began), chunks)
+        };
+        let (read, worked, rest) = shared.parts.blocking.run(step).await;
+        chunks = rest;
+        shared.parts.metrics.check_step.observe(worked);
+        match read {
+            Ok(Some(bytes)) => sleep(pace.pause(worked, bytes)).await,
+            Ok(None) => break,
+            Err(error) => return shared.parts.failure.report(error.to_string()),
+        }
+        publish.send_replace(Progress::Steps(steps));
+    }
+    shared.parts.metrics.replica_checks.inc();
+    publish.send_replace(Progress::Done(Checked {
+        index: position.index,
+        release: RELEASE,
+        digest: chunks.digest(),
+        fault: chunks.fault(),
+    }));
+}
+
+impl Group {
+    /// What the checks have shown of this replica.
+    pub fn integrity(&self) -> Integrity {
+        self.with(|replica| replica.integrity().clone())
+    }
+
+    /// Acts on a verdict.
+    pub(super) fn set_integrity(&self, integrity: Integrity) {
+        if !self.with(|replica| replica.set_integrity(integrity.clone())) {
+            return;
+        }
+        let (group, parts) = (self.id().0, self.parts());
+        match integrity {
+            Integrity::Intact => tracing::info!(group, "the replicas of this group agree again"),
+            Integrity::Disputed(cause) => {
+                parts.metrics.replica_faults.inc();
+                tracing::error!(
+                    group,
+                    cause,
+                    "a replica on this node may be damaged, and cannot be repaired automatically; see doc/runbooks/replica-damaged.md"
+                );
+            }
+            Integrity::Damaged(cause) => {
+                parts.metrics.replica_faults.inc();
+                tracing::error!(
+                    group,
+                    cause,
+                    "a replica on this node is damaged; it is out of service until it has a snapshot from the leader. Check the \
+                     disk and the memory of this machine"
+                );
+                // In a task of its own, because the request that has brought the verdict may be dropped.
+                tokio::spawn(self.clone().take_out_of_service(cause));
+            }
+        }
+    }
+
+    /// Applies nothing more to the rows, and remembers that for the next start. A repair begins only after this.
+    async fn take_out_of_service(self, cause: String) {
+        let (parts, store) = (self.parts(), self.store().clone());
+        self.machine().close(&parts.blocking).await;
+        let marked = async {
+            parts.blocking.run(move || store.mark_damaged(&cause)).await?;
+            Ok::<_, StoreError>(parts.kv.persist().await?)
+        };
+        match marked.await {
+            Ok(()) => self.with(Replica::await_repair),
+            Err(error) => parts.failure.report(error.to_string()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_background_check_takes_a_fiftieth_of_a_core_and_4_mb_a_second() {
+        let ms = Duration::from_millis;
+        assert_eq!(CheckPace::Background.pause(ms(2), 1), ms(98));
+        assert_eq!(CheckPace::Background.pause(ms(2), 4_096_000), ms(1_000));
+    }
+}

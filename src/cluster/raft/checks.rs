@@ -1,0 +1,33 @@
+//! The latest check of each replica on this node. `checking.rs` runs them.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+
+use crate::raft::records::LogId;
+use xcron_core::verify::Checked;
+use xcron_types::id::GroupId;
+
+#[derive(Clone, Debug)]
+pub(super) enum Progress {
+    Steps(u64),
+    Done(Checked),
+}
+
+/// The check ends when this value is dropped.
+#[derive(Debug)]
+pub(super) struct Check {
+    pub after: LogId,
+    pub progress: watch::Receiver<Progress>,
+    pub task: AbortHandle,
+}
+
+impl Drop for Check {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+pub(super) type Checks = Mutex<BTreeMap<GroupId, Check>>;

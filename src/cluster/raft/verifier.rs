@@ -1,0 +1,101 @@
+//! Says when the groups that this node leads are verified: in turn in the background, and at once on demand. Also asks for the
+//! repair of this node's damaged replicas. Run by `node/assemble.rs`.
+
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use tokio::time::sleep;
+
+use crate::raft::group::Group;
+use crate::raft::groups::Groups;
+use crate::raft::wire::{CheckPace, RaftRequest};
+use xcron_core::verify::{Integrity, Verified};
+use xcron_types::id::GroupId;
+
+/// Longest wait for the first verification after a start, so that a node that restarts often makes some too.
+const FIRST_PAUSE_MAX: Duration = Duration::from_mins(5);
+/// How often a damaged replica asks its leader for a snapshot.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
+
+impl Groups {
+    /// Verifies each group that this node leads, once for this `run`. Returns the results so far, and how many are still to come.
+    pub fn verify_on_demand(&self, run: u64) -> (Vec<Verified>, usize) {
+        self.0
+            .shared
+            .demand
+            .poll(run, self.led().map(|group| group.id()).collect())
+    }
+
+    /// The replicas on this node that are not intact.
+    pub fn faults(&self) -> Vec<(GroupId, Integrity)> {
+        let verdicts = self.iter().map(|group| (group.id(), group.integrity()));
+        verdicts
+            .filter(|(_, integrity)| *integrity != Integrity::Intact)
+            .collect()
+    }
+
+    /// Verifies every group that this node leads once in `interval`, plus the time that the checks take. Runs until it is dropped.
+    pub async fn keep_verified(self, interval: Duration) {
+        let verify = async {
+            let (mut last, mut pause_max) = (self.any_group(), FIRST_PAUSE_MAX);
+            loop {
+                let pause = self.share_of(interval).min(pause_max);
+                tokio::select! {
+                    biased;
+                    () = self.0.shared.demand.wake.notified() => self.serve_demand().await,
+                    () = self.verify_next(pause, &mut last) => pause_max = Duration::MAX,
+                }
+            }
+        };
+        join(verify, self.ask_for_repairs()).await;
+    }
+
+    fn led(&self) -> impl Iterator<Item = Group> + '_ {
+        self.iter().filter(|group| group.leads().is_some())
+    }
+
+    fn any_group(&self) -> GroupId {
+        let number = self.parts().entropy.next_u64() % u64::from(self.count().get());
+        GroupId(u16::try_from(number).expect("below a u16"))
+    }
+
+    /// The part of `interval` for one group. A node that leads none yet may soon lead all.
+    fn share_of(&self, interval: Duration) -> Duration {
+        let led = u32::try_from(self.led().count()).ok().filter(|led| *led > 0);
+        interval / led.unwrap_or(u32::from(self.count().get()) + 1)
+    }
+
+    async fn verify_next(&self, pause: Duration, last: &mut GroupId) {
+        sleep(pause).await;
+        let next = self.led().find(|group| group.id() > *last);
+        if let Some(group) = next.or_else(|| self.led().next()) {
+            self.verify(&group, CheckPace::Background).await;
+            *last = group.id();
+        }
+    }
+
+    async fn serve_demand(&self) {
+        let demand = &self.0.shared.demand;
+        while let Some((id, runs)) = demand.next() {
+            let verified = match self.get(id) {
+                Some(group) => self.verify(&group, CheckPace::OnDemand).await,
+                None => None,
+            };
+            demand.finish(id, &runs, verified.as_ref());
+        }
+    }
+
+    async fn ask_for_repairs(&self) {
+        loop {
+            sleep(REPAIR_INTERVAL).await;
+            let faults = self.faults();
+            self.metrics().replicas_damaged.set(faults.len());
+            let ask = async |id| {
+                let group = self.get(id)?;
+                let leader = group.with(|replica| replica.repairer())?;
+                self.ask(&group, leader, RaftRequest::Repair).await
+            };
+            join_all(faults.into_iter().map(|(id, _)| ask(id))).await;
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! The leader's part in a verification: has all replicas of a group checked at one position, and sends each its verdict.
+//!
+//! `checking.rs` is the replicas' part, `core/verify.rs` has the rules, and `verifier.rs` says when it runs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::net::Service;
+use crate::raft::group::Group;
+use crate::raft::groups::Groups;
+use crate::raft::records::LogId;
+use crate::raft::replica::Replica;
+use crate::raft::transfer::{DRAIN_TIMEOUT, TransferMode};
+use crate::raft::wire::{self, CheckPace, RaftAnswer, RaftRequest};
+use xcron_core::verify::{Checked, Integrity, Verified, judge};
+use xcron_types::id::NodeId;
+
+const CALL_DEADLINE: Duration = Duration::from_secs(3);
+/// A replica that lacks more entries is left out, so that the others need not wait for it.
+const LAG_MAX: u64 = 4_096;
+/// After this many reports in a row without progress, about one a second, a replica counts as not checked.
+const REPORTS_WITHOUT_PROGRESS_MAX: u32 = 120;
+
+impl Groups {
+    /// Verifies a group. `None` if this node does not lead it.
+    pub(super) async fn verify(&self, group: &Group, pace: CheckPace) -> Option<Verified> {
+        let (after, members) = group.with(|replica| Some((replica.verifies_after()?, replica.members())))?;
+        let nodes = || members.members.keys().copied();
+        let is_near = |node: &NodeId| members.members[node].lag.is_some_and(|lag| lag <= LAG_MAX);
+        let begin = async |node| (node, self.ask(group, node, RaftRequest::Check { after, pace }).await);
+        let begun = join_all(nodes().filter(is_near).map(begin)).await;
+        group.with(Replica::append_blank)?;
+        let checking = begun
+            .iter()
+            .filter(|(_, answer)| matches!(answer, Some(RaftAnswer::Checking(_))));
+        let result = async |node| Some((node, self.result(group, node, after).await?));
+        let checks = join_all(checking.map(|(node, _)| result(*node))).await;
+        let mut verdicts = judge(&checks.into_iter().flatten().collect(), &members.voters());
+        self.send_verdicts(group, &verdicts).await;
+        for (node, answer) in begun {
+            if let Some(RaftAnswer::Damaged(cause)) = answer {
+                verdicts.insert(node, Integrity::Damaged(cause));
+            }
+        }
+        Some(Verified {
+            group: group.id(),
+            replicas: nodes().map(|node| (node, verdicts.remove(&node))).collect(),
+        })
+    }
+
+    async fn result(&self, group: &Group, node: NodeId, after: LogId) -> Option<Checked> {
+        let (mut done, mut without_progress) = (0, 0);
+        while without_progress < REPORTS_WITHOUT_PROGRESS_MAX {
+            match self.ask(group, node, RaftRequest::CheckResult { after }).await? {
+                RaftAnswer::Checked(checked) => return Some(checked),
+                RaftAnswer::Checking(steps) if steps != done => (done, without_progress) = (steps, 0),
+                RaftAnswer::Checking(_) => without_progress += 1,
+                _ => break,
+            }
+        }
+        None
+    }
+
+    /// A verdict that gets lost is found again by the next verification.
+    async fn send_verdicts(&self, group: &Group, verdicts: &BTreeMap<NodeId, Integrity>) {
+        let is_damaged = |node: &NodeId| matches!(verdicts.get(node), Some(Integrity::Damaged(_)));
+        let send = async |(node, integrity): (&NodeId, &Integrity)| {
+            if *node == self.node() && is_damaged(node) {
+                // The successor gets the whole log first. Otherwise this replica, which may not lead, could refuse it its vote.
+                let voters = group.members().voters();
+                let mut others = voters.into_iter().filter(|voter| !is_damaged(voter));
+                if let Some(to) = others.find(|voter| group.with(|replica| replica.is_in_touch(*voter))) {
+                    drop(group.transfer_leadership(to, DRAIN_TIMEOUT, TransferMode::Forced).await);
+                }
+            }
+            self.ask(group, *node, RaftRequest::Verdict(integrity.clone())).await;
+        };
+        join_all(verdicts.iter().map(send)).await;
+    }
+
+    /// Sends a request to a replica, which may be this node's own. `None` without an answer.
+    pub(super) async fn ask(&self, group: &Group, node: NodeId, request: RaftRequest) -> Option<RaftAnswer> {
+        let request = wire::encode_request(group.id(), &request);
+        let answer = if node == self.node() {
+            self.answer(node, &request).await
+        } else {
+            let call = &self.parts().call;
+            call.call(node, Service::Raft, request, CALL_DEADLINE).await.ok()?
+        };
+        wire::decode_answer(&answer).ok()
+    }
+}

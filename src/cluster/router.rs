@@ -1,0 +1,197 @@
+//! The API's access to all tasks, whichever group and node they are on.
+//!
+//! Owns the trait [`Tasks`] and its outcomes, which distinguish "not done" from "may have been done". `call.rs` finds the leader
+//! of a task's group, `replica.rs` does the call there, and `wire.rs` encodes it for other nodes. Called only by `api`.
+
+mod backups;
+mod call;
+mod directory;
+mod dues;
+mod fires;
+mod flows;
+mod forecast;
+mod lists;
+mod pages;
+mod quotas;
+mod read;
+mod refusal;
+mod replica;
+mod scatter;
+mod selection;
+mod turns;
+mod wire;
+
+#[cfg(test)]
+mod tests;
+
+use crate::peer::BoxFuture;
+use xcron_core::intent::{Rejection, Request, Written};
+use xcron_core::quota::Exceeded;
+use xcron_core::secondary_index::{Facet, FoundBy};
+use xcron_core::task::TaskView;
+use xcron_types::id::{GroupId, Namespace, NodeId, TaskId};
+
+pub use backups::{BackupCursor, BackupPage, BackupViews};
+pub use call::{Router, RouterParts};
+pub use directory::{DirectoryAge, DirectoryCalls, DirectoryFollower, KnownDirectory};
+pub use dues::{DueCursor, FailedFire, Failures, Missing, Upcoming};
+pub use fires::{EndedFire, Fires};
+pub use flows::{Asked, FlowLedgers};
+pub use forecast::Outlook;
+pub use pages::{Cursor, Page, task_bytes};
+pub use quotas::Quotas;
+pub use replica::{ReplicaParts, Replicas};
+
+/// The result of a call.
+pub type CallResult<T> = Result<T, Failed>;
+
+/// Why a call did not succeed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Failed {
+    /// Not done, and never will be: the request is refused.
+    Rejected(Rejection),
+    /// Not done. The same request may succeed later.
+    NotDone(NotDone),
+    /// It is not known whether it was done.
+    Unknown,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NotDone {
+    TooMany {
+        limit: &'static str,
+        /// When to try again, in milliseconds from now.
+        retry_after_ms: u64,
+    },
+    /// The disk of the leader is nearly full.
+    DiskReserve,
+    /// The namespace has or creates too many tasks.
+    Quota(Exceeded),
+    /// The group cannot do it now, for this reason.
+    Unavailable(String),
+}
+
+/// Which replica a read may use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Consistency {
+    /// The leader's: it has everything that was acknowledged before.
+    #[default]
+    Linearizable,
+    /// Any: the latest changes may be missing, but it works without a leader.
+    Stale,
+}
+
+/// All tasks of the cluster. After a success the change is durable, and every later call sees it.
+pub trait Tasks: Send + Sync + 'static {
+    /// Does a client's write. A repeated request gets the same answer, and is done once.
+    fn write(&self, request: Request) -> BoxFuture<'_, CallResult<Written>>;
+
+    /// Does many creates and deletes, each with its own result, in their order. Those of one task are done one after the other.
+    fn write_all<'r>(&'r self, requests: &'r [Request]) -> BoxFuture<'r, Vec<CallResult<Written>>>;
+
+    /// How long a batch should wait for each of its writes, so that this node's store catches up.
+    fn pause_per_write(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
+
+    /// Whether fires are being attempted or recorded on this node.
+    fn is_firing(&self) -> bool {
+        false
+    }
+
+    /// Whether some group has no leader that this node knows.
+    fn lacks_leader(&self) -> bool {
+        false
+    }
+
+    /// Reads a task. A deleted task is not found.
+    fn read(&self, id: TaskId, consistency: Consistency) -> BoxFuture<'_, CallResult<TaskView>>;
+
+    /// Reads some tasks of one group, in the order of their rows, from the cursor on. Each page is as its group was at one moment of the
+    /// call, or with [`Consistency::Stale`] shortly before; different pages are of different moments.
+    fn page(&self, from: Cursor, consistency: Consistency) -> BoxFuture<'_, CallResult<Page>>;
+
+    /// Reads some tasks of one group that have this facet, in the same order. The page may lack the latest changes.
+    fn find(&self, index: FoundBy, from: Cursor) -> BoxFuture<'_, CallResult<Page>>;
+
+    /// The newest fires of a task with numbers below `before`, at most `limit`. A deleted task is not found.
+    fn fires(&self, id: TaskId, before: u64, limit: usize) -> BoxFuture<'_, CallResult<Fires>>;
+
+    /// The fires that have failed from `from` on and before `before_ms`, the oldest first: those of the first `limit` instants. It may lack
+    /// the latest changes.
+    fn failures(&self, from: DueCursor, before_ms: u64, limit: usize) -> BoxFuture<'_, Failures>;
+
+    /// Up to `limit` tasks in the order of their next dues, from `from` on and before `before_ms`. It may lack the latest changes.
+    fn next_dues(&self, from: DueCursor, before_ms: u64, limit: usize) -> BoxFuture<'_, Upcoming>;
+
+    /// [`Self::page`] for the tasks of a namespace, with this facet if there is one. It spares the work for other tasks where it can, so
+    /// the caller still checks each task.
+    fn page_of<'r>(
+        &'r self,
+        namespace: &'r Namespace,
+        facet: Option<Facet>,
+        from: Cursor,
+        consistency: Consistency,
+    ) -> BoxFuture<'r, CallResult<Page>> {
+        match selection::shared_index(namespace.as_str(), facet, consistency) {
+            Some(facet) => self.find(FoundBy::Facet(facet), from),
+            None => self.page(from, consistency),
+        }
+    }
+
+    /// [`Self::failures`] for a namespace, likewise.
+    fn failures_of<'r>(
+        &'r self,
+        _namespace: &'r Namespace,
+        from: DueCursor,
+        before_ms: u64,
+        limit: usize,
+    ) -> BoxFuture<'r, Failures> {
+        self.failures(from, before_ms, limit)
+    }
+
+    /// [`Self::next_dues`] for a namespace, likewise.
+    fn next_dues_of<'r>(
+        &'r self,
+        _namespace: &'r Namespace,
+        from: DueCursor,
+        before_ms: u64,
+        limit: usize,
+    ) -> BoxFuture<'r, Upcoming> {
+        self.next_dues(from, before_ms, limit)
+    }
+
+    /// Whether a node of release 0.1.0 is in the cluster.
+    fn has_older_node(&self) -> bool {
+        false
+    }
+
+    /// The first part of a group for a backup, or that of the cursor. `None`: there is no such group, or the cursor is lost.
+    fn backup(&self, group: GroupId, cursor: Option<BackupCursor>) -> BoxFuture<'_, CallResult<Option<BackupPage>>>;
+
+    /// Pending tasks of a namespace with a quota, about a second ago.
+    fn pending_of(&self, namespace: &str) -> Option<u64>;
+
+    /// The fires of the day that begins at `from_ms`.
+    fn forecast(&self, from_ms: u64) -> BoxFuture<'_, Outlook>;
+
+    /// The same for one namespace. An implementation that cannot tell namespaces apart must show none of the fires.
+    fn forecast_of(&self, _namespace: Namespace, _from_ms: u64) -> BoxFuture<'_, Outlook> {
+        let (group, reason) = (GroupId(0), "it has no forecast for a namespace".to_owned());
+        Box::pin(std::future::ready(Outlook {
+            missing: vec![Missing { group, reason }],
+            ..Outlook::default()
+        }))
+    }
+}
+
+/// What gossip shows of leaders and other nodes.
+pub trait LeaderHints: Send + Sync + 'static {
+    /// The live node with the highest generation that says it leads the group. It may be wrong or outdated.
+    fn leader(&self, group: GroupId) -> Option<NodeId>;
+
+    fn live(&self) -> Vec<NodeId>;
+
+    /// The newest release (`core/op.rs`) that all known nodes can read, including nodes that have just disappeared.
+    fn release(&self) -> u16;
+}

@@ -1,0 +1,78 @@
+//! The ledgers of the flows whose home is on this node. Other nodes ask them through `call/flow.rs`.
+//!
+//! The home of a flow is a group, as for a task; its leader keeps the ledger, in memory alone. `core/flow/ledger.rs` says what a new
+//! leader does without the old ledger.
+
+use std::collections::HashMap;
+
+use parking_lot::Mutex;
+
+use crate::raft::Groups;
+use xcron_core::flow::{Ask, FlowLedger, Grant, Pace};
+use xcron_core::target::Target;
+use xcron_runtime::clock::Clock;
+use xcron_types::id::{GroupId, NodeId, TaskKey};
+
+/// The ledgers on this node.
+#[derive(Debug, Default)]
+pub struct FlowLedgers(Mutex<Inner>);
+
+#[derive(Debug, Default)]
+struct Inner {
+    /// The groups that this node leads: generation, and since when, in microseconds.
+    led: HashMap<GroupId, (u64, u64)>,
+    /// The ledgers, with the generation of their groups.
+    flows: HashMap<Target, (u64, FlowLedger)>,
+}
+
+impl FlowLedgers {
+    /// Notes since when this node leads its groups. Called often, so that a ledger that is needed later knows it.
+    pub(super) fn note_led(&self, groups: &Groups, clock: &dyn Clock) -> usize {
+        let now_us = micros(clock);
+        let led = groups.with_tasks();
+        let led = led.filter_map(|group| Some((group.id(), group.leads()?.generation)));
+        let mut inner = self.0.lock();
+        let before = std::mem::take(&mut inner.led);
+        inner.led = led
+            .map(|(group, generation)| {
+                let known = before.get(&group).filter(|(known, _)| *known == generation);
+                (group, known.copied().unwrap_or((generation, now_us)))
+            })
+            .collect();
+        inner.led.len()
+    }
+
+    /// Answers a node that asks for callbacks of a flow. This node leads the flow's home under this generation.
+    pub(super) fn grant(&self, home: (GroupId, u64), flow: Target, asked: Asked, clock: &dyn Clock) -> Grant {
+        let now_us = micros(clock);
+        let (group, generation) = home;
+        let mut inner = self.0.lock();
+        let since = inner.led.get(&group).filter(|(led, _)| *led == generation);
+        let since_us = since.map_or(now_us, |(_, since_us)| *since_us);
+        let ledger = inner
+            .flows
+            .entry(flow)
+            .or_insert_with(|| (generation, FlowLedger::new(since_us)));
+        if ledger.0 != generation {
+            *ledger = (generation, FlowLedger::new(since_us));
+        }
+        ledger.1.grant(asked.node, asked.ask, asked.pace, now_us)
+    }
+}
+
+/// Who asks, and for what.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Asked {
+    pub node: NodeId,
+    pub ask: Ask,
+    pub pace: Pace,
+}
+
+/// The group whose leader has the ledger of this flow.
+pub(super) fn home_of(groups: &Groups, flow: Target) -> GroupId {
+    groups.group_of(TaskKey(flow.0))
+}
+
+fn micros(clock: &dyn Clock) -> u64 {
+    u64::try_from(clock.monotonic().as_micros()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,72 @@
+//! How many fires the next day will have: reads the due index of one group.
+//!
+//! `core/forecast.rs` owns what is counted and what is estimated, `scatter.rs` asks the groups.
+
+use crate::router::dues::Missing;
+use crate::router::refusal::Refusal;
+use xcron_core::apply::View;
+use xcron_core::forecast::{DayCount, Forecast, TargetForecast};
+use xcron_storage::store::{Due, GroupStore, Scanned, StoreError};
+use xcron_types::id::TaskKey;
+
+mod namespace;
+
+pub(super) use namespace::count_of;
+
+/// Entries of the due index that are read at once.
+const SCAN_ROWS: usize = 64;
+
+/// The forecast of the cluster, or of one namespace.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outlook {
+    pub forecast: Forecast,
+    /// The busiest targets, each with its key as in `core/flow.rs`.
+    pub targets: Vec<(String, TargetForecast)>,
+    /// The groups whose fires are missing.
+    pub missing: Vec<Missing>,
+}
+
+/// Counts the fires of a group in the day that begins at `from_ms`.
+pub(super) async fn count(store: &GroupStore, from_ms: u64) -> Result<Forecast, Refusal> {
+    count_dues(store, from_ms, |from, end_ms| {
+        store.dues_bounded(from, end_ms, SCAN_ROWS)
+    })
+    .await
+}
+
+/// The same for the entries that `dues` reads, in order: some from a position on, and before an instant.
+async fn count_dues(
+    store: &GroupStore,
+    from_ms: u64,
+    dues: impl Fn((u64, TaskKey), u64) -> Result<Scanned<Due, (u64, TaskKey)>, StoreError>,
+) -> Result<Forecast, Refusal> {
+    let mut day = DayCount::new(from_ms);
+    let mut from = day.next();
+    loop {
+        let entries = dues(from, day.end_ms())?;
+        if entries.found.is_empty() && entries.stopped_at.is_none() {
+            break;
+        }
+        day.take(&entries.found);
+        from = day.next().max(entries.stopped_at.unwrap_or(from));
+        // The count may take a tenth of a second.
+        tokio::task::yield_now().await;
+    }
+    let timetable_of = |key| {
+        let Some(task) = store.task(key)? else { return Ok(None) };
+        let runs = match task.definition.bounds.runs_max {
+            0 => u64::MAX,
+            runs_max => {
+                let begun = store.state(key)?.map_or(0, |state| state.begun);
+                u64::from(runs_max).saturating_sub(begun + 1)
+            }
+        };
+        // A schedule that this release cannot read has no later due times here.
+        let timetable = task.timetable().ok().flatten();
+        Ok::<_, Refusal>(timetable.map(|timetable| (timetable, runs)))
+    };
+    while !day.add_some_later_dues(timetable_of)? {
+        tokio::task::yield_now().await;
+    }
+    Ok(day.finish())
+}

@@ -1,0 +1,386 @@
+//! Does a call in a group that this node leads: decides and proposes a write, or reads. Refuses the call if this node does not
+//! lead the group.
+//!
+//! Serves this node's own clients and, through [`Replicas::answer`], calls that other nodes have received.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::raft::{Group, Groups, ProposeError};
+use crate::router::LeaderHints;
+use crate::router::backups::BackupViews;
+use crate::router::dues::Dues;
+use crate::router::fires::read_fires;
+use crate::router::flows::{Asked, FlowLedgers, home_of};
+use crate::router::forecast;
+use crate::router::pages::{Rows, read_tasks};
+use crate::router::quotas::Quotas;
+use crate::router::read::{READS_MAX, look_up};
+use crate::router::refusal::Refusal;
+use crate::router::wire::{self, GroupCall, GroupReply};
+use xcron_core::apply::View;
+use xcron_core::flow::Grant;
+use xcron_core::intent::{Decision, Moment, Request, Undecided, Written, decide_unread};
+use xcron_core::op::{self, EncodedOps, Op, Reply};
+use xcron_core::release::RELEASE;
+use xcron_core::schedule::steps;
+use xcron_core::target::Target;
+use xcron_core::task::{Life, TaskView};
+use xcron_runtime::clock::Clock;
+use xcron_runtime::disk::Space;
+use xcron_runtime::searches::Searches;
+use xcron_types::id::{GroupId, TaskId};
+
+mod batch;
+mod directory;
+mod lists;
+mod search;
+
+/// How often a waiting call checks whether this node still has its lease.
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// After this number of checks in a row without a lease, the result of the call is unknown.
+const LEASE_POLLS_MAX: u32 = 4;
+
+/// The error while a node of an older release is in the cluster.
+pub(super) const OLDER_RELEASE: &str =
+    "a node of an older release, which cannot do this, is in the cluster or has just left it; upgrade every node first";
+
+pub struct ReplicaParts {
+    pub groups: Groups,
+    /// Longest time for one call. After it, the result is unknown.
+    pub deadline: Duration,
+    /// Knows which release all nodes can read.
+    pub hints: Arc<dyn LeaderHints>,
+    /// Wall time.
+    pub clock: Arc<dyn Clock>,
+    /// Whether the disk has space for new data.
+    pub space: Space,
+    /// How long the id of a deleted task stays taken, in milliseconds.
+    pub retention_ms: u64,
+    /// The limits of flows whose home this node leads.
+    pub flows: FlowLedgers,
+    /// The quotas of namespaces.
+    pub quotas: Quotas,
+    pub backups: BackupViews,
+    /// Runs long searches in schedules.
+    pub searches: Searches,
+}
+
+/// The groups of this node, for the calls of clients.
+#[derive(Clone)]
+pub struct Replicas(Arc<ReplicaParts>, Arc<directory::Editing>);
+
+impl Replicas {
+    pub fn new(parts: ReplicaParts) -> Self {
+        Self(Arc::new(parts), Arc::default())
+    }
+
+    pub(super) fn groups(&self) -> &Groups {
+        &self.0.groups
+    }
+
+    pub(super) fn quotas(&self) -> &Quotas {
+        &self.0.quotas
+    }
+
+    /// How many groups the cluster has, besides the directory.
+    pub fn count(&self) -> usize {
+        usize::from(self.groups().count().get())
+    }
+
+    /// How many of them this node leads.
+    pub fn note_led(&self) -> usize {
+        self.0.flows.note_led(self.groups(), self.0.clock.as_ref())
+    }
+
+    /// Answers a client's call that another node has received.
+    pub async fn answer(&self, call: &[u8]) -> Bytes {
+        let answer = match GroupCall::decode(call) {
+            Ok(call) => self.execute(&call).await,
+            Err(error) => Err(Refusal::Failed(error.to_string())),
+        };
+        wire::encode_answer(&answer)
+    }
+
+    /// Does a call if this node leads the group.
+    pub(super) async fn execute(&self, call: &GroupCall) -> Result<GroupReply, Refusal> {
+        match call {
+            GroupCall::Write(request) => self.write(request).await.map(GroupReply::Written),
+            GroupCall::Batch(requests) => {
+                let results = self.write_all(&requests.iter().collect::<Vec<_>>()).await;
+                Ok(GroupReply::Batch(results))
+            }
+            GroupCall::Read(id) => self.read(id).await.map(boxed),
+            GroupCall::ReadStale(id) => self.read_stale(id).await.map(boxed),
+            GroupCall::Fires { id, before, limit } => {
+                let group = self.led(self.0.groups.group_of(id.key()))?;
+                self.barrier(&group).await?;
+                read_fires(&group, id, *before, *limit).map(GroupReply::Fires)
+            }
+            GroupCall::Page(group, from) => self.page(*group, from).await.map(GroupReply::Page),
+            GroupCall::PageStale(group, from) => Rows::read(&self.held(*group).await?, from).map(GroupReply::Page),
+            GroupCall::Find(group, facet, from) => {
+                Rows::find(&self.held(*group).await?, *facet, from).map(GroupReply::Page)
+            }
+            GroupCall::PageOf(asked) => self.page_of(asked).await.map(GroupReply::Page),
+            GroupCall::PlacesOf(asked) => self.places_of(asked).await.map(GroupReply::Dues),
+            GroupCall::FindIds(group, start, from) => {
+                Rows::with_ids(&self.held(*group).await?, start, from).map(GroupReply::Page)
+            }
+            GroupCall::Failures {
+                group,
+                from,
+                before_ms,
+                limit,
+            } => Dues::of_failures(self.held(*group).await?.store(), *from, *before_ms, *limit).map(GroupReply::Dues),
+            GroupCall::Edit(edit) => self.edit(edit, None).await,
+            GroupCall::EditAt(edit, revision) => self.edit(edit, Some(*revision)).await,
+            GroupCall::ReadDirectory => self.read_directory(None, false).await,
+            GroupCall::ReadNewestDirectory => self.read_directory(None, true).await,
+            GroupCall::DirectoryAfter { revision, from_leader } => {
+                self.read_directory(Some(*revision), *from_leader).await
+            }
+            GroupCall::Backup(group) => {
+                let group = self.led(*group)?;
+                self.barrier(&group).await?;
+                Ok(GroupReply::Backup(self.0.backups.first(self.groups(), &group).await?))
+            }
+            GroupCall::BackupNext(cursor) => self.0.backups.next(self.groups(), cursor).await.map(GroupReply::Backup),
+            GroupCall::Usage(names) => Ok(GroupReply::Usage(self.quotas().own(self.groups(), names))),
+            GroupCall::Begin(flow, asked) => self.grant(*flow, *asked).map(GroupReply::Granted),
+            GroupCall::Dues {
+                group,
+                from,
+                before_ms,
+                limit,
+            } => Dues::read(self.held(*group).await?.store(), *from, *before_ms, *limit).map(GroupReply::Dues),
+            GroupCall::Forecast { group, from_ms } => {
+                let group = self.led(*group)?;
+                forecast::count(group.store(), *from_ms).await.map(GroupReply::Forecast)
+            }
+            GroupCall::ForecastOf(group, namespace, from_ms) => {
+                let group = self.led(*group)?;
+                forecast::count_of(group.store(), namespace, *from_ms)
+                    .await
+                    .map(GroupReply::Forecast)
+            }
+            GroupCall::Tasks(group, keys) => {
+                let (tasks, read) = read_tasks(&self.held(*group).await?, keys)?;
+                Ok(GroupReply::Tasks { tasks, read })
+            }
+        }
+    }
+
+    /// Grants callbacks of a flow, if this node leads its home.
+    fn grant(&self, flow: Target, asked: Asked) -> Result<Grant, Refusal> {
+        let home = self.led(home_of(self.groups(), flow))?;
+        let lead = home.leads().ok_or(Refusal::NotLeader(None))?;
+        let home = (home.id(), lead.generation);
+        Ok(self.0.flows.grant(home, flow, asked, self.0.clock.as_ref()))
+    }
+
+    /// The group, if this node leads it and has its lease.
+    fn led(&self, id: GroupId) -> Result<Group, Refusal> {
+        let group = self.0.groups.get(id).ok_or(Refusal::NotLeader(None))?;
+        if group.may_act() {
+            Ok(group)
+        } else {
+            Err(Refusal::NotLeader(group.leader()))
+        }
+    }
+
+    /// Decides a write and proposes the operation. If the task has changed since it was read, decides again.
+    async fn write(&self, request: &Request) -> Result<Written, Refusal> {
+        let group = self.led(self.0.groups.group_of(request.id.key()))?;
+        let mut is_settled = false;
+        // On a full disk, or in a full namespace, nothing new is proposed, but a repeated create is still a success: it is read.
+        let takes_more = self.0.space.takes_more() && !self.quotas().has(request.id.namespace());
+        let quick = || steps::quickly(|| decide_unread(request, self.moment()))?;
+        let mut unread = takes_more.then(quick).flatten();
+        for _ in 0..READS_MAX {
+            let decided = match unread.take() {
+                Some(decision) => Ok(decision),
+                None => self.decide(&group, request).await?,
+            };
+            let refused = match decided {
+                Ok(Decision::Propose(mut op, written)) => {
+                    self.take_quota(&group, &op, written, request)?;
+                    group.store().header_keys.seal(&mut op);
+                    if self.propose(&group, &op).await? == Reply::Done {
+                        return Ok(written);
+                    }
+                    // The task has changed since it was read, or exists. An entry that was applied after the request came is as good as
+                    // a read barrier.
+                    is_settled = true;
+                    continue;
+                }
+                Err(Undecided::Raced) => continue,
+                Err(Undecided::View(error)) => return Err(error.into()),
+                Ok(Decision::Already(written)) if is_settled => return Ok(written),
+                Err(Undecided::Rejected(rejection)) if is_settled => return Err(Refusal::Rejected(rejection)),
+                Ok(Decision::Already(_)) | Err(Undecided::Rejected(_)) => self.barrier(&group).await,
+            };
+            // A decision without a log entry is valid only for what was acknowledged before. So the task is read again after a
+            // read barrier.
+            refused?;
+            is_settled = true;
+        }
+        Err(Refusal::Failed("other clients change the task all the time".into()))
+    }
+
+    /// The time and the settings for a decision.
+    fn moment(&self) -> Moment {
+        Moment {
+            now_ms: self.0.clock.wall_ms(),
+            retention_ms: self.0.retention_ms,
+        }
+    }
+
+    /// What may be proposed now.
+    fn limits(&self) -> Limits {
+        Limits {
+            release: self.0.hints.release(),
+            takes_more: self.0.space.takes_more(),
+            is_store_behind: self.0.groups.kv().backlog() == xcron_storage::store::BACKLOG_FULL,
+        }
+    }
+
+    /// Whether the operation of a batch may be proposed.
+    fn check(
+        &self,
+        limits: Limits,
+        group: &Group,
+        op: &Op<'_>,
+        written: Written,
+        request: &Request,
+    ) -> Result<(), Refusal> {
+        limits.check(op)?;
+        self.take_quota(group, op, written, request)
+    }
+
+    /// Checks the size of a task, and counts a write that makes one more pending: a new task, or one that had finished.
+    fn take_quota(&self, group: &Group, op: &Op<'_>, written: Written, request: &Request) -> Result<(), Refusal> {
+        let namespace = request.id.namespace();
+        if !self.quotas().has(namespace) {
+            return Ok(());
+        }
+        if let Some(task) = op.task() {
+            let checked = self.quotas().check_bytes(namespace, task.len());
+            checked.map_err(Refusal::Quota)?;
+        }
+        let mut adds = written.is_new;
+        if !adds && matches!(op, Op::Replace(_) | Op::ReplaceDelayed(..)) {
+            let state = group.store().state(request.id.key())?;
+            adds = state.is_some_and(|state| state.life == Life::Finished);
+        }
+        if adds {
+            self.quotas().take(namespace).map_err(Refusal::Quota)?;
+        }
+        Ok(())
+    }
+
+    async fn propose(&self, group: &Group, op: &Op<'_>) -> Result<Reply, Refusal> {
+        self.limits().check(op)?;
+        let replies = self.propose_all(group, EncodedOps::one(op)).await?;
+        Ok(replies.into_iter().next().expect("every operation has a reply"))
+    }
+
+    /// Proposes operations for one log entry. They have passed [`Limits::check`].
+    async fn propose_all(&self, group: &Group, ops: EncodedOps) -> Result<Vec<Reply>, Refusal> {
+        if !ops.fits_entry() {
+            let what = format!("the task has {} bytes, more than a log entry can hold", ops.bytes());
+            return Err(Refusal::Failed(what));
+        }
+        let proposed = while_leading(group, group.propose_all(ops));
+        match tokio::time::timeout(self.0.deadline, proposed).await {
+            Ok(Some(Ok(replies))) => Ok(replies),
+            Ok(Some(Err(ProposeError::NotLeader))) => Err(Refusal::NotLeader(group.leader())),
+            Ok(Some(Err(ProposeError::Overloaded))) => Err(Refusal::Overloaded),
+            Ok(Some(Err(ProposeError::Unknown)) | None) | Err(_) => Err(Refusal::Unknown),
+        }
+    }
+
+    /// Reads a task, linearizably; `None` if it does not exist or was deleted.
+    async fn read(&self, id: &TaskId) -> Result<Option<TaskView>, Refusal> {
+        let group = self.led(self.0.groups.group_of(id.key()))?;
+        self.barrier(&group).await?;
+        look_up(&group, id)
+    }
+
+    /// Reads some tasks of a group from a row on, linearizably.
+    async fn page(&self, group: GroupId, from: &[u8]) -> Result<Rows, Refusal> {
+        let group = self.led(group)?;
+        self.barrier(&group).await?;
+        Rows::read(&group, from)
+    }
+
+    /// Waits until this replica has applied everything that was acknowledged before.
+    async fn barrier(&self, group: &Group) -> Result<(), Refusal> {
+        match tokio::time::timeout(self.0.deadline, while_leading(group, group.read_barrier())).await {
+            Ok(Some(Ok(()))) => Ok(()),
+            Ok(Some(Err(_))) => Err(Refusal::NotLeader(group.leader())),
+            Ok(None) | Err(_) => Err(Refusal::NotLeader(None)),
+        }
+    }
+
+    /// This node's replica of the group, if it can be read.
+    async fn held(&self, group: GroupId) -> Result<Group, Refusal> {
+        let group = self.0.groups.get(group).ok_or(Refusal::NotLeader(None))?;
+        if group.is_readable().await {
+            Ok(group)
+        } else {
+            Err(Refusal::NotLeader(None))
+        }
+    }
+
+    /// Reads a task from this node's replica, which may be behind.
+    async fn read_stale(&self, id: &TaskId) -> Result<Option<TaskView>, Refusal> {
+        look_up(&self.held(self.0.groups.group_of(id.key())).await?, id)
+    }
+}
+
+/// What the cluster can read, and the disk can hold.
+#[derive(Clone, Copy)]
+struct Limits {
+    /// The newest release that all nodes can read.
+    release: u16,
+    takes_more: bool,
+    is_store_behind: bool,
+}
+
+impl Limits {
+    fn check(self, op: &Op<'_>) -> Result<(), Refusal> {
+        // No operation needs a later release than this one, so most are not looked into.
+        if self.release < RELEASE && op::needs(op) > self.release {
+            return Err(Refusal::Failed(OLDER_RELEASE.to_owned()));
+        }
+        // Operations that end something are always allowed: the reserve is for them.
+        if op.task().is_some() && !self.takes_more {
+            return Err(Refusal::DiskReserve);
+        }
+        if op.task().is_some() && self.is_store_behind {
+            return Err(Refusal::StoreBehind);
+        }
+        Ok(())
+    }
+}
+
+fn boxed(task: Option<TaskView>) -> GroupReply {
+    GroupReply::Task(task.map(Box::new))
+}
+
+/// Waits for `work` while this node has its lease for the group. `None` after a while without the lease: a leader without its
+/// replicas would wait forever.
+async fn while_leading<T>(group: &Group, work: impl Future<Output = T>) -> Option<T> {
+    let mut work = std::pin::pin!(work);
+    let mut polls = 0;
+    while polls < LEASE_POLLS_MAX {
+        if let Ok(done) = tokio::time::timeout(LEASE_POLL_INTERVAL, &mut work).await {
+            return Some(done);
+        }
+        polls = if group.may_act() { 0 } else { polls + 1 };
+    }
+    None
+}

@@ -1,0 +1,122 @@
+//! Decides writes so that the searches in their schedules hold up no other work of the node.
+
+use std::time::Duration;
+
+use crate::raft::Group;
+use crate::router::refusal::Refusal;
+use crate::router::replica::Replicas;
+use xcron_core::intent::{Decision, Request, Undecided, decide};
+use xcron_core::release::SECOND;
+use xcron_core::schedule::steps;
+use xcron_runtime::searches::WAIT_MAX;
+use xcron_storage::store::StoreError;
+use xcron_types::limits::{BATCH_STEPS_MAX, QUICK_STEPS_MAX};
+
+/// Steps for each further write of a batch that has used up its budget: enough for a crontab line without exclusions.
+const PLAIN_STEPS_MAX: u64 = 1_000;
+
+pub(super) type Decided = Result<Decision, Undecided<StoreError>>;
+
+/// What the searches of one batch have taken, in all of its groups.
+#[derive(Default)]
+pub(super) struct Spent {
+    steps: u64,
+    /// Their number when the batch last let other tasks run.
+    yielded_at: u64,
+    /// When its first long search began to wait, by the monotonic clock.
+    waits_since: Option<Duration>,
+}
+
+impl Spent {
+    /// The result of `work`, if it is short.
+    pub(super) fn quickly<T>(&mut self, work: impl FnOnce() -> T) -> Option<T> {
+        let budget = if self.is_over() {
+            PLAIN_STEPS_MAX
+        } else {
+            QUICK_STEPS_MAX
+        };
+        let (done, taken) = steps::counted(|| steps::within(budget, work));
+        self.steps += taken;
+        done
+    }
+
+    /// Whether the short searches have added up, so that other tasks should run now.
+    pub(super) fn must_yield(&mut self) -> bool {
+        let must = self.steps - self.yielded_at > QUICK_STEPS_MAX;
+        if must {
+            self.yielded_at = self.steps;
+        }
+        must
+    }
+
+    fn is_over(&self) -> bool {
+        self.steps >= BATCH_STEPS_MAX
+    }
+}
+
+impl Replicas {
+    /// Decides a single write.
+    pub(super) async fn decide(&self, group: &Group, request: &Request) -> Result<Decided, Refusal> {
+        match steps::quickly(|| decide(request, group.store().as_ref(), self.moment())) {
+            Some(decided) => Ok(decided),
+            None => Box::pin(self.decide_apart(group, request, &mut Spent::default())).await,
+        }
+    }
+
+    /// Decides a write that takes long, when its namespace has its turn.
+    pub(super) async fn decide_apart(
+        &self,
+        group: &Group,
+        request: &Request,
+        spent: &mut Spent,
+    ) -> Result<Decided, Refusal> {
+        let now = self.0.clock.monotonic();
+        let waited = now.saturating_sub(*spent.waits_since.get_or_insert(now));
+        let turn = match WAIT_MAX.checked_sub(waited).filter(|_| !spent.is_over()) {
+            Some(wait) => self.0.searches.turn_within(request.id.namespace(), wait).await,
+            None => None,
+        };
+        let Some(turn) = turn else {
+            // Its time is over, so the rest of a batch must end soon too.
+            spent.steps = spent.steps.max(BATCH_STEPS_MAX);
+            return Err(self.too_many_searches());
+        };
+        let (request, store, moment) = (request.clone(), group.store().clone(), self.moment());
+        let search = move || steps::counted(|| decide(&request, store.as_ref(), moment));
+        let (decided, taken) = turn.run(search).await;
+        spent.steps += taken;
+        Ok(decided)
+    }
+
+    fn too_many_searches(&self) -> Refusal {
+        // A node of an older release that has forwarded the write could not read the exact cause.
+        if self.0.hints.release() >= SECOND {
+            Refusal::Searches
+        } else {
+            Refusal::Overloaded
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use xcron_core::schedule::Cron;
+
+    #[test]
+    fn a_batch_that_has_used_up_its_budget_still_takes_plain_lines() {
+        let read = |lines| (0..lines).for_each(|_| drop(Cron::parse("* * * * *", "UTC")));
+        for (steps, takes_all) in [
+            (BATCH_STEPS_MAX - 1, true),
+            (BATCH_STEPS_MAX, false),
+            (10 * BATCH_STEPS_MAX, false),
+        ] {
+            let mut spent = Spent {
+                steps,
+                ..Spent::default()
+            };
+            assert_eq!(spent.quickly(|| read(33)).is_some(), takes_all, "{steps}");
+            assert!(spent.quickly(|| read(1)).is_some());
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! The bytes of calls between nodes are frozen, and decode to the same calls.
+
+use proptest::prelude::*;
+
+use super::*;
+use xcron_core::forecast::TargetForecast;
+use xcron_core::intent::{Condition, Intent, Rejection, When};
+use xcron_core::target::Target;
+use xcron_core::task::testing::{cron, once, task, view};
+use xcron_types::id::FireId;
+
+fn hex(bytes: &[u8]) -> String {
+    bytes
+        .iter()
+        .fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
+}
+
+fn id() -> TaskId {
+    TaskId::parse("a-1").expect("valid")
+}
+
+fn request(intent: Intent) -> Request {
+    Request {
+        id: id(),
+        key: 5,
+        received_ms: 6,
+        intent,
+    }
+}
+
+fn write(intent: Intent) -> GroupCall {
+    GroupCall::Write(Box::new(request(intent)))
+}
+
+#[test]
+fn calls_are_frozen_and_decode() {
+    let pause = Intent::Pause {
+        until_ms: Some(2),
+        note: "n".to_owned(),
+    };
+    let patch = "{}".to_owned();
+    let head = "0100 03612d31 05 06";
+    let once = || once(1, "u");
+    for (call, bytes) in [
+        (write(Intent::Create(once())), format!("{head} 00 0001 0175 027b7d 00")),
+        (
+            write(Intent::Put(once(), Condition::Revision(3))),
+            format!("{head} 01 0001 0175 027b7d 00 0103"),
+        ),
+        (
+            write(Intent::Patch(patch, Condition::None)),
+            format!("{head} 02 027b7d 00"),
+        ),
+        (write(Intent::Delete(Condition::Absent)), format!("{head} 03 02")),
+        (write(pause), format!("{head} 04 0102 016e")),
+        (write(Intent::Resume), format!("{head} 05")),
+        (write(Intent::Run), format!("{head} 06")),
+        (write(Intent::Touch(When::After(9))), format!("{head} 07 0109")),
+        (
+            GroupCall::Batch(vec![
+                request(Intent::Create(once())),
+                request(Intent::Delete(Condition::None)),
+            ]),
+            "010a 02 03612d31 05 06 00 0001 0175 027b7d 00 03612d31 05 06 03 00".to_owned(),
+        ),
+        (
+            write(Intent::Backfill { from_ms: 1, to_ms: 2 }),
+            format!("{head} 08 01 02"),
+        ),
+        (
+            write(Intent::Redrive(FireId::parse(&"ab".repeat(16)).expect("an id"))),
+            format!("{head} 09 {}", "ab".repeat(16)),
+        ),
+        (write(Intent::SkipNext), format!("{head} 0a")),
+        (
+            GroupCall::Forecast {
+                group: GroupId(3),
+                from_ms: 5,
+            },
+            "010d 03 05".to_owned(),
+        ),
+        (GroupCall::Read(id()), "0101 03612d31".to_owned()),
+        (GroupCall::ReadStale(id()), "0102 03612d31".to_owned()),
+        (GroupCall::Page(GroupId(3), b"r".to_vec()), "0103 03 0172".to_owned()),
+        (
+            GroupCall::Find(GroupId(3), Facet::Label(7), b"r".to_vec()),
+            "010b 03 0007 0172".to_owned(),
+        ),
+        (
+            GroupCall::FindIds(GroupId(3), "/a".to_owned(), b"r".to_vec()),
+            "010e 03 022f61 0172".to_owned(),
+        ),
+    ] {
+        assert_eq!(hex(&call.encode()), bytes.replace(' ', ""), "{call:?}");
+        assert_eq!(GroupCall::decode(&call.encode()), Ok(call));
+    }
+}
+
+#[test]
+fn answers_come_back() {
+    let task = || view(task("t", cron("@daily", "http://a/")), 7);
+    let written = Written {
+        revision: 3,
+        is_new: true,
+    };
+    for answer in [
+        Ok(GroupReply::Written(written)),
+        Ok(GroupReply::Task(None)),
+        Ok(GroupReply::Task(Some(Box::new(task())))),
+        Ok(GroupReply::Page(Rows {
+            tasks: vec![task(), task()],
+            next: Some(b"n".to_vec()),
+        })),
+        Ok(GroupReply::Batch(vec![Ok(written), Err(Refusal::Unknown)])),
+        Err(Refusal::NotLeader(Some(9))),
+        Err(Refusal::Failed("no".to_owned())),
+        Err(Refusal::Rejected(Rejection::Outdated { revision: 2 })),
+    ] {
+        assert_eq!(decode_answer(&encode_answer(&answer)), answer);
+    }
+    assert_eq!(hex(&encode_answer(&Ok(GroupReply::Written(written)))), "01000301");
+    assert_eq!(hex(&encode_answer(&Err(Refusal::NotLeader(Some(9))))), "0103000109");
+    let target = TargetForecast {
+        task: TaskKey([1; 16]),
+        minutes: [(4, 5)].into(),
+    };
+    let forecast = Forecast {
+        minutes: [(2, 3)].into(),
+        targets: [(Target([2; 16]), target)].into(),
+        is_estimate: true,
+    };
+    let (task, target) = ("01".repeat(16), "02".repeat(16));
+    let bytes = encode_answer(&Ok(GroupReply::Forecast(forecast)));
+    assert_eq!(
+        hex(&bytes),
+        format!("010a010203 01{target}{task}010405 01").replace(' ', "")
+    );
+    let batch = GroupReply::Batch(vec![Ok(written), Err(Refusal::Unknown)]);
+    assert_eq!(hex(&encode_answer(&Ok(batch))), "0109020003010103");
+}
+
+proptest! {
+    #[test]
+    fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        let _ = (GroupCall::decode(&bytes), decode_answer(&bytes));
+    }
+}

@@ -1,0 +1,273 @@
+//! Chooses the next step by which a group moves from the members that it has to those that it should have.
+//!
+//! Pure and stateless: the leader looks at the situation, takes one step, and looks again. So a new leader can continue where the
+//! old one stopped. Owns the order of the steps; `core/plan` has the goal. Called by the leaders' loop.
+//!
+//! These rules hold for every step, whatever nodes fail and however often the plan changes:
+//! - no step begins while a change of members is unfinished, or while a majority of the voters is not alive;
+//! - only a learner that is alive and caught up becomes a voter, and a majority of the new voters is alive and caught up;
+//! - a leader never removes its own vote. It transfers leadership, and its successor removes the vote;
+//! - the number of voters is odd, with one exception: a single voter is replaced by way of two, so that leadership can be
+//!   transferred and no election timeout passes without a leader. While there are two, both are needed. So the next two steps
+//!   wait only for callbacks in flight;
+//! - a voter becomes a learner before it is removed, so that it learns of its removal. Its replica stays until there are enough
+//!   others;
+//! - safety is never lowered (`walk/law.rs`). The number of voters falls only for nodes that drain, or when fewer replicas were
+//!   asked for. A dead voter stays a voter until another node has caught up in its place.
+
+pub mod safety;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use safety::Change;
+use xcron_types::id::NodeId;
+
+/// A member of a group, as its leader sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "facts that do not depend on each other")]
+pub struct Replica {
+    pub node: NodeId,
+    /// Votes; otherwise it is a learner.
+    pub is_voter: bool,
+    /// Its log is nearly as long as the leader's.
+    pub is_caught_up: bool,
+    pub is_alive: bool,
+    pub is_draining: bool,
+}
+
+/// Everything that a leader knows of its group.
+#[derive(Clone, Copy, Debug)]
+pub struct Situation<'a> {
+    /// The leader itself. It counts as alive and caught up.
+    pub me: NodeId,
+    /// All members, including the leader.
+    pub members: &'a [Replica],
+    /// The nodes that should hold the group; the first one should lead.
+    pub planned: &'a [NodeId],
+    /// The first `planned_voters` of `planned` should vote. An odd number.
+    pub planned_voters: usize,
+    /// Replicas that every group should have. There may be fewer nodes.
+    pub replicas: u8,
+    /// A change of members has begun and is not finished (joint consensus).
+    pub is_joint: bool,
+    pub may_transfer_snapshot: bool,
+    /// Leadership may move only to match the plan: the group is idle, and this node has led it for a while.
+    pub may_move_leadership: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Add this node as a learner, and send it the data that it lacks.
+    AddLearner(NodeId),
+    /// Change the voters.
+    SetVoters {
+        /// All voters after the change.
+        voters: BTreeSet<NodeId>,
+        /// All learners after the change: every other member, including the voters that lose their vote.
+        keep_learners: BTreeSet<NodeId>,
+    },
+    /// Finish a change of members that another leader has begun.
+    FinishChange,
+    /// Remove this learner and its replica.
+    RemoveLearner(NodeId),
+    /// Transfer leadership to this voter.
+    TransferLeadership(NodeId),
+    Wait,
+}
+
+pub fn next_step(situation: &Situation) -> Step {
+    let view = View::new(situation);
+    let can_change = !situation.is_joint && view.voters.contains(&situation.me) && view.wanted.len() % 2 == 1;
+    if !can_change || !is_majority(&view.voters, &view.alive) {
+        return Step::Wait;
+    }
+    let voters = view.next_voters().map(|voters| view.set_voters(voters));
+    voters
+        .or_else(|| view.transfer().map(Step::TransferLeadership))
+        .or_else(|| view.add())
+        .or_else(|| view.remove())
+        .unwrap_or(Step::Wait)
+}
+
+/// The situation as sets of nodes.
+struct View<'a> {
+    situation: &'a Situation<'a>,
+    voters: BTreeSet<NodeId>,
+    learners: BTreeSet<NodeId>,
+    alive: BTreeSet<NodeId>,
+    /// Alive and caught up.
+    ready: BTreeSet<NodeId>,
+    draining: BTreeSet<NodeId>,
+    /// The nodes that should vote.
+    wanted: BTreeSet<NodeId>,
+    /// The nodes that should vote, do not, and are ready to. In the order of the plan.
+    joining: Vec<NodeId>,
+    /// The voters without the leader. Dead ones come first, then lagging ones.
+    others: Vec<NodeId>,
+    /// The nodes of `others` that should not vote.
+    leaving: Vec<NodeId>,
+}
+
+impl<'a> View<'a> {
+    fn new(situation: &'a Situation<'a>) -> Self {
+        let members = |wanted: &dyn Fn(&Replica) -> bool| -> BTreeSet<NodeId> {
+            let chosen = situation.members.iter().filter(|replica| wanted(replica));
+            chosen.map(|replica| replica.node).collect()
+        };
+        let is_me = |replica: &Replica| replica.node == situation.me;
+        let voters = members(&|replica| replica.is_voter);
+        let ready = members(&|replica| replica.is_alive && replica.is_caught_up || is_me(replica));
+        let alive = members(&|replica| replica.is_alive || is_me(replica));
+        let draining = members(&|replica| replica.is_draining);
+        let planned_voters = situation.planned.iter().take(situation.planned_voters).copied();
+        let mut wanted: BTreeSet<NodeId> = planned_voters.clone().collect();
+        let joining = planned_voters
+            .filter(|node| !voters.contains(node) && ready.contains(node) && !draining.contains(node))
+            .collect();
+        let mut others: Vec<NodeId> = voters.iter().copied().filter(|node| *node != situation.me).collect();
+        others.sort_by_key(|node| (alive.contains(node), ready.contains(node), *node));
+        // If the plan has fewer nodes than the group has voters that stay, the planning node does not know all of them yet.
+        let goes = voters.intersection(&draining).count();
+        let least = safety::least(voters.len(), goes, situation.replicas);
+        let is_kept = |node: &NodeId| voters.contains(node) && !draining.contains(node);
+        let kept = std::iter::once(situation.me)
+            .chain(others.iter().rev().copied())
+            .filter(is_kept);
+        for node in kept {
+            // Without a plan there is no step.
+            if wanted.is_empty() || wanted.len() >= least {
+                break;
+            }
+            wanted.insert(node);
+        }
+        Self {
+            situation,
+            learners: members(&|replica| !replica.is_voter),
+            voters,
+            alive,
+            ready,
+            draining,
+            joining,
+            leaving: others.iter().copied().filter(|node| !wanted.contains(node)).collect(),
+            others,
+            wanted,
+        }
+    }
+
+    /// The voters after the next change, if there is one that is safe.
+    fn next_voters(&self) -> Option<BTreeSet<NodeId>> {
+        let (joining, leaving) = (self.joining.as_slice(), self.leaving.as_slice());
+        let (now, wanted) = (self.voters.len(), self.wanted.len());
+        if now.is_multiple_of(2) {
+            let (joins, leaves) = self.back_to_an_odd_number()?;
+            return self.changed(joins, leaves);
+        }
+        let are_all_wanted_in = self.wanted.is_subset(&self.voters);
+        // There are too many voters, and no other node must join: two leave together, so that the number stays odd. Dead ones may
+        // leave before their replacement has joined, because the majority is smaller without them.
+        let are_too_many =
+            now > wanted && leaving.len() >= 2 && (are_all_wanted_in || !self.alive.contains(&leaving[1]));
+        let too_many = are_too_many.then(|| self.changed(&[], &leaving[..2])).flatten();
+        let is_replaced = !joining.is_empty() && !leaving.is_empty();
+        let replaced = || {
+            is_replaced
+                .then(|| self.changed(&joining[..1], &leaving[..1]))
+                .flatten()
+        };
+        let are_too_few = now < wanted && joining.len() >= 2;
+        let too_few = || are_too_few.then(|| self.changed(&joining[..2], &[])).flatten();
+        let is_single = now == 1 && wanted == 1 && !joining.is_empty() && self.may_hand_over();
+        let two = || is_single.then(|| self.changed(&joining[..1], &[])).flatten();
+        too_many.or_else(replaced).or_else(too_few).or_else(two)
+    }
+
+    /// The voters after this change, if it is safe.
+    fn changed(&self, joins: &[NodeId], leaves: &[NodeId]) -> Option<BTreeSet<NodeId>> {
+        let mut after = self.voters.clone();
+        after.extend(joins);
+        after.retain(|node| !leaves.contains(node));
+        let change = Change {
+            before: &self.voters,
+            after: &after,
+            ready: &self.ready,
+            draining: &self.draining,
+            replicas: self.situation.replicas,
+        };
+        change.check().is_ok().then_some(after)
+    }
+
+    /// An even number of voters survives no more failures than one voter less. So one leaves or one joins, unless leadership must
+    /// be transferred first: then the result is `None`.
+    fn back_to_an_odd_number(&self) -> Option<(&[NodeId], &[NodeId])> {
+        if let Some(first) = self.leaving.first() {
+            return Some((&[], std::slice::from_ref(first)));
+        }
+        if let Some(first) = self.joining.first() {
+            return Some((std::slice::from_ref(first), &[]));
+        }
+        if self.transfer().is_some() {
+            return None;
+        }
+        let first = self.others.first()?;
+        Some((&[], std::slice::from_ref(first)))
+    }
+
+    /// Whether leadership may move to match the plan: at any time if the leader itself must leave, else only if it disturbs
+    /// nothing.
+    fn may_hand_over(&self) -> bool {
+        !self.situation.planned.contains(&self.situation.me) || self.situation.may_move_leadership
+    }
+
+    /// The voter that should lead instead of this node, if the time for a transfer has come.
+    fn transfer(&self) -> Option<NodeId> {
+        let situation = self.situation;
+        let is_good =
+            |node: &&NodeId| self.voters.contains(node) && self.ready.contains(node) && **node != situation.me;
+        let first = situation.planned.iter().take(1).find(is_good);
+        if self.wanted.contains(&situation.me) {
+            return first.filter(|_| situation.may_move_leadership).copied();
+        }
+        // Only a successor can remove this leader's vote. So everything else is done first.
+        let is_last = self.wanted.iter().all(|node| self.ready.contains(node))
+            || !self.joining.is_empty() && self.leaving.is_empty();
+        let is_even = self.voters.len().is_multiple_of(2);
+        let is_due = is_even || is_last && self.may_hand_over();
+        let mut wanted = situation.planned.iter().take(situation.planned_voters);
+        wanted.find(is_good).filter(|_| is_due).copied()
+    }
+
+    /// Adds the first planned node that is not a member yet.
+    fn add(&self) -> Option<Step> {
+        let is_member = |node: &NodeId| self.voters.contains(node) || self.learners.contains(node);
+        let missing = self.situation.planned.iter().find(|node| !is_member(node));
+        missing
+            .filter(|_| self.situation.may_transfer_snapshot)
+            .map(|node| Step::AddLearner(*node))
+    }
+
+    /// Removes a learner that is not in the plan: immediately if it is dead or lags, else when there are enough other replicas.
+    fn remove(&self) -> Option<Step> {
+        let is_enough = |node: &NodeId| {
+            let others = self.ready.iter().filter(|other| *other != node).count();
+            others >= self.situation.planned.len()
+        };
+        let mut unplanned = self
+            .learners
+            .iter()
+            .filter(|node| !self.situation.planned.contains(node));
+        let gone = unplanned.find(|node| !self.ready.contains(node) || is_enough(node));
+        gone.map(|node| Step::RemoveLearner(*node))
+    }
+
+    fn set_voters(&self, voters: BTreeSet<NodeId>) -> Step {
+        let members = self.voters.union(&self.learners);
+        let keep_learners = members.filter(|node| !voters.contains(node)).copied().collect();
+        Step::SetVoters { voters, keep_learners }
+    }
+}
+
+fn is_majority(of: &BTreeSet<NodeId>, good: &BTreeSet<NodeId>) -> bool {
+    2 * of.intersection(good).count() > of.len()
+}

@@ -1,0 +1,126 @@
+//! The facets of a task: the properties by which a list finds its tasks without reading all others. Also the order of the ids.
+//!
+//! They are derived from the state alone, as the timers of the due index are. `core/apply/changes.rs` reports what a batch changes,
+//! and `store/facets.rs` stores it. See doc/decisions/026-facets.md.
+
+use std::iter;
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::target::Target;
+use crate::task::{Life, TaskState};
+use xcron_types::id::{DEFAULT, TaskId};
+
+/// One property that tasks can have in common. Sent between nodes: append-only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Facet {
+    /// A label ([`label`]).
+    Label(u64),
+    /// The target of the callback ([`Facet::target`]).
+    Target(u64),
+    /// It has failed fires.
+    Failed,
+    /// A fire of it has failed at this instant, in milliseconds since the Unix epoch.
+    FailedAt(u64),
+    /// It is paused.
+    Paused,
+    /// It is pending, in this namespace ([`Facet::pending`]). Only counted.
+    Pending(u64),
+}
+
+/// What a list reads instead of all tasks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FoundBy {
+    /// The tasks with this facet.
+    Facet(Facet),
+    /// The tasks whose id begins like this, in the form of [`id_text`].
+    Ids(String),
+}
+
+impl Facet {
+    /// Of the pending tasks of a namespace.
+    pub fn pending(name: &str) -> Self {
+        Self::Pending(namespace(name))
+    }
+
+    /// Other targets may have the same facet, though this is unlikely: the reader compares the whole target.
+    pub fn target(target: Target) -> Self {
+        let start = target.0.first_chunk().expect("a target has 16 bytes");
+        Self::Target(u64::from_be_bytes(*start))
+    }
+}
+
+/// The hash of a label, by which it is found. It is stored, so it is frozen.
+pub fn label(name: &str, value: &str) -> u64 {
+    // No label has a zero byte.
+    xxh3_64([name, "\0", value].concat().as_bytes())
+}
+
+/// The hash by which the tasks of a namespace other than `default` are found. No label has an empty name.
+pub fn namespace(name: &str) -> u64 {
+    label("", name)
+}
+
+/// The hash by which the tasks of a flow are found. No label has a control character.
+pub fn flow(name: &str) -> u64 {
+    label("\0", name)
+}
+
+/// The hash by which periodic tasks are found. No label has a control character.
+pub fn periodic() -> u64 {
+    label("\u{1}", "periodic")
+}
+
+/// The text by which ids are sorted: those of a namespace are together. `namespace`: `None` for `default`. It is stored, so it is
+/// frozen.
+pub fn id_text(namespace: Option<&str>, id: &str) -> String {
+    [namespace.unwrap_or_default(), "/", id].concat()
+}
+
+/// The id by which lists find the task. A deleted task has none.
+pub fn listed_id(state: &TaskState) -> Option<&TaskId> {
+    state.extract.id.as_ref().filter(|_| state.life != Life::Deleted)
+}
+
+/// All facets of a task. A deleted task has none.
+pub fn facets_of(state: &TaskState) -> impl Iterator<Item = Facet> {
+    let is_listed = state.life != Life::Deleted;
+    let labels = state.extract.labels.iter().map(|label| Facet::Label(*label));
+    let failed = (!state.failed.is_empty()).then_some(Facet::Failed);
+    let paused = (state.pause.is_some()).then_some(Facet::Paused);
+    let own = state.extract.id.as_ref().map_or(DEFAULT, TaskId::namespace);
+    let pending = (state.life == Life::Pending).then(|| Facet::pending(own));
+    let instants = state.failed.iter().map(|outcome| Facet::FailedAt(outcome.at_ms));
+    let all = iter::once(Facet::target(state.target))
+        .chain(labels)
+        .chain(failed)
+        .chain(paused)
+        .chain(pending)
+        .chain(instants);
+    all.filter(move |_| is_listed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hash_of_a_label_is_frozen_and_knows_name_and_value() {
+        assert_eq!(label("team", "billing"), LABEL);
+        assert_ne!(label("a", "bc"), label("ab", "c"));
+        assert_eq!(periodic(), PERIODIC);
+    }
+
+    #[test]
+    fn ids_are_sorted_by_namespace() {
+        let mut texts = [(None, "b"), (Some("a"), "z"), (None, "a"), (Some("ab"), "a")]
+            .map(|(namespace, id)| id_text(namespace, id));
+        texts.sort_unstable();
+        assert_eq!(texts, ["/a", "/b", "a/z", "ab/a"]);
+    }
+
+    /// Of `team=billing`.
+    const LABEL: u64 = 16_340_292_542_145_271_762;
+    const PERIODIC: u64 = 9_808_653_934_513_325_415;
+}

@@ -1,0 +1,31 @@
+//! Tells the program the commit that it is built from: `XCRON_COMMIT`, or else what git says.
+
+use std::io::{self, Write};
+use std::path::Path;
+use std::process::Command;
+
+fn main() -> io::Result<()> {
+    let mut cargo = io::stdout();
+    writeln!(cargo, "cargo::rerun-if-env-changed=XCRON_COMMIT")?;
+    // Other builds would be made again after every commit. A copy of the sources may lie in another project's repository.
+    let asks_git =
+        std::env::var("PROFILE").is_ok_and(|profile| profile == "release") && Path::new("../../.git").exists();
+    if !asks_git || std::env::var_os("XCRON_COMMIT").is_some() {
+        return Ok(());
+    }
+    for name in ["HEAD", "logs/HEAD"] {
+        if let Some(path) = git(&["rev-parse", "--git-path", name]).filter(|path| Path::new(path).exists()) {
+            writeln!(cargo, "cargo::rerun-if-changed={path}")?;
+        }
+    }
+    if let Some(commit) = git(&["rev-parse", "--short=7", "HEAD"]) {
+        writeln!(cargo, "cargo::rustc-env=XCRON_COMMIT={commit}")?;
+    }
+    Ok(())
+}
+
+fn git(arguments: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(arguments).output().ok()?;
+    let text = String::from_utf8(output.stdout).ok()?;
+    output.status.success().then(|| text.trim().to_owned())
+}

@@ -1,0 +1,19 @@
+//! What every part of a node needs from its process: time, random numbers, threads, metrics, disk space, open files and secrets.
+
+pub mod blocking;
+pub mod clock;
+pub mod disk;
+pub mod entropy;
+pub mod events;
+pub mod failure;
+pub mod log_limit;
+pub mod metrics;
+pub mod networks;
+pub mod open_files;
+pub mod readiness;
+pub mod recent;
+pub mod searches;
+pub mod secret;
+pub mod trust;
+pub mod trusted_clock;
+pub mod version;

@@ -1,0 +1,172 @@
+//! Runs long searches in schedules on a thread for blocking work, one at a time. Namespaces take turns.
+//!
+//! A caller first tries its work with [`steps::quickly`], which is enough for nearly all. So a thread that serves the API, sends
+//! heartbeats or fires never searches for long, and a namespace waits for at most one search of each other one.
+//! See doc/decisions/044-searches.md.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+use crate::blocking::Blocking;
+use xcron_core::schedule::steps;
+use xcron_types::limits::SEARCH_WAIT_MS_MAX;
+
+/// The name of the limit, for a request that has not got its turn.
+pub const LIMIT: &str = "schedule_searches";
+/// How long a request waits for its turn.
+pub const WAIT_MAX: Duration = Duration::from_millis(SEARCH_WAIT_MS_MAX);
+
+/// Cheap handle to the searches of one node.
+#[derive(Clone, Debug)]
+pub struct Searches(Arc<Queues>);
+
+/// The locks are queues: tokio grants them in the order of the calls.
+#[derive(Debug)]
+struct Queues {
+    blocking: Arc<dyn Blocking>,
+    /// Has at most one search of each namespace.
+    all: Arc<Mutex<()>>,
+    namespaces: parking_lot::Mutex<BTreeMap<Box<str>, Weak<Mutex<()>>>>,
+}
+
+/// The right to make one search.
+#[derive(Debug)]
+pub struct SearchTurn {
+    blocking: Arc<dyn Blocking>,
+    _all: OwnedMutexGuard<()>,
+    _own: OwnedMutexGuard<()>,
+}
+
+impl Searches {
+    pub fn new(blocking: Arc<dyn Blocking>) -> Self {
+        Self(Arc::new(Queues {
+            blocking,
+            all: Arc::default(),
+            namespaces: parking_lot::Mutex::default(),
+        }))
+    }
+
+    /// Waits for a turn of the namespace. Dropping the future leaves the queue.
+    pub async fn turn(&self, namespace: &str) -> SearchTurn {
+        let own = self.queue_of(namespace).lock_owned().await;
+        SearchTurn {
+            blocking: self.0.blocking.clone(),
+            _all: self.0.all.clone().lock_owned().await,
+            _own: own,
+        }
+    }
+
+    /// A turn for a request. `None` after `wait`: its client may have left.
+    pub async fn turn_within(&self, namespace: &str, wait: Duration) -> Option<SearchTurn> {
+        tokio::time::timeout(wait, self.turn(namespace)).await.ok()
+    }
+
+    /// Does work for a stored task, however many steps it takes. The input is copied only if the work is long.
+    pub async fn patiently<A, B, T>(
+        &self,
+        namespace: &str,
+        (a, b): (&A, &B),
+        work: impl Fn(&A, &B) -> T + Send + 'static,
+    ) -> T
+    where
+        A: Clone + Send + 'static,
+        B: Clone + Send + 'static,
+        T: Send + 'static,
+    {
+        if let Some(done) = steps::quickly(|| work(a, b)) {
+            return done;
+        }
+        // Boxed, so that the futures of all other fires stay small.
+        Box::pin(async move {
+            let (a, b) = (a.clone(), b.clone());
+            self.turn(namespace).await.run(move || work(&a, &b)).await
+        })
+        .await
+    }
+
+    fn queue_of(&self, namespace: &str) -> Arc<Mutex<()>> {
+        let mut namespaces = self.0.namespaces.lock();
+        namespaces.get(namespace).and_then(Weak::upgrade).unwrap_or_else(|| {
+            namespaces.retain(|_, queue| queue.strong_count() > 0);
+            let queue = Arc::default();
+            namespaces.insert(namespace.into(), Arc::downgrade(&queue));
+            queue
+        })
+    }
+}
+
+impl SearchTurn {
+    /// Runs the search. The turn lasts until it has ended, even if the future is dropped.
+    pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let blocking = self.blocking.clone();
+        let search = move || {
+            let _turn = self;
+            work()
+        };
+        blocking.run(search).await
+    }
+}
+
+#[cfg(any(test, feature = "testing"))]
+impl Default for Searches {
+    fn default() -> Self {
+        let threads = crate::blocking::Threads::named("xcron-searches", 1);
+        Self::new(Arc::new(threads.expect("a thread")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use futures_util::future::{join, join_all};
+
+    use super::*;
+    use xcron_core::schedule::Cron;
+    use xcron_types::limits::QUICK_STEPS_MAX;
+
+    #[tokio::test]
+    async fn a_namespace_waits_for_one_search_of_another_and_not_for_all() {
+        let (searches, order) = (Searches::default(), parking_lot::Mutex::new(Vec::new()));
+        let running = searches.turn("other").await;
+        let asking = ["a", "a", "a", "b", "b"].map(async |namespace| {
+            let _turn = searches.turn(namespace).await;
+            order.lock().push(namespace);
+            tokio::task::yield_now().await;
+        });
+        join(join_all(asking), async { drop(running) }).await;
+        assert_eq!(*order.lock(), ["a", "b", "a", "b", "a"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_that_has_waited_too_long_leaves_the_queue() {
+        let searches = Searches::default();
+        for (busy, is_served) in [(WAIT_MAX / 2, true), (WAIT_MAX * 2, false), (WAIT_MAX * 10, false)] {
+            let running = searches.turn("a").await;
+            let ending = async {
+                tokio::time::sleep(busy).await;
+                drop(running);
+            };
+            let (turn, ()) = join(searches.turn_within("b", WAIT_MAX), ending).await;
+            assert_eq!(turn.is_some(), is_served, "{busy:?}");
+        }
+        let _turn = searches.turn("c").await;
+        assert_eq!(searches.0.namespaces.lock().len(), 1, "the others are forgotten");
+    }
+
+    #[tokio::test]
+    async fn only_long_work_leaves_the_thread_of_its_caller() {
+        let read = |lines: &u64, (): &()| {
+            (0..*lines).for_each(|_| drop(Cron::parse("* * * * *", "UTC")));
+            thread::current().id()
+        };
+        let most = QUICK_STEPS_MAX / steps::counted(|| read(&1, &())).1;
+        for (lines, is_here) in [(most, true), (most + 1, false), (most * 10, false)] {
+            let ran_on = Searches::default().patiently("a", (&lines, &()), read).await;
+            assert_eq!(ran_on == thread::current().id(), is_here, "{lines}");
+        }
+    }
+}

@@ -1,0 +1,393 @@
+//! Who has sent a request, and whether it may make its call.
+//!
+//! [`Access::identify`] reads the token once for each request. [`admit`] compares its scope with what the call needs. Every route has
+//! this step (`reference/routes.rs`), so no handler can forget it. A token of one namespace sees only that one: its name is written
+//! into the query string, which every call on tasks reads.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::net::IpAddr;
+use std::num::NonZeroU32;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use axum::extract::Request;
+use hyper::Uri;
+use hyper::header::{AUTHORIZATION, COOKIE, HeaderMap};
+use hyper::http::uri::PathAndQuery;
+use parking_lot::Mutex;
+
+use crate::http::error::{ApiError, Kind};
+use crate::http::health;
+use crate::http::rate::{RequestClient, RequestRate};
+use crate::openapi::Call;
+use xcron_cluster::router::DirectoryCalls;
+use xcron_core::access::{Scope, TOKEN_PREFIX, TokenDigest};
+use xcron_runtime::clock::Clock;
+use xcron_runtime::networks::Networks;
+use xcron_types::id::Namespace;
+use xcron_types::instant::rfc3339_ms;
+
+pub(crate) mod party;
+
+/// The name of a caller without a token.
+pub(crate) const ANYBODY: &str = "anybody";
+/// The name of a caller with the token that is derived from the cluster's secret.
+pub(crate) const OPERATOR: &str = "operator";
+
+/// The cookie in which a browser keeps its token.
+pub(crate) const COOKIE_NAME: &str = "xcron_token";
+
+/// Every callback has this header, in every release. A task can neither set it nor have a proxy remove it (`core/form/headers.rs`).
+const CALLBACK: &str = "xcron-task-id";
+
+/// How often the token of a request is checked again while its answer is made.
+const REVOKED_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What the settings say about requests without a token.
+#[derive(Clone, Debug)]
+pub struct AccessRules {
+    /// They may do everything.
+    pub is_open: bool,
+    /// Most requests of one token, or of one address without a token.
+    pub requests_per_second: Option<NonZeroU32>,
+    /// From these addresses they may use the original API, in the namespace `default`.
+    pub compat_without_token: Networks,
+    /// These addresses may name the client for which they send a request.
+    pub trusted_proxies: Networks,
+}
+
+/// Whether a token is one that only somebody with the cluster's secret can compute.
+pub type IsOperator = Arc<dyn Fn(TokenDigest) -> bool + Send + Sync>;
+
+/// Cheap handle to what the API knows of its callers.
+#[derive(Clone)]
+pub struct Access(Arc<Inner>);
+
+struct Inner {
+    rules: AccessRules,
+    clock: Arc<dyn Clock>,
+    is_operator: IsOperator,
+    /// Set when the node serves.
+    directory: OnceLock<Arc<dyn DirectoryCalls>>,
+    tokens: Mutex<Tokens>,
+    rate: Option<RequestRate>,
+}
+
+/// The tokens of one revision of the directory.
+#[derive(Default)]
+struct Tokens {
+    revision: u64,
+    callers: Callers,
+    /// One of them is confined to a namespace.
+    has_teams: bool,
+}
+
+/// The owners of tokens, and when each token expires.
+type Callers = Arc<HashMap<TokenDigest, (Caller, Option<u64>)>>;
+
+/// Who has sent a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Caller {
+    /// The name of the token.
+    pub(crate) name: Arc<str>,
+    pub(crate) scope: Scope,
+    /// The only namespace that it can use.
+    pub(crate) namespace: Option<Namespace>,
+}
+
+/// Why it is not known who has sent a request.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Unidentified {
+    #[error("this call needs a token, in the header `Authorization: Bearer TOKEN`; 'xcron token create' makes one")]
+    NoToken,
+    #[error(
+        "this request is the callback of a task, and needs a token wherever it comes from: give the task the header `authorization`"
+    )]
+    Callback,
+    #[error("no token of this cluster has this text, or it was revoked")]
+    Unknown,
+    #[error("the token {name:?} has expired at {at}")]
+    Expired { name: String, at: String },
+    /// It may have been revoked.
+    #[error(
+        "this node has not heard from the cluster's directory for too long, and cannot check the token: ask another node"
+    )]
+    Unconfirmed,
+    /// The caller may be known, but gets no answer now.
+    #[error(
+        "one token, or one address without a token, may make {per_second} requests in a second: `requests_per_second` of this node"
+    )]
+    TooFast { per_second: u32, wait: Duration },
+}
+
+/// The caller of a request. The server adds it to every request.
+#[derive(Clone, Debug)]
+pub(crate) struct Identified(pub(crate) Result<Caller, Unidentified>);
+
+impl fmt::Debug for Access {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Access")
+            .field("rules", &self.0.rules)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Access {
+    pub fn new(rules: AccessRules, is_operator: IsOperator, clock: Arc<dyn Clock>) -> Self {
+        let rate = rules.requests_per_second;
+        Self(Arc::new(Inner {
+            rate: rate.map(|rate| RequestRate::new(rate, clock.clone())),
+            rules,
+            clock,
+            is_operator,
+            directory: OnceLock::new(),
+            tokens: Mutex::default(),
+        }))
+    }
+
+    /// From now on the tokens of the directory are known.
+    pub fn follow(&self, directory: Arc<dyn DirectoryCalls>) {
+        // This happens once: a node enters its cluster once.
+        let _ = self.0.directory.set(directory);
+    }
+
+    pub(crate) fn trusted_proxies(&self) -> &Networks {
+        &self.0.rules.trusted_proxies
+    }
+
+    /// Whether requests without a token may do everything.
+    pub(crate) fn is_open(&self) -> bool {
+        self.0.rules.is_open
+    }
+
+    pub(crate) fn identify(&self, headers: &HeaderMap, path: &str, client: IpAddr) -> Identified {
+        let token = self.token(headers);
+        let caller = match token {
+            Some(token) => self.owner(TokenDigest::of(token)),
+            None if headers.contains_key(CALLBACK) => self.callback_without_token(),
+            None if bearer(headers).is_some() => self.without_token(path, client).or(Err(Unidentified::Unknown)),
+            None => self.without_token(path, client),
+        };
+        if health::is_monitoring(path) {
+            // Whoever watches the node must see it when it has too much to do.
+            return Identified(caller);
+        }
+        let client = match &caller {
+            Ok(caller) if token.is_some() => caller.as_client(),
+            _ => RequestClient::Address(client.to_canonical()),
+        };
+        if let Some(rate) = &self.0.rate
+            && let Err(wait) = rate.take(&client)
+        {
+            let per_second = rate.per_second();
+            return Identified(Err(Unidentified::TooFast { per_second, wait }));
+        }
+        Identified(caller)
+    }
+
+    /// Completes when the token of a running request is not valid any more. Never for a request without a token.
+    pub(crate) fn revoked(&self, headers: &HeaderMap) -> impl Future<Output = ()> + Send + 'static {
+        let (access, digest) = (self.clone(), self.token(headers).map(TokenDigest::of));
+        async move {
+            let Some(digest) = digest else {
+                return std::future::pending().await;
+            };
+            while access.owner(digest).is_ok() {
+                tokio::time::sleep(REVOKED_INTERVAL).await;
+            }
+        }
+    }
+
+    /// The token of a request. An old cookie does not keep anybody from a node that needs no token. Neither does the token of
+    /// another service, such as a proxy.
+    fn token<'h>(&self, headers: &'h HeaderMap) -> Option<&'h str> {
+        let is_good = |token: &&str| !self.0.rules.is_open || self.owner(TokenDigest::of(token)).is_ok();
+        let own = bearer(headers).filter(|token| token.starts_with(TOKEN_PREFIX));
+        own.or_else(|| cookie(headers, COOKIE_NAME).filter(is_good))
+    }
+
+    fn without_token(&self, path: &str, client: IpAddr) -> Result<Caller, Unidentified> {
+        let rules = &self.0.rules;
+        if rules.is_open {
+            return Ok(Caller::anybody());
+        }
+        if path.starts_with("/xcron/") && rules.compat_without_token.contains(client) {
+            return Ok(Caller {
+                scope: Scope::Write,
+                namespace: Some(Namespace::default()),
+                ..Caller::anybody()
+            });
+        }
+        Err(Unidentified::NoToken)
+    }
+
+    /// A callback comes from the address of a node, but with the will of whoever has made its task. So its address gives it no rights.
+    /// An open node lets it in as long as there are no teams that it could cross: tasks may call the API to make further ones.
+    fn callback_without_token(&self) -> Result<Caller, Unidentified> {
+        if !self.0.rules.is_open {
+            return Err(Unidentified::Callback);
+        }
+        let directory = self.0.directory.get();
+        let callers = directory.and_then(|directory| self.callers(directory.as_ref()));
+        match callers.map(|_| self.0.tokens.lock().has_teams) {
+            Some(false) => Ok(Caller::anybody()),
+            Some(true) => Err(Unidentified::Callback),
+            None => Err(Unidentified::Unconfirmed),
+        }
+    }
+
+    /// Whose token this is.
+    fn owner(&self, digest: TokenDigest) -> Result<Caller, Unidentified> {
+        if (self.0.is_operator)(digest) {
+            return Ok(Caller {
+                name: OPERATOR.into(),
+                ..Caller::anybody()
+            });
+        }
+        let directory = self.0.directory.get().filter(|directory| directory.is_confirmed());
+        let callers = directory.and_then(|directory| self.callers(directory.as_ref()));
+        let callers = callers.ok_or(Unidentified::Unconfirmed)?;
+        let (caller, expire_ms) = callers.get(&digest).ok_or(Unidentified::Unknown)?;
+        match expire_ms.filter(|expire_ms| *expire_ms <= self.0.clock.wall_ms()) {
+            Some(expire_ms) => Err(Unidentified::Expired {
+                name: caller.name.to_string(),
+                at: rfc3339_ms(expire_ms),
+            }),
+            None => Ok(caller.clone()),
+        }
+    }
+
+    /// The owners of all tokens; `None` if the directory is not known yet.
+    fn callers(&self, directory: &dyn DirectoryCalls) -> Option<Callers> {
+        let known = directory.known()?;
+        let mut tokens = self.0.tokens.lock();
+        if tokens.revision != known.revision {
+            let owner = |(name, token): (&String, &xcron_core::access::Token)| {
+                // A name that this release does not accept has no tasks.
+                let namespace = token.namespace.as_deref().map(Namespace::parse).transpose().ok()?;
+                let caller = Caller {
+                    name: name.as_str().into(),
+                    scope: token.scope,
+                    namespace,
+                };
+                Some((token.digest, (caller, token.expire_ms)))
+            };
+            tokens.callers = Arc::new(known.tokens.iter().filter_map(owner).collect());
+            tokens.has_teams = known.tokens.values().any(|token| token.namespace.is_some());
+            tokens.revision = known.revision;
+        }
+        Some(tokens.callers.clone())
+    }
+}
+
+impl Caller {
+    /// Whose rate its requests use. The tokens that a team makes itself share one, or the team could raise its rate at will.
+    fn as_client(&self) -> RequestClient {
+        let of_team = self.name.find(':').map(|colon| self.name[..=colon].into());
+        RequestClient::Token(of_team.unwrap_or_else(|| self.name.clone()))
+    }
+
+    /// Somebody who needs no token.
+    pub(crate) fn anybody() -> Self {
+        Self {
+            name: ANYBODY.into(),
+            scope: Scope::Admin,
+            namespace: None,
+        }
+    }
+}
+
+/// The token in the header `Authorization`. Other kinds of authorization are for a proxy in front of the node.
+fn bearer(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers
+        .get(AUTHORIZATION)
+        .and_then(|text| text.to_str().ok()?.split_once(' '))
+        .unzip();
+    let token = token.filter(|_| scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case("bearer")));
+    token.map(str::trim)
+}
+
+/// A cookie of a browser (`dashboard/login.rs`). Requests that a page of another site sends are refused (`guard.rs`).
+pub(crate) fn cookie<'h>(headers: &'h HeaderMap, wanted: &str) -> Option<&'h str> {
+    let texts = headers.get_all(COOKIE).iter().filter_map(|text| text.to_str().ok());
+    let mut pairs = texts
+        .flat_map(|text| text.split(';'))
+        .filter_map(|pair| pair.trim().split_once('='));
+    pairs.find(|(name, _)| *name == wanted).map(|(_, value)| value)
+}
+
+/// Refuses a request whose caller may not make the call. Confines a caller of one namespace to it.
+pub(crate) fn admit(call: &Call, request: &mut Request) -> Result<(), ApiError> {
+    let Some(needed) = call.needs else { return Ok(()) };
+    let caller = match request.extensions().get::<Identified>() {
+        Some(Identified(Ok(caller))) => caller.clone(),
+        Some(Identified(Err(why))) => return Err(why.clone().into()),
+        None => return Err(Unidentified::NoToken.into()),
+    };
+    if caller.scope < needed {
+        let (has, needed) = (caller.scope.name(), needed.name());
+        let message = format!(
+            "the token {:?} has the scope {has:?}, and this call needs {needed:?}",
+            caller.name
+        );
+        return Err(ApiError::new(Kind::NotAllowed, message));
+    }
+    let Some(own) = caller.namespace else { return Ok(()) };
+    if !call.has_namespace() {
+        let message = format!(
+            "the token {:?} is for the namespace {own} alone, and this call is about the whole cluster",
+            caller.name
+        );
+        return Err(ApiError::new(Kind::NotAllowed, message));
+    }
+    confine(request, &own)
+}
+
+/// Writes the namespace into the query string, unless it stands there already.
+fn confine(request: &mut Request, own: &Namespace) -> Result<(), ApiError> {
+    let uri = request.uri();
+    let query = uri.query().unwrap_or_default();
+    let mut given = ::url::form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| name == "namespace");
+    let mut is_there = false;
+    if let Some((_, other)) = given.find(|(_, name)| {
+        is_there = true;
+        name != own.as_str()
+    }) {
+        let message = format!("the token is for the namespace {own} alone, and the request names {other:?}");
+        return Err(ApiError::new(Kind::NotAllowed, message));
+    }
+    if is_there {
+        return Ok(());
+    }
+    let separator = if query.is_empty() { "" } else { "&" };
+    let whole = format!("{}?{query}{separator}namespace={own}", uri.path());
+    let mut parts = uri.clone().into_parts();
+    let too_long = |_| ApiError::new(Kind::Malformed, "the path and the query string are too long");
+    parts.path_and_query = Some(PathAndQuery::try_from(whole).map_err(too_long)?);
+    *request.uri_mut() = Uri::from_parts(parts).expect("only the query string has changed");
+    Ok(())
+}
+
+impl From<Unidentified> for ApiError {
+    fn from(why: Unidentified) -> Self {
+        let kind = match why {
+            Unidentified::Unconfirmed => Kind::Unavailable,
+            Unidentified::NoToken | Unidentified::Callback | Unidentified::Unknown | Unidentified::Expired { .. } => {
+                Kind::Unauthorised
+            }
+            Unidentified::TooFast { .. } => Kind::TooMany,
+        };
+        let retry_after_ms = match &why {
+            Unidentified::TooFast { wait, .. } => u64::try_from(wait.as_millis()).ok(),
+            _ => None,
+        };
+        Self {
+            retry_after_ms,
+            ..Self::new(kind, why.to_string())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

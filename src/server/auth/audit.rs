@@ -1,0 +1,254 @@
+//! The audit log of this node: who has changed something, from where, with which result, and who was refused.
+//!
+//! Owns the entries and the newest of them in memory, which `audited.rs` shows. The node writes them to files (`node/audit_file.rs`).
+//! Every route tells of its calls (`reference/routes.rs`), and `audit/trail.rs` collects what each has done.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::value::RawValue;
+use uuid::Uuid;
+
+use xcron_core::access::Scope;
+use xcron_types::id::Namespace;
+use xcron_types::instant::rfc3339_ms;
+use xcron_types::limits::AUDIT_ENTRIES_KEPT;
+
+pub(crate) mod trail;
+
+/// Longest path and filter in an entry, in characters.
+const PATH_CHARS_MAX: usize = 256;
+const FILTER_CHARS_MAX: usize = 4_096;
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "AuditEntry")]
+pub(crate) struct Entry<'a> {
+    at: String,
+    /// The name of the token; `anybody` without one, and null for one that is not valid.
+    who: Option<&'a str>,
+    /// Address and port of the client. Behind a trusted proxy: what that has told, usually without a port.
+    from: Option<String>,
+    method: &'a str,
+    path: &'a str,
+    /// The HTTP status of the answer, or of the item of a batch. 499: the request ended without an answer.
+    status: u16,
+    /// `xcron-request-id` of the answer. The entries of one request have the same.
+    request: String,
+    /// What was made, where the path does not say it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    what: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namespace: Option<&'a str>,
+    /// What was asked for: `create`, `put`, `patch`, `delete`, `pause` and the like for tasks, otherwise the id of the call.
+    action: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task: Option<&'a str>,
+    /// The tasks of a bulk call, as the query string of a list. Empty: all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    filter: Option<&'a str>,
+    /// The id of the operation that a bulk call has begun.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    operation: Option<String>,
+    /// `done`, `dry_run`, `nothing_done`, or the code of a problem, such as `unknown`. `begun`: further entries of the request follow. An
+    /// operation ends as `done`, `cancelled` or `failed`.
+    result: &'a str,
+    /// At the end of an operation: the tasks to which the action was done.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tasks_done: Option<u64>,
+    /// And those to which it was not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tasks_refused: Option<u64>,
+    /// Whose room in the log the entry takes. When the log is full, the largest share loses its oldest entries.
+    share: &'a str,
+}
+
+/// What a handler has done, for the audit log. It adds this to the extensions of its answer.
+#[derive(Clone, Debug)]
+pub(crate) struct Made(pub(crate) Arc<str>);
+
+impl Made {
+    pub(crate) fn on<B>(self, mut answer: hyper::Response<B>) -> hyper::Response<B> {
+        answer.extensions_mut().insert(self);
+        answer
+    }
+}
+
+/// Takes each entry as a line of JSON. It must not block.
+pub type AuditSink = Box<dyn Fn(&str) + Send + Sync>;
+
+/// Cheap handle to the audit log.
+#[derive(Clone, Default)]
+pub struct Audit(Arc<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    /// What was done, and what was refused. Anybody can be refused as often as they like: that must not displace what was done.
+    done: Part,
+    refused: Part,
+    forwarded: OnceLock<AuditSink>,
+    has_writes: AtomicBool,
+    entries: AtomicU64,
+}
+
+#[derive(Default)]
+struct Part {
+    newest: Mutex<Newest>,
+    sink: OnceLock<AuditSink>,
+}
+
+/// The entries in memory.
+#[derive(Default)]
+struct Newest {
+    /// Those of each share with their numbers, the oldest first.
+    shares: BTreeMap<Arc<str>, VecDeque<(u64, Box<RawValue>)>>,
+    kept: usize,
+    omitted: u64,
+}
+
+/// Where the entries also go.
+pub struct AuditSinks {
+    pub done: AuditSink,
+    pub refused: AuditSink,
+    /// Takes the time at which a proxy has forwarded a request to a loopback node that needs no token, at most once a minute.
+    pub forwarded: AuditSink,
+}
+
+impl fmt::Debug for Audit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Audit")
+    }
+}
+
+/// What is known of a request before it is done.
+pub(crate) struct Note {
+    /// The name of the token.
+    pub(crate) who: Option<Arc<str>>,
+    pub(crate) share: Arc<str>,
+    pub(crate) from: Option<SocketAddr>,
+    pub(crate) method: &'static str,
+    /// With the parameters that the call has.
+    pub(crate) path: String,
+    pub(crate) request: Uuid,
+    pub(crate) namespace: Option<Namespace>,
+    pub(crate) action: &'static str,
+    /// The task in the path.
+    pub(crate) task: Option<String>,
+}
+
+/// One thing that a request has done or tried. What it leaves out is taken from the [`Note`].
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Deed {
+    pub(crate) action: Option<&'static str>,
+    pub(crate) task: Option<String>,
+    pub(crate) filter: Option<String>,
+    pub(crate) operation: Option<Uuid>,
+    pub(crate) what: Option<Arc<str>>,
+    pub(crate) result: String,
+    /// Tasks of an operation: done, and refused.
+    pub(crate) tasks: Option<(u64, u64)>,
+}
+
+impl Audit {
+    /// From now on entries also go there. `has_writes`: writes on tasks are recorded too.
+    pub fn write_to(&self, sinks: AuditSinks, has_writes: bool) {
+        // A process has one data directory.
+        let _ = self.0.done.sink.set(sinks.done);
+        let _ = self.0.refused.sink.set(sinks.refused);
+        let _ = self.0.forwarded.set(sinks.forwarded);
+        self.0.has_writes.store(has_writes, Ordering::Relaxed);
+    }
+
+    /// Whether writes that need this scope are recorded even if they are not refused.
+    pub(crate) fn has_writes(&self, needed: Option<Scope>) -> bool {
+        needed >= Some(Scope::Operate) || self.0.has_writes.load(Ordering::Relaxed)
+    }
+
+    /// The newest entries as JSON, the latest first.
+    pub(crate) fn newest(&self) -> Vec<u8> {
+        let (done, refused) = (self.0.done.newest.lock(), self.0.refused.newest.lock());
+        let mut newest: Vec<_> = done.shares.values().chain(refused.shares.values()).flatten().collect();
+        newest.sort_unstable_by_key(|(number, _)| Reverse(*number));
+        let entries: Vec<&str> = newest.iter().map(|(_, entry)| entry.get()).collect();
+        let omitted = done.omitted + refused.omitted;
+        format!(r#"{{"entries":[{}],"omitted":{omitted}}}"#, entries.join(",")).into_bytes()
+    }
+
+    /// Records a request whose caller may not make it.
+    pub(crate) fn record_refused(&self, note: &Note, status: u16, code: &str, now_ms: u64) {
+        let deed = Deed {
+            result: code.to_owned(),
+            ..Deed::default()
+        };
+        self.record(&self.0.refused, note, status, &deed, now_ms);
+    }
+
+    /// Records that a proxy has forwarded a request to a loopback node that needs no token.
+    pub(crate) fn record_forwarded(&self, now_ms: u64) {
+        if let Some(sink) = self.0.forwarded.get() {
+            sink(&rfc3339_ms(now_ms));
+        }
+    }
+
+    fn record(&self, part: &Part, note: &Note, status: u16, deed: &Deed, now_ms: u64) {
+        let from = |from: SocketAddr| match from.port() {
+            0 => from.ip().to_string(),
+            _ => from.to_string(),
+        };
+        let entry = Entry {
+            at: rfc3339_ms(now_ms),
+            who: note.who.as_deref(),
+            from: note.from.map(from),
+            method: note.method,
+            path: beginning(&note.path, PATH_CHARS_MAX),
+            status,
+            request: note.request.to_string(),
+            what: deed.what.as_deref(),
+            namespace: note.namespace.as_ref().map(Namespace::as_str),
+            action: deed.action.unwrap_or(note.action),
+            task: deed.task.as_deref().or(note.task.as_deref()),
+            filter: deed.filter.as_deref().map(|filter| beginning(filter, FILTER_CHARS_MAX)),
+            operation: deed.operation.map(|id| id.to_string()),
+            result: &deed.result,
+            tasks_done: deed.tasks.map(|(done, _)| done),
+            tasks_refused: deed.tasks.map(|(_, refused)| refused),
+            share: &note.share,
+        };
+        let line = serde_json::value::to_raw_value(&entry).expect("plain structs always encode");
+        if let Some(sink) = part.sink.get() {
+            sink(line.get());
+        }
+        let number = self.0.entries.fetch_add(1, Ordering::Relaxed);
+        part.newest.lock().add(&note.share, number, line);
+    }
+}
+
+impl Newest {
+    fn add(&mut self, share: &Arc<str>, number: u64, line: Box<RawValue>) {
+        self.shares.entry(share.clone()).or_default().push_back((number, line));
+        if self.kept < AUDIT_ENTRIES_KEPT {
+            self.kept += 1;
+            return;
+        }
+        let oldest = |entries: &VecDeque<(u64, _)>| Reverse(entries.front().map(|(number, _)| *number));
+        let shares = self.shares.iter_mut();
+        if let Some((largest, entries)) = shares.max_by_key(|(_, entries)| (entries.len(), oldest(entries))) {
+            entries.pop_front();
+            self.omitted += 1;
+            if entries.is_empty() {
+                let largest = largest.clone();
+                self.shares.remove(&largest);
+            }
+        }
+    }
+}
+
+fn beginning(text: &str, chars_max: usize) -> &str {
+    text.char_indices().nth(chars_max).map_or(text, |(end, _)| &text[..end])
+}

@@ -1,0 +1,313 @@
+//! The memory that all answers may use together, with a share for each namespace (`shares.rs`).
+//!
+//! An answer counts until the last of its bytes is written to the connection. A call that collects many tasks reserves the most that it
+//! may need before it begins, so such calls take turns. They have a share of their own: a namespace's lists hold up none of its other calls.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody};
+use axum::response::Response;
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+use crate::http::error::{ApiError, Kind};
+use crate::http::shares::{Shares, Tenant};
+use xcron_types::limits::{
+    ANSWER_UNCOUNTED_BYTES_MAX, ANSWERS_BYTES_MAX, ANSWERS_SHARE_PERCENT, LIST_COLLECTING_BYTES,
+};
+
+/// How long a list waits for clients to read their answers.
+const PATIENCE: Duration = Duration::from_millis(900);
+const RETRY_AFTER_MS: u64 = 1_000;
+
+/// A cheap handle to the shared limit.
+#[derive(Clone, Debug)]
+pub(crate) struct Answers(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    inner: Mutex<Inner>,
+    released: Notify,
+}
+
+#[derive(Debug)]
+struct Inner {
+    shares: Shares<Account>,
+    /// The calls of a tenant wait at its gate, in the order of their arrival.
+    gates: BTreeMap<Tenant, Weak<Gate>>,
+}
+
+#[derive(Debug, Default)]
+struct Gate {
+    first: tokio::sync::Mutex<()>,
+    /// Each call that is collecting has a copy.
+    collecting: Arc<()>,
+}
+
+/// The memory of one answer. Dropping it releases the memory.
+#[derive(Debug)]
+struct Held {
+    shared: Arc<Shared>,
+    account: Account,
+    bytes: usize,
+}
+
+/// The bytes of an answer, for as long as the connection has any of them.
+struct Counted {
+    bytes: Bytes,
+    _held: Held,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Account {
+    Lists(Tenant),
+    Others(Tenant),
+}
+
+impl Default for Answers {
+    fn default() -> Self {
+        let inner = Inner {
+            shares: Shares::new(ANSWERS_BYTES_MAX, ANSWERS_SHARE_PERCENT),
+            gates: BTreeMap::new(),
+        };
+        Self(Arc::new(Shared {
+            inner: Mutex::new(inner),
+            released: Notify::new(),
+        }))
+    }
+}
+
+impl Answers {
+    /// Runs the handler of a list when it is its turn. `limit` is the longest wait for that.
+    pub(crate) async fn collect(
+        &self,
+        tenant: Tenant,
+        limit: Option<Duration>,
+        handler: impl Future<Output = Response>,
+    ) -> Result<Response, ApiError> {
+        let gate = self.gate(tenant);
+        let _reserved = self.turn(&gate, Account::Lists(tenant), limit).await?;
+        let _collecting = gate.collecting.clone();
+        Ok(self.count(Account::Lists(tenant), handler.await).await)
+    }
+
+    /// Runs the handler of a write. It can be refused only before it is done, when the size of its answer is not known.
+    pub(crate) async fn write(
+        &self,
+        tenant: Tenant,
+        handler: impl Future<Output = Response>,
+    ) -> Result<Response, ApiError> {
+        if !self.fits(Account::Others(tenant), 0) {
+            return Err(full());
+        }
+        Ok(self.count(Account::Others(tenant), handler.await).await)
+    }
+
+    /// Counts the answer to a read, or drops it if there is no room.
+    pub(crate) async fn read(&self, tenant: Tenant, response: Response) -> Result<Response, ApiError> {
+        let Some(bytes) = counted_bytes(&response) else {
+            return Ok(response);
+        };
+        let held = self.reserve(Account::Others(tenant), bytes).ok_or_else(full)?;
+        Ok(holding(response, held).await)
+    }
+
+    /// Counts an answer, whether there is room or not.
+    async fn count(&self, account: Account, response: Response) -> Response {
+        let Some(bytes) = counted_bytes(&response) else {
+            return response;
+        };
+        let held = self.hold(&mut self.0.inner.lock(), account, bytes);
+        holding(response, held).await
+    }
+
+    /// Waits for the memory in which a page is collected. The tenant's other pages will be done soon, so it waits for those until
+    /// `limit`. Clients may never read theirs.
+    async fn turn(&self, gate: &Gate, account: Account, limit: Option<Duration>) -> Result<Held, ApiError> {
+        let mut reserved = pin!(async {
+            let _first = gate.first.lock().await;
+            loop {
+                let released = self.0.released.notified();
+                match self.reserve(account, LIST_COLLECTING_BYTES) {
+                    Some(held) => return held,
+                    None => released.await,
+                }
+            }
+        });
+        let mut waited = Duration::ZERO;
+        loop {
+            if let Ok(held) = timeout(PATIENCE, &mut reserved).await {
+                return Ok(held);
+            }
+            waited += PATIENCE;
+            let is_moving = Arc::strong_count(&gate.collecting) > 1 || self.fits(account, LIST_COLLECTING_BYTES);
+            if !is_moving || limit.is_some_and(|limit| waited + PATIENCE > limit) {
+                return Err(full());
+            }
+        }
+    }
+
+    fn gate(&self, tenant: Tenant) -> Arc<Gate> {
+        let gates = &mut self.0.inner.lock().gates;
+        gates.get(&tenant).and_then(Weak::upgrade).unwrap_or_else(|| {
+            gates.retain(|_, gate| gate.strong_count() > 0);
+            let gate = Arc::default();
+            gates.insert(tenant, Arc::downgrade(&gate));
+            gate
+        })
+    }
+
+    fn fits(&self, account: Account, bytes: usize) -> bool {
+        self.0.inner.lock().shares.fits(account, 0, bytes)
+    }
+
+    fn reserve(&self, account: Account, bytes: usize) -> Option<Held> {
+        let mut inner = self.0.inner.lock();
+        let fits = inner.shares.fits(account, 0, bytes);
+        fits.then(|| self.hold(&mut inner, account, bytes))
+    }
+
+    fn hold(&self, inner: &mut Inner, account: Account, bytes: usize) -> Held {
+        inner.shares.add(account, bytes);
+        Held {
+            shared: self.0.clone(),
+            account,
+            bytes,
+        }
+    }
+}
+
+/// The size of an answer that counts. `None` for a small one, and for a stream, which is made as fast as it is read.
+fn counted_bytes(response: &Response) -> Option<usize> {
+    let bytes = usize::try_from(response.body().size_hint().exact()?).ok()?;
+    (bytes > ANSWER_UNCOUNTED_BYTES_MAX).then_some(bytes)
+}
+
+/// The same answer, whose bytes release `held`.
+async fn holding(response: Response, held: Held) -> Response {
+    let (parts, body) = response.into_parts();
+    let whole = body.collect().await.expect("a body of a known size is in memory");
+    let counted = Counted {
+        bytes: whole.to_bytes(),
+        _held: held,
+    };
+    Response::from_parts(parts, Body::from(Bytes::from_owner(counted)))
+}
+
+fn full() -> ApiError {
+    let message = format!(
+        "too many requests: answers that are being made or have not been read fill this namespace's share of answers_bytes; nothing \
+         was done, read them or try again after {RETRY_AFTER_MS} ms"
+    );
+    ApiError {
+        retry_after_ms: Some(RETRY_AFTER_MS),
+        ..ApiError::new(Kind::TooMany, message)
+    }
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.shared.inner.lock().shares.remove(self.account, self.bytes);
+        self.shared.released.notify_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use futures_util::FutureExt;
+    use futures_util::future::join_all;
+
+    use super::*;
+    use xcron_types::limits::LIST_PAGE_BYTES_MAX;
+
+    const SHARE: usize = ANSWERS_BYTES_MAX * ANSWERS_SHARE_PERCENT / 100;
+    const TURNS: usize = SHARE / LIST_COLLECTING_BYTES;
+    const A: Tenant = Tenant::Namespace(1);
+    const B: Tenant = Tenant::Namespace(2);
+
+    fn answer(bytes: usize) -> Response {
+        Response::new(vec![0; bytes].into())
+    }
+
+    async fn page(answers: &Answers, tenant: Tenant) -> Result<Response, ApiError> {
+        answers.collect(tenant, None, ready(answer(LIST_PAGE_BYTES_MAX))).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn unread_pages_stop_only_the_lists_of_their_namespace() {
+        let answers = Answers::default();
+        let fit = (SHARE - LIST_COLLECTING_BYTES) / LIST_PAGE_BYTES_MAX + 1;
+        let asked = timeout(
+            Duration::from_secs(1),
+            join_all((0..10 * fit).map(|_| page(&answers, A))),
+        )
+        .await;
+        let (mut unread, refused): (Vec<_>, Vec<_>) = asked.expect("in time").into_iter().partition(Result::is_ok);
+        assert_eq!(unread.len(), fit);
+        let refusal = refused[0].as_ref().expect_err("refused");
+        assert!(refusal.kind == Kind::TooMany && refusal.message.contains("answers_bytes"));
+        assert!(page(&answers, B).await.is_ok());
+        assert!(answers.read(A, answer(LIST_PAGE_BYTES_MAX)).await.is_ok());
+        assert!(answers.write(A, ready(answer(0))).await.is_ok());
+        // The connection has taken the bytes, and has not written the last one.
+        let body = unread.pop().expect("there").expect("a page").into_body();
+        let last = body.collect().await.expect("bytes").to_bytes().slice(..1);
+        assert!(page(&answers, A).await.is_err());
+        drop(last);
+        assert!(page(&answers, A).await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_lists_of_a_namespace_take_turns() {
+        let (answers, running) = (Answers::default(), Arc::new(()));
+        let handler = async || {
+            let _running = running.clone();
+            assert!(Arc::strong_count(&running) - 1 <= TURNS);
+            tokio::time::sleep(2 * PATIENCE).await;
+            answer(0)
+        };
+        let lists = join_all((0..10 * TURNS).map(|_| answers.collect(A, None, handler()))).await;
+        assert!(lists.iter().all(Result::is_ok));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_list_waits_for_its_turn_no_longer_than_its_limit() {
+        let answers = Answers::default();
+        let mut hanging = Box::pin(join_all((0..TURNS).map(|_| answers.collect(A, None, pending()))));
+        assert!((&mut hanging).now_or_never().is_none());
+        let list = answers.collect(A, Some(3 * PATIENCE), ready(answer(0)));
+        assert!(timeout(4 * PATIENCE, list).await.expect("in time").is_err());
+        drop(hanging);
+        assert!(page(&answers, A).now_or_never().is_some_and(|page| page.is_ok()));
+    }
+
+    #[tokio::test]
+    async fn other_answers_fill_a_share_too() {
+        let answers = Answers::default();
+        let mut unread = Vec::new();
+        for _ in 0..2 {
+            unread.push(answers.read(A, answer(SHARE / 2)).await.expect("there is room"));
+        }
+        assert!(answers.read(A, answer(ANSWER_UNCOUNTED_BYTES_MAX)).await.is_ok());
+        assert!(answers.read(A, answer(ANSWER_UNCOUNTED_BYTES_MAX + 1)).await.is_err());
+        let written = answers.write(A, ready(answer(ANSWER_UNCOUNTED_BYTES_MAX + 1))).await;
+        unread.push(written.expect("the share is not exceeded yet"));
+        let refused = answers.write(A, async { panic!("it is not done") }).await;
+        assert!(refused.is_err());
+        assert!(answers.write(B, ready(answer(0))).await.is_ok());
+    }
+}

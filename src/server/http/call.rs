@@ -1,0 +1,199 @@
+//! The steps that all calls share: read the body within its limits of size and time, and bound the time of the work.
+//!
+//! Used by `compat.rs` and `v1.rs`.
+
+use std::future::Future;
+use std::time::Duration;
+
+use axum::extract::Request;
+use hyper::header::EXPECT;
+use tokio::time::timeout;
+
+use crate::ApiState;
+use crate::auth::audit::trail::Begun;
+use crate::http::body::{self, BodyError, WholeBody};
+use crate::http::context::Context;
+use crate::http::error::{ApiError, Kind, Words, read_error};
+use crate::openapi::Parameter;
+use xcron_cluster::router::Consistency;
+use xcron_core::form::table::FieldKind;
+use xcron_core::intent::{self, Intent, Written};
+use xcron_core::task::TaskView;
+use xcron_fire::throttle::ITEMS_PER_CREATE;
+use xcron_runtime::entropy::Entropy;
+use xcron_types::id::{Namespace, TaskId};
+use xcron_types::limits::REQUEST_BYTES_MAX;
+
+/// The value of a parameter that is one of some names, or a boolean. `None`: it is not given.
+pub(crate) fn choice(query: &str, parameter: &Parameter) -> Result<Option<&'static str>, ApiError> {
+    let name = parameter.field.name;
+    let known = match parameter.field.kind {
+        FieldKind::Choice(known) => known(),
+        _ => vec!["true", "false"],
+    };
+    let Some((_, given)) = ::url::form_urlencoded::parse(query.as_bytes()).find(|(other, _)| other == name) else {
+        return Ok(None);
+    };
+    let unknown = || ApiError::new(Kind::Malformed, format!("`{name}` is {given:?}: give one of {known:?}"));
+    known
+        .iter()
+        .copied()
+        .find(|known| *known == given)
+        .map(Some)
+        .ok_or_else(unknown)
+}
+
+/// Which replica may answer, as the query string asks.
+pub(crate) fn consistency(query: &str) -> Result<Consistency, ApiError> {
+    let mut pairs = ::url::form_urlencoded::parse(query.as_bytes());
+    match pairs.find(|(name, _)| name == "consistency") {
+        None => Ok(Consistency::Linearizable),
+        Some((_, value)) if value == "linearizable" => Ok(Consistency::Linearizable),
+        Some((_, value)) if value == "stale" => Ok(Consistency::Stale),
+        Some(_) => Err(ApiError::new(
+            Kind::Malformed,
+            "`consistency` must be \"stale\" or \"linearizable\" (the default)",
+        )),
+    }
+}
+
+/// The namespace that the query string names, or `default`.
+pub(crate) fn namespace(query: &str) -> Result<Namespace, ApiError> {
+    let mut pairs = ::url::form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| name == "namespace");
+    let malformed = |message| ApiError::new(Kind::Malformed, message);
+    match (pairs.next(), pairs.next()) {
+        (None, _) => Ok(Namespace::default()),
+        (Some((_, name)), None) => {
+            Namespace::parse(&name).map_err(|error| malformed(format!("`namespace` is {name:?}: it {error}")))
+        }
+        (Some(_), Some(_)) => Err(malformed("`namespace` is given twice: give it once".to_owned())),
+    }
+}
+
+/// Reads the whole body. The caller keeps the reservation in it until the request is answered.
+pub(crate) async fn read(request: Request, context: &Context) -> Result<WholeBody, ApiError> {
+    read_up_to(request, REQUEST_BYTES_MAX, context).await
+}
+
+/// [`read`] for a call that takes another number of bytes.
+pub(crate) async fn read_up_to(request: Request, bytes_max: usize, context: &Context) -> Result<WholeBody, ApiError> {
+    let limit = context.limit;
+    let waits = request.headers().contains_key(EXPECT);
+    let is_too_large = body::is_announced_too_large(request.body(), bytes_max);
+    let reservation = context.bodies.begin();
+    let whole = match within(limit, body::read(request.into_body(), bytes_max, waits, reservation)).await {
+        Some(whole) => whole,
+        // The body is over the limit already. A timeout of the rest does not change that.
+        None if is_too_large => Err(BodyError::TooLarge(bytes_max)),
+        None => {
+            let within_ms = limit.unwrap_or_default().as_millis();
+            let message = format!("the request's body did not arrive within {within_ms} ms; nothing was done");
+            return Err(ApiError::new(Kind::Late, message));
+        }
+    };
+    whole.map_err(Into::into)
+}
+
+impl From<BodyError> for ApiError {
+    fn from(error: BodyError) -> Self {
+        let message = error.to_string();
+        match error {
+            BodyError::TooLarge(_) => Self::new(Kind::TooLarge, message),
+            BodyError::NoRoom | BodyError::Stalled => Self {
+                retry_after_ms: Some(body::RETRY_AFTER_MS),
+                ..Self::new(Kind::TooMany, message)
+            },
+            BodyError::Broken(_) => Self::new(Kind::Malformed, message),
+        }
+    }
+}
+
+/// `None` if the work took longer than `limit`.
+pub(crate) async fn within<T>(limit: Option<Duration>, work: impl Future<Output = T>) -> Option<T> {
+    match limit {
+        Some(limit) => timeout(limit, work).await.ok(),
+        None => Some(work.await),
+    }
+}
+
+/// The error for a step that took longer than `limit`.
+pub(crate) fn timed_out(limit: Option<Duration>, what: &str, retry: &str) -> ApiError {
+    let within_ms = limit.unwrap_or_default().as_millis();
+    ApiError::new(
+        Kind::Unknown,
+        format!("{what}: no outcome within {within_ms} ms; {retry}"),
+    )
+}
+
+/// An idempotency key for a request without one.
+pub(crate) fn random_key(entropy: &dyn Entropy) -> u128 {
+    let mut key = [0; 16];
+    entropy.fill(&mut key);
+    // 0 stands for "no key".
+    u128::from_be_bytes(key).max(1)
+}
+
+/// An id for a task whose client has not given one.
+pub(crate) fn random_id(api: &ApiState, namespace: &Namespace) -> TaskId {
+    let mut random = [0; 10];
+    api.entropy.fill(&mut random);
+    TaskId::generate(api.clock.wall_ms(), random).within(namespace)
+}
+
+/// Waits before so many items of a batch are created, if fires need the processors.
+pub(crate) async fn give_way(api: &ApiState, namespace: &str, items: usize) {
+    let wait = api.pace.wait_in(namespace, items, api.clock.monotonic());
+    // A timer cannot wait less than a millisecond. The time is not lost: later creates wait for it.
+    if let wait_ms @ 1.. = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX) {
+        api.metrics.give_way_ms.add(wait_ms);
+        tokio::time::sleep(wait).await;
+    }
+}
+
+/// Waits for `pause`, but leaves half of the request's time limit for its work.
+pub(crate) async fn slowed_down(limit: Option<Duration>, pause: impl Future<Output = ()>) {
+    within(limit.map(|limit| limit / 2), pause).await;
+}
+
+/// Sends a write to its group. `key` is the client's idempotency key.
+pub(crate) async fn write(
+    api: &ApiState,
+    limit: Option<Duration>,
+    key: Option<u128>,
+    id: TaskId,
+    intent: Intent,
+    words: &Words,
+) -> Result<Written, ApiError> {
+    let begun = Begun::write(&id);
+    let request = intent::Request {
+        id,
+        key: key.unwrap_or_else(|| random_key(api.entropy.as_ref())),
+        received_ms: api.clock.wall_ms(),
+        intent,
+    };
+    let write = async {
+        if matches!(request.intent, Intent::Create(_)) {
+            slowed_down(limit, give_way(api, request.id.namespace(), ITEMS_PER_CREATE)).await;
+        }
+        api.tasks.write(request).await
+    };
+    let written = within(limit, write).await;
+    let written = written.ok_or_else(|| {
+        let what = format!("whether the task was {} is not known", words.done);
+        timed_out(limit, &what, &words.if_unknown)
+    })?;
+    begun.end(written.map_err(|failed| words.error(failed)))
+}
+
+/// Reads a task. `id_field` is the name of the id in the error text.
+pub(crate) async fn show(
+    api: &ApiState,
+    limit: Option<Duration>,
+    id: TaskId,
+    consistency: Consistency,
+    id_field: &str,
+) -> Result<TaskView, ApiError> {
+    let view = within(limit, api.tasks.read(id, consistency)).await;
+    let view = view.ok_or_else(|| timed_out(limit, "the task was not read", "try again"))?;
+    view.map_err(|failed| read_error(failed, id_field))
+}

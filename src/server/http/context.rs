@@ -1,0 +1,81 @@
+//! What a handler knows about a request besides the request itself. The server makes it once for each request.
+
+use std::future::pending;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::Request;
+use axum::response::Response;
+use hyper::header::{HeaderName, HeaderValue};
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use crate::auth::audit::Audit;
+use crate::http::bodies::Bodies;
+use xcron_runtime::clock::{Clock, SystemClock};
+use xcron_runtime::entropy::Entropy;
+
+/// The header of every answer with the id of its request.
+const REQUEST_ID: HeaderName = HeaderName::from_static("xcron-request-id");
+
+#[derive(Clone, Debug)]
+pub(crate) struct Context {
+    /// Identifies the request, in its answer and in logs.
+    pub(crate) id: Uuid,
+    /// The address of the client. With port 0 if a trusted proxy has told none.
+    pub(crate) client: Option<SocketAddr>,
+    /// Whether the client has sent it over TLS.
+    pub(crate) is_secure: bool,
+    /// It seems to have come through a proxy, trusted or not.
+    pub(crate) is_forwarded: bool,
+    /// Longest time for each step of the request. `None` without a server, as in tests.
+    pub(crate) limit: Option<Duration>,
+    /// The memory for the bodies of all requests.
+    pub(crate) bodies: Bodies,
+    /// Its sender is dropped when the server stops. `None` without a server.
+    pub(crate) stopping: Option<watch::Receiver<()>>,
+    /// Where changes and refusals are recorded.
+    pub(crate) audit: Audit,
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
+impl Context {
+    /// The context that the server has made for this request.
+    pub(crate) fn of(request: &Request, entropy: &dyn Entropy) -> Self {
+        let made = request.extensions().get::<Self>().cloned();
+        // Tests have no server, so no other request shares the memory.
+        made.unwrap_or_else(|| Self {
+            id: new_id(entropy),
+            client: None,
+            is_secure: false,
+            is_forwarded: false,
+            limit: None,
+            bodies: Bodies::new(Arc::new(SystemClock::default())),
+            stopping: None,
+            audit: Audit::default(),
+            clock: Arc::new(SystemClock::default()),
+        })
+    }
+
+    /// Completes when the server stops: a request that can go on for hours must end then.
+    pub(crate) async fn stopped(&self) {
+        match self.stopping.clone() {
+            Some(mut stopping) => while stopping.changed().await.is_ok() {},
+            None => pending().await,
+        }
+    }
+
+    /// Adds the id of the request to its answer, and logs the answer.
+    pub(crate) fn finish(&self, response: &mut Response) {
+        tracing::debug!(request = %self.id, client = ?self.client, status = response.status().as_u16(), "answered");
+        let id = HeaderValue::try_from(self.id.to_string()).expect("digits and hyphens");
+        response.headers_mut().insert(REQUEST_ID, id);
+    }
+}
+
+pub(crate) fn new_id(entropy: &dyn Entropy) -> Uuid {
+    let mut random = [0; 16];
+    entropy.fill(&mut random);
+    uuid::Builder::from_random_bytes(random).into_uuid()
+}

@@ -1,0 +1,118 @@
+//! Chooses the format of `/metrics` by the header `Accept` (RFC 9110, 12.5.1).
+
+use hyper::HeaderMap;
+use hyper::header::ACCEPT;
+
+use xcron_runtime::metrics::PageFormat;
+
+/// How much a format is wanted: its weight, and then how exactly it is named.
+type Wish = (f32, u8);
+
+/// `OpenMetrics`, unless the client prefers the older format. A client that accepts neither gets `OpenMetrics` too, and no 406: scripts
+/// send all kinds of types without meaning them.
+pub(super) fn format(headers: &HeaderMap) -> PageFormat {
+    let values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let ranges: Vec<_> = values.flat_map(|value| split(value, ',')).collect();
+    // 0.0.1 is what Prometheus called the same format before 1.0.0.
+    let open = wish(&ranges, ("application", "openmetrics-text"), &["1.0.0", "0.0.1"]);
+    let plain = wish(&ranges, ("text", "plain"), &["0.0.4"]);
+    if plain.0 > 0.0 && plain > open {
+        PageFormat::Prometheus
+    } else {
+        PageFormat::OpenMetrics
+    }
+}
+
+/// The range that names the type most exactly decides.
+fn wish(ranges: &[&str], media_type: (&str, &str), versions: &[&str]) -> Wish {
+    let matching = ranges.iter().filter_map(|range| of_range(range, media_type, versions));
+    let best = matching.max_by(|a, b| a.1.cmp(&b.1).then(a.0.total_cmp(&b.0)));
+    best.unwrap_or((0.0, 0))
+}
+
+/// `None` if the range is malformed, or is for another type or version.
+fn of_range(range: &str, (kind, subtype): (&str, &str), versions: &[&str]) -> Option<Wish> {
+    let range = range.to_ascii_lowercase();
+    let mut parts = split(&range, ';');
+    let mut exactness = match parts.next()?.split_once('/')? {
+        ("*", "*") => 1,
+        named if named == (kind, "*") => 2,
+        named if named == (kind, subtype) => 3,
+        _ => return None,
+    };
+    let mut weight = 1.0;
+    for (name, value) in parts.filter_map(|parameter| parameter.split_once('=')) {
+        match (name.trim(), value.trim().trim_matches('"')) {
+            ("q", value) => weight = value.parse().ok().filter(|weight| (0.0..=1.0).contains(weight))?,
+            ("version", version) if versions.contains(&version) => exactness = 4,
+            ("version", _) => return None,
+            _ => {}
+        }
+    }
+    Some((weight, exactness))
+}
+
+/// Splits at each separator outside of quotes.
+fn split(text: &str, separator: char) -> impl Iterator<Item = &str> {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    let parts = text.split(move |letter| {
+        is_quoted ^= letter == '"' && !is_escaped;
+        is_escaped = is_quoted && letter == '\\' && !is_escaped;
+        letter == separator && !is_quoted
+    });
+    parts.map(str::trim)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn chosen(values: &[&str]) -> PageFormat {
+        format(
+            &values
+                .iter()
+                .map(|value| (ACCEPT, value.parse().expect("a value")))
+                .collect(),
+        )
+    }
+
+    #[test]
+    fn openmetrics_is_the_default() {
+        assert_eq!(chosen(&[]), PageFormat::OpenMetrics);
+        for accept in [
+            "",
+            "*/*",
+            "application/json",
+            "text/html,application/xhtml+xml,*/*;q=0.8",
+            "application/openmetrics-text;version=1.0.0,application/openmetrics-text;version=0.0.1;q=0.75,text/plain;version=0.0.4;q=0.5,*/*;q=0.1",
+            "application/openmetrics-text; version=0.0.1,text/plain;version=0.0.4;q=0.5,*/*;q=0.1",
+            "text/plain, application/openmetrics-text",
+            "text/plain;q=0",
+            "text/plain;q=0.5, */*",
+            "text/plain;version=1.0.0",
+            "text/plain, text/plain;version=0.0.4;q=0",
+            "text/plain;q=2, text/plain;q=nan, text, ;, /",
+            r#"text/html;title="a\",text/plain,b""#,
+        ] {
+            assert_eq!(chosen(&[accept]), PageFormat::OpenMetrics, "{accept}");
+        }
+    }
+
+    #[test]
+    fn the_older_format_is_chosen_if_it_is_preferred() {
+        assert_eq!(chosen(&["application/json", "text/plain"]), PageFormat::Prometheus);
+        for accept in [
+            "text/plain",
+            "text/*",
+            "TEXT/Plain; Version=\"0.0.4\"; charset=utf-8",
+            "text/plain;version=0.0.4;q=1,*/*;q=0.1",
+            "text/plain, */*",
+            "application/openmetrics-text;q=0.3, text/plain;q=0.31",
+            "application/openmetrics-text;q=0, */*",
+            "application/openmetrics-text;version=2.0.0, text/plain;q=0.1",
+            "application/vnd.google.protobuf;encoding=delimited;q=0.7,text/plain;version=0.0.4;q=0.3",
+        ] {
+            assert_eq!(chosen(&[accept]), PageFormat::Prometheus, "{accept}");
+        }
+    }
+}

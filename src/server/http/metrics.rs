@@ -1,0 +1,56 @@
+//! The metrics of the API.
+
+use std::time::Duration;
+
+use hyper::StatusCode;
+
+use xcron_runtime::metrics::buckets::API_SECONDS;
+use xcron_runtime::metrics::{Counter, Counters, Gauge, Histograms, declare};
+
+declare! {
+    pub struct Metrics {
+        /// Requests answered, by call and code.
+        answers: Counters<(&'static str, u16)> = "api_answers", ("call", "code");
+        /// Time to answer a request, by call.
+        duration: Histograms = "api_duration_seconds", "call", API_SECONDS;
+        /// Open connections to the API.
+        connections: Gauge = "api_connections";
+        /// Requests whose answer has not begun.
+        in_flight: Gauge = "api_requests_in_flight";
+        /// Time for which batches were held back for the store, in milliseconds.
+        batch_pause_ms: Counter = "api_batch_pause_ms";
+        /// Time for which creates and batches were held back for late fires, in milliseconds.
+        give_way_ms: Counter = "api_give_way_ms";
+        /// Items of batches whose result is a problem.
+        batch_failures: Counter = "api_batch_failures";
+        /// Requests refused for their token, their origin or a limit, by HTTP status.
+        refusals: Counters = "api_refusals", "status";
+        /// When the certificate of the API expires, in seconds since the Unix epoch; 0 without TLS.
+        certificate_expiry: Gauge = "api_certificate_expiry_seconds";
+        /// TLS handshakes that have failed, as when a client refuses an expired certificate.
+        tls_failures: Counter = "api_tls_failures";
+    }
+}
+
+const REFUSALS: [&str; 3] = ["401", "403", "429"];
+
+impl Metrics {
+    /// A rate misses the first count of a series that was not there before.
+    pub(crate) fn show_refusals(&self) {
+        drop(REFUSALS.map(|status| self.refusals.of(status)));
+    }
+
+    /// Counts an answer if it is such a refusal. Most of them come before any handler.
+    pub(crate) fn note_status(&self, status: StatusCode) {
+        if let Some(label) = REFUSALS.into_iter().find(|label| *label == status.as_str()) {
+            self.refusals.inc(label);
+        }
+    }
+
+    /// Counts an answer. `call` is its name in `/openapi.json`. `code` is 0 for success; under `/v1` it is the HTTP status. `duration`
+    /// begins when the request's header has been read.
+    pub fn answered(&self, call: &'static str, code: u16, duration: Duration) {
+        self.answers.inc((call, code));
+        self.duration.observe(call, duration);
+    }
+}

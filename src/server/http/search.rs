@@ -1,0 +1,33 @@
+//! Runs the searches in schedules that a request needs, so that they hold up no thread of the API.
+
+use crate::ApiState;
+use crate::http::error::{ApiError, Kind};
+use xcron_core::intent::too_many_steps;
+use xcron_core::schedule::steps;
+use xcron_runtime::searches::{LIMIT, WAIT_MAX};
+use xcron_types::limits::{REQUEST_STEPS_MAX, SEARCH_WAIT_MS_MAX};
+
+/// Does `work` at once if it is short. If not, does it again when the namespace has its turn. It must bound its own steps.
+pub(crate) async fn searched<T: Send + 'static>(
+    api: &ApiState,
+    namespace: &str,
+    work: impl Fn() -> Result<T, ApiError> + Send + 'static,
+) -> Result<T, ApiError> {
+    if let Some(done) = steps::quickly(&work) {
+        return done;
+    }
+    let turn = api.searches.turn_within(namespace, WAIT_MAX).await;
+    let turn = turn.ok_or_else(|| ApiError {
+        retry_after_ms: Some(SEARCH_WAIT_MS_MAX),
+        ..ApiError::new(
+            Kind::TooMany,
+            format!("too many requests: {LIMIT} is reached; try again after {SEARCH_WAIT_MS_MAX} ms"),
+        )
+    })?;
+    turn.run(work).await
+}
+
+/// The result of `work`, if it takes no more steps than a request may.
+pub(crate) fn bounded<T>(advice: &str, work: impl FnOnce() -> T) -> Result<T, ApiError> {
+    steps::within(REQUEST_STEPS_MAX, work).ok_or_else(|| ApiError::new(Kind::BadSchedule, too_many_steps(advice)))
+}

@@ -1,0 +1,134 @@
+//! What happens to every request before and after its route: who has sent it, whether it may pass, and its place. Used by `server.rs`
+//! only.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::response::Response;
+use futures_util::future::BoxFuture;
+use hyper::body::Incoming;
+use hyper::header::{HeaderValue, RETRY_AFTER};
+use hyper::{Request, StatusCode};
+use tokio::sync::watch;
+use tower_service::Service as _;
+use tracing::warn;
+use uuid::Uuid;
+
+use crate::auth::access::party::Party;
+use crate::compat::envelope;
+use crate::http::context::{Context, new_id};
+use crate::http::error::Kind;
+use crate::http::problem::{codes, problem};
+use crate::http::server::ServerParts;
+use crate::http::server::forwarded::Source;
+use crate::http::server::shares::{NoPlace, Places, Shares};
+use crate::http::server::slots::Slot;
+use crate::http::server::streamed::{Busy, until_end};
+use xcron_runtime::log_limit::LogLimit;
+
+/// What the connections of a server share.
+pub(super) struct Door {
+    pub(super) parts: ServerParts,
+    shares: Shares,
+    forwarded: LogLimit<()>,
+}
+
+impl Door {
+    pub(super) fn new(parts: ServerParts, connections_max: usize) -> Self {
+        Self {
+            parts,
+            shares: Shares::new(connections_max),
+            forwarded: LogLimit::default(),
+        }
+    }
+
+    /// Handles a request on the connection with `peer`.
+    pub(super) fn answer(
+        &self,
+        mut request: Request<Incoming>,
+        peer: SocketAddr,
+        slot: &Arc<Slot>,
+        stopping: &watch::Receiver<()>,
+    ) -> BoxFuture<'static, Result<Response, Infallible>> {
+        slot.set_busy();
+        let (parts, headers, uri) = (&self.parts, request.headers(), request.uri());
+        let access = &parts.access;
+        let source = Source::of(headers, peer, parts.certificate.is_some(), access.trusted_proxies());
+        if source.is_forwarded && parts.guard.is_loopback && access.is_open() {
+            self.warn_of_proxy(peer);
+        }
+        let caller = access.identify(headers, uri.path(), source.client.ip());
+        let party = Party::of(&caller, uri.query().unwrap_or_default());
+        let context = Context {
+            id: new_id(parts.entropy.as_ref()),
+            client: Some(source.client),
+            is_secure: source.is_secure,
+            is_forwarded: source.is_forwarded,
+            // Each handler applies the limit itself, because the meaning of a timeout depends on the call.
+            limit: Some(parts.limits.request_timeout),
+            bodies: parts.bodies.clone(),
+            stopping: Some(stopping.clone()),
+            audit: parts.audit.clone(),
+            clock: parts.clock.clone(),
+        };
+        let (places, refused) = match parts.guard.refuse(&request, source.is_trusted, context.id) {
+            Some(refused) => (Places::default(), Some(refused)),
+            None => match self.shares.take(&request, &caller, &party) {
+                Ok(places) => (places, None),
+                Err(why) => (Places::default(), Some(no_place(&why, uri.path(), context.id))),
+            },
+        };
+        let busy = Busy {
+            slot: slot.clone(),
+            _places: places,
+        };
+        let revoked = caller.0.is_ok().then(|| access.revoked(headers));
+        let revoked = async move {
+            match revoked {
+                Some(revoked) => revoked.await,
+                None => std::future::pending().await,
+            }
+        };
+        request.extensions_mut().insert(caller);
+        request.extensions_mut().insert(context.clone());
+        let (mut app, metrics) = (parts.app.clone(), parts.metrics.clone());
+        Box::pin(async move {
+            let _counted = metrics.in_flight.hold();
+            let Ok(mut answer) = match refused {
+                Some(refused) => Ok(refused),
+                None => app.call(request.map(Body::new)).await,
+            };
+            context.finish(&mut answer);
+            metrics.note_status(answer.status());
+            Ok(until_end(answer, busy, revoked))
+        })
+    }
+
+    /// Loopback needs no token because only this machine reaches it. A proxy ends that.
+    fn warn_of_proxy(&self, peer: SocketAddr) {
+        let ServerParts { clock, audit, .. } = &self.parts;
+        if let Some(omitted) = self.forwarded.line((), clock.monotonic()) {
+            warn!(
+                %peer,
+                omitted,
+                "a proxy has forwarded a request to this node, which listens on loopback and needs no token: whoever reaches the \
+                 proxy may do everything. Set require_token"
+            );
+            audit.record_forwarded(clock.wall_ms());
+        }
+    }
+}
+
+/// The answer to a request beyond its caller's share.
+fn no_place(why: &NoPlace, path: &str, id: Uuid) -> Response {
+    let mut answer = if path.starts_with("/v1/") {
+        problem(&codes::TOO_MANY_REQUESTS, why.to_string())
+    } else {
+        let code = envelope::code(Kind::TooMany);
+        envelope::answer_refused(StatusCode::TOO_MANY_REQUESTS, code, &why.to_string(), id)
+    };
+    answer.headers_mut().insert(RETRY_AFTER, HeaderValue::from(1));
+    answer
+}

@@ -1,0 +1,131 @@
+//! Where a request comes from if a reverse proxy has passed it on: `X-Forwarded-For` and `X-Forwarded-Proto`. Used by `server.rs` only.
+//!
+//! `Forwarded` (RFC 7239) is not read. A proxy passes on unchanged what it does not set itself, so with two headers to choose from a
+//! client could name any address in the other one.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use hyper::header::{FORWARDED, HeaderMap, HeaderName, VIA};
+
+use xcron_runtime::networks::Networks;
+
+const FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+
+/// A client that its proxy has not named. It must not get the rights of the proxy's own address.
+const UNNAMED: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+
+/// The sender of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Source {
+    /// With port 0 if a proxy has told none.
+    pub(super) client: SocketAddr,
+    /// Whether the client speaks TLS.
+    pub(super) is_secure: bool,
+    /// It has a header that proxies add, whether or not it is believed.
+    pub(super) is_forwarded: bool,
+    /// A trusted proxy has forwarded it.
+    pub(super) is_trusted: bool,
+}
+
+impl Source {
+    /// `peer` has sent the request, over TLS if `has_tls`.
+    pub(super) fn of(headers: &HeaderMap, peer: SocketAddr, has_tls: bool, proxies: &Networks) -> Self {
+        let marks = [FOR, PROTO, HOST, REAL_IP, FORWARDED, VIA];
+        let is_forwarded = headers.keys().any(|name| marks.contains(name));
+        let is_trusted = is_forwarded && proxies.contains(peer.ip());
+        let mut source = Self {
+            client: peer,
+            is_secure: has_tls,
+            is_forwarded,
+            is_trusted,
+        };
+        if is_trusted {
+            source.client = client(headers, proxies);
+            // The first proxy has spoken with the client.
+            if let Some(scheme) = list(headers, PROTO).next() {
+                source.is_secure = scheme.eq_ignore_ascii_case(b"https");
+            }
+        }
+        source
+    }
+}
+
+/// Each proxy appends the address of its peer. So the last one that is no trusted proxy is the client, which may have written all that
+/// stands before it.
+fn client(headers: &HeaderMap, proxies: &Networks) -> SocketAddr {
+    let mut client = UNNAMED;
+    for hop in list(headers, FOR).rev() {
+        let Some(hop) = address(hop) else { return UNNAMED };
+        client = hop;
+        if !proxies.contains(hop.ip()) {
+            break;
+        }
+    }
+    client
+}
+
+/// The elements of all headers with this name.
+fn list(headers: &HeaderMap, name: HeaderName) -> impl DoubleEndedIterator<Item = &[u8]> {
+    let values = headers.get_all(name).into_iter();
+    let elements = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    elements.map(<[u8]>::trim_ascii).filter(|element| !element.is_empty())
+}
+
+/// Some balancers add the port.
+fn address(text: &[u8]) -> Option<SocketAddr> {
+    let text = std::str::from_utf8(text).ok()?;
+    let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let alone = bare.unwrap_or(text).parse().map(|ip| SocketAddr::new(ip, 0));
+    alone.or_else(|_| text.parse()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn source(peer: &str, headers: &[(&'static str, &str)]) -> Source {
+        let header =
+            |(name, value): &(&'static str, &str)| (HeaderName::from_static(name), value.parse().expect("valid"));
+        let proxies = "10.0.0.0/24".parse().expect("a network");
+        let peer = peer.parse().expect("an address");
+        Source::of(&headers.iter().map(header).collect(), peer, false, &proxies)
+    }
+
+    #[test]
+    fn the_client_is_the_last_address_that_is_no_trusted_proxy() {
+        for (lines, client) in [
+            (&["192.0.2.7"][..], "192.0.2.7:0"),
+            (&["10.0.0.9, 192.0.2.7"], "192.0.2.7:0"),
+            (&["made up, ü, 192.0.2.7 ,10.0.0.2,"], "192.0.2.7:0"),
+            (&["198.51.100.1", "192.0.2.7", "10.0.0.2"], "192.0.2.7:0"),
+            (&["10.0.0.3, ::ffff:10.0.0.2"], "10.0.0.3:0"),
+            (&["192.0.2.7:4711"], "192.0.2.7:4711"),
+            (&["2001:db8::1"], "[2001:db8::1]:0"),
+            (&["[2001:db8::1]"], "[2001:db8::1]:0"),
+            (&["[2001:db8::1]:4711"], "[2001:db8::1]:4711"),
+            (&["192.0.2.7, unknown, 10.0.0.2"], "0.0.0.0:0"),
+            (&[""], "0.0.0.0:0"),
+        ] {
+            let headers: Vec<_> = lines.iter().map(|line| ("x-forwarded-for", *line)).collect();
+            assert_eq!(source("10.0.0.1:1", &headers).client.to_string(), client, "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn a_client_that_its_proxy_has_not_named_is_not_taken_for_the_proxy() {
+        assert_eq!(source("10.0.0.1:1", &[("forwarded", "for=10.0.0.5")]).client, UNNAMED);
+        assert_eq!(source("10.0.0.1:1", &[]).client.to_string(), "10.0.0.1:1");
+    }
+
+    #[test]
+    fn only_a_trusted_proxy_is_believed() {
+        let headers = [("x-forwarded-for", "10.0.0.5"), ("x-forwarded-proto", "HTTPS, http")];
+        let [trusted, other] = ["10.0.0.1:1", "10.0.1.1:1"].map(|peer| source(peer, &headers));
+        assert!(trusted.is_secure && trusted.is_trusted);
+        assert!(!other.is_secure && !other.is_trusted && other.is_forwarded);
+        assert_eq!(other.client.to_string(), "10.0.1.1:1");
+    }
+}

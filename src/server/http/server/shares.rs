@@ -1,0 +1,247 @@
+//! Divides the connections that have a request among their callers, and limits event streams. Used by `server.rs` only.
+//!
+//! A party gets another place only while it holds fewer than are free. So one alone takes half, the next one half of the rest, and
+//! nobody needs to know how many there are. Idle connections need no share: they are closed for new ones (`slots.rs`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use hyper::{Method, Request};
+use parking_lot::Mutex;
+
+use crate::auth::access::party::Party;
+use crate::auth::access::{ANYBODY, Identified};
+use crate::http::health::{ALIVE, READY};
+use xcron_core::access::Scope;
+use xcron_types::limits::{
+    CLUSTER_SHARE_FACTOR, CONNECTIONS_PER_RESERVED, STREAMS_MAX, STREAMS_PER_NAMESPACE_MAX, STREAMS_PER_TOKEN_MAX,
+};
+
+const EVENTS_PATH: &str = "/v1/events";
+/// A `DELETE` below it revokes a token.
+const TOKENS_PATH: &str = "/v1/tokens/";
+
+/// The places of one server.
+#[derive(Clone, Debug)]
+pub(super) struct Shares(Arc<Pools>);
+
+#[derive(Debug)]
+struct Pools {
+    requests: Arc<Pool<Party>>,
+    /// Half of the reserved connections. The others are left for health checks, and for telling callers that they are refused.
+    revocations: Arc<Pool<Party>>,
+    streams: Arc<Pool<Party>>,
+    token_streams: Arc<Pool<Arc<str>>>,
+}
+
+/// What a request holds until its answer has ended.
+#[derive(Debug, Default)]
+pub(super) struct Places {
+    _request: Option<Place<Party>>,
+    _stream: Option<Place<Party>>,
+    _token_stream: Option<Place<Arc<str>>>,
+}
+
+/// Why a request gets no place.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum NoPlace {
+    #[error(
+        "the share of this node's connections (`connections_max`) for {0} is in use: send fewer requests at a time"
+    )]
+    Requests(Party),
+    #[error(
+        "the share of this node's event streams for {0} is in use: close one. A namespace has at most \
+         {STREAMS_PER_NAMESPACE_MAX}, and a node {STREAMS_MAX} or half of `connections_max`"
+    )]
+    Streams(Party),
+    #[error("the token {0:?} has {STREAMS_PER_TOKEN_MAX} event streams on this node already: close one")]
+    TokenStreams(Arc<str>),
+}
+
+impl Shares {
+    pub(super) fn new(connections_max: usize) -> Self {
+        let reserved = connections_max / CONNECTIONS_PER_RESERVED;
+        Self(Arc::new(Pools {
+            requests: Pool::new(connections_max - reserved),
+            revocations: Pool::new(reserved / 2),
+            streams: Pool::new(STREAMS_MAX.min(connections_max.div_ceil(2))),
+            token_streams: Pool::new(usize::MAX),
+        }))
+    }
+
+    /// The places for a request of this caller.
+    pub(super) fn take<B>(&self, request: &Request<B>, caller: &Identified, party: &Party) -> Result<Places, NoPlace> {
+        let (pools, path) = (&self.0, request.uri().path());
+        // They read no body, and are answered at once.
+        if [ALIVE.path, READY.path].contains(&path) {
+            return Ok(Places::default());
+        }
+        let factor = if party.is_of_cluster() { CLUSTER_SHARE_FACTOR } else { 1 };
+        let is_fair = |held: usize, free: usize| held < free * factor;
+        let caller = caller.0.as_ref().ok();
+        let (mut stream, mut token_stream) = (None, None);
+        if let Some(caller) = caller.filter(|_| path == EVENTS_PATH) {
+            if &*caller.name != ANYBODY {
+                let place = Pool::take(&pools.token_streams, &caller.name, |held, _| {
+                    held < STREAMS_PER_TOKEN_MAX
+                });
+                token_stream = Some(place.ok_or_else(|| NoPlace::TokenStreams(caller.name.clone()))?);
+            }
+            let fits = |held, free| is_fair(held, free) && (party.is_of_cluster() || held < STREAMS_PER_NAMESPACE_MAX);
+            stream = Some(Pool::take(&pools.streams, party, fits).ok_or_else(|| NoPlace::Streams(party.clone()))?);
+        }
+        let mut place = Pool::take(&pools.requests, party, is_fair);
+        let is_revocation = request.method() == Method::DELETE && path.starts_with(TOKENS_PATH);
+        if place.is_none() && is_revocation && caller.is_some_and(|caller| caller.scope == Scope::Admin) {
+            place = Pool::take(&pools.revocations, party, |held, free| held < free);
+        }
+        Ok(Places {
+            _request: Some(place.ok_or_else(|| NoPlace::Requests(party.clone()))?),
+            _stream: stream,
+            _token_stream: token_stream,
+        })
+    }
+}
+
+/// A number of places, and who holds them.
+#[derive(Debug)]
+struct Pool<K>(Mutex<Counts<K>>);
+
+#[derive(Debug)]
+struct Counts<K> {
+    free: usize,
+    held: BTreeMap<K, usize>,
+}
+
+/// Dropping it frees the place.
+#[derive(Debug)]
+struct Place<K: Ord> {
+    pool: Arc<Pool<K>>,
+    holder: K,
+}
+
+impl<K: Ord + Clone> Pool<K> {
+    fn new(places: usize) -> Arc<Self> {
+        Arc::new(Self(Mutex::new(Counts {
+            free: places,
+            held: BTreeMap::new(),
+        })))
+    }
+
+    /// `fits` is told how many places the holder has, and how many are free.
+    fn take(pool: &Arc<Self>, holder: &K, fits: impl FnOnce(usize, usize) -> bool) -> Option<Place<K>> {
+        let Counts { free, held } = &mut *pool.0.lock();
+        match held.get_mut(holder) {
+            _ if *free == 0 => return None,
+            Some(count) => *count += fits(*count, *free).then_some(1)?,
+            None => drop(held.insert(holder.clone(), 1)),
+        }
+        *free -= 1;
+        Some(Place {
+            pool: pool.clone(),
+            holder: holder.clone(),
+        })
+    }
+}
+
+impl<K: Ord> Drop for Place<K> {
+    fn drop(&mut self) {
+        let Counts { free, held } = &mut *self.pool.0.lock();
+        *free += 1;
+        match held.get_mut(&self.holder) {
+            Some(count @ 2..) => *count -= 1,
+            _ => drop(held.remove(&self.holder)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::auth::access::{Caller, Unidentified};
+    use xcron_types::id::Namespace;
+
+    fn caller(name: &str, namespace: Option<&str>) -> Identified {
+        Identified(Ok(Caller {
+            name: name.into(),
+            namespace: namespace.map(|name| Namespace::parse(name).expect("a name")),
+            ..Caller::anybody()
+        }))
+    }
+
+    /// Sends a request so many times. Returns the places, and the last refusal.
+    fn ask(shares: &Shares, caller: &Identified, line: &str, times: usize) -> (Vec<Places>, String) {
+        let (method, uri) = line.split_once(' ').expect("a method and a path");
+        let request = Request::builder().method(method).uri(uri).body(()).expect("a request");
+        let party = Party::of(caller, request.uri().query().unwrap_or_default());
+        let (mut places, mut refusal) = (Vec::new(), String::new());
+        for _ in 0..times {
+            match shares.take(&request, caller, &party) {
+                Ok(place) => places.push(place),
+                Err(why) => refusal = why.to_string(),
+            }
+        }
+        (places, refusal)
+    }
+
+    #[test]
+    fn each_namespace_takes_half_of_what_is_left_whatever_its_tokens() {
+        let shares = Shares::new(160);
+        let (first, refusal) = ask(&shares, &caller("a1", Some("a")), "POST /v1/tasks", 750);
+        assert_eq!(first.len(), 75);
+        assert!(refusal.contains("`connections_max`) for namespace a"), "{refusal}");
+        assert!(ask(&shares, &caller("a2", Some("a")), "GET /", 1).0.is_empty());
+        let (second, _) = ask(&shares, &caller("b", Some("b")), "POST /v1/tasks", 750);
+        let (unknown, _) = ask(&shares, &Identified(Err(Unidentified::NoToken)), "POST /login", 750);
+        assert_eq!((second.len(), unknown.len()), (38, 19));
+        drop((first, second, unknown));
+        let counts = shares.0.requests.0.lock();
+        assert_eq!((counts.free, counts.held.len()), (150, 0));
+    }
+
+    #[test]
+    fn a_caller_of_the_whole_cluster_leaves_an_eighth() {
+        let shares = Shares::new(256);
+        let (held, _) = ask(&shares, &caller(ANYBODY, None), "GET /v1/tasks?namespace=a", 2_560);
+        assert_eq!(held.len(), 210);
+        let (other, _) = ask(&shares, &caller(ANYBODY, None), "GET /v1/tasks?namespace=b", 1);
+        assert_eq!(other.len(), 1, "without tokens the request names its namespace");
+        drop((held, other));
+        let (held, _) = ask(&shares, &caller("ci", None), "GET /v1/tasks?namespace=a", 2_560);
+        let (other, _) = ask(&shares, &caller("ci", None), "GET /v1/tasks?namespace=b", 1);
+        assert_eq!((held.len(), other.len()), (210, 0));
+    }
+
+    #[test]
+    fn health_checks_and_revocations_pass_when_every_share_is_taken() {
+        let shares = Shares::new(160);
+        let team = |number: usize| caller("t", Some(&number.to_string()));
+        let held: Vec<_> = (0..20).map(|n| ask(&shares, &team(n), "GET /", 160).0).collect();
+        assert_eq!(held.iter().map(Vec::len).sum::<usize>(), 150);
+        let (own, _) = ask(&shares, &team(0), "DELETE /v1/tokens/leaked", 100);
+        let operator = caller("operator", None);
+        let passed = ["GET /v1/tokens", "GET /healthz", "GET /readyz", "DELETE /v1/tokens/t"];
+        let passed = passed.map(|line| ask(&shares, &operator, line, 1).0.len());
+        assert_eq!((own.len(), passed), (3, [0, 1, 1, 1]));
+    }
+
+    #[test]
+    fn streams_are_limited_for_a_token_for_a_namespace_and_in_all() {
+        let shares = Shares::new(10_000);
+        let listen = |name: &str, namespace, times| ask(&shares, &caller(name, namespace), "GET /v1/events", times);
+        let (first, refusal) = listen("a1", Some("a"), STREAMS_PER_TOKEN_MAX);
+        assert_eq!((first.len(), refusal.as_str()), (STREAMS_PER_TOKEN_MAX, ""));
+        let (more, refusal) = listen("a1", Some("a"), 10 * STREAMS_PER_TOKEN_MAX);
+        assert!(more.is_empty() && refusal.contains("token \"a1\" has 128"), "{refusal}");
+        let (second, _) = listen("a2", Some("a"), 10 * STREAMS_PER_NAMESPACE_MAX);
+        assert_eq!(first.len() + second.len(), STREAMS_PER_NAMESPACE_MAX);
+        let (more, refusal) = listen("a3", Some("a"), 1);
+        assert!(more.is_empty() && refusal.contains("for namespace a"), "{refusal}");
+        let others = (0..STREAMS_MAX).map(|n| listen(&n.to_string(), None, 10).0);
+        let others: Vec<_> = others.flatten().collect();
+        assert_eq!(others.len(), STREAMS_MAX - STREAMS_PER_NAMESPACE_MAX);
+        assert_eq!(ask(&shares, &caller("a1", Some("a")), "GET /v1/tasks", 1).0.len(), 1);
+        drop(first);
+        assert_eq!(listen("b", Some("b"), 1).0.len(), 1);
+    }
+}

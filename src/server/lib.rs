@@ -1,0 +1,142 @@
+//! A node: its settings (`config`), how its parts are put together (`node`), and its HTTP API.
+//!
+//! `compat` has the three calls of `/xcron/`, `v1` has all others, and `http` what they share. The API decides nothing about tasks:
+//! it checks a request, passes it to [`Tasks`], and renders the result.
+
+use std::fmt;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::State;
+use tokio::sync::watch;
+
+use crate::http::routes::Routes;
+use crate::http::{health, waiting};
+use crate::openapi::pages;
+use crate::v1::{audit, backup, cluster, export, flows, limits, namespaces, secrets, tokens, verify};
+use xcron_cluster::admin::ClusterCalls;
+use xcron_cluster::router::{DirectoryCalls, Tasks};
+use xcron_fire::throttle::CreatePace;
+use xcron_runtime::clock::Clock;
+use xcron_runtime::entropy::Entropy;
+use xcron_runtime::events::Events;
+use xcron_runtime::readiness::Readiness;
+use xcron_runtime::searches::Searches;
+use xcron_runtime::secret::ClusterSecret;
+
+mod auth;
+mod compat;
+pub mod config;
+mod dashboard;
+mod http;
+pub mod node;
+mod openapi;
+mod operations;
+mod v1;
+
+pub use crate::auth::access::{Access, AccessRules};
+pub use crate::auth::audit::{Audit, AuditSink, AuditSinks};
+pub use crate::http::bodies::Bodies;
+pub use crate::http::guard::Guard;
+pub use crate::http::metrics::Metrics;
+pub use crate::http::monitoring::monitoring;
+pub use crate::http::server::{Listen, ServeLimits, ServerParts, serve};
+pub use crate::http::tls::Certificate;
+pub use crate::http::waiting::{WaitingState, app_until};
+pub use crate::operations::Operations;
+pub use crate::v1::secrets::SigningSecrets;
+pub use crate::v1::{BatchPlaces, Forecasts};
+
+/// What the handlers need.
+#[derive(Clone)]
+pub struct ApiState {
+    pub tasks: Arc<dyn Tasks>,
+    /// Changes facts about the whole cluster.
+    pub directory: Arc<dyn DirectoryCalls>,
+    /// Reads the state of the cluster, and drains nodes.
+    pub cluster: Arc<dyn ClusterCalls>,
+    /// Work that goes on after its request was answered.
+    pub operations: Arc<Operations>,
+    pub forecast: Arc<Forecasts>,
+    pub signing_secrets: SigningSecrets,
+    /// The time of a request, and the clock for its duration.
+    pub clock: Arc<dyn Clock>,
+    /// Source of the request ids and task ids.
+    pub entropy: Arc<dyn Entropy>,
+    /// Seals the tokens of pages.
+    pub secret: ClusterSecret,
+    /// The state that `/readyz` reports.
+    pub readiness: watch::Receiver<Readiness>,
+    pub metrics_text: Arc<dyn Fn() -> String + Send + Sync>,
+    pub metrics: Arc<Metrics>,
+    /// What happens on this node.
+    pub events: Events,
+    /// Who has changed something.
+    pub audit: Audit,
+    /// Places for the parts of batches.
+    pub batches: Arc<BatchPlaces>,
+    /// Makes creates give way to the fires.
+    pub pace: Arc<CreatePace>,
+    /// Runs long searches in schedules.
+    pub searches: Searches,
+    /// The setting of the same name; 0: no limit.
+    pub requests_per_second: u32,
+}
+
+impl fmt::Debug for ApiState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ApiState")
+            .field("readiness", &self.readiness)
+            .finish_non_exhaustive()
+    }
+}
+
+pub type App = Router;
+
+type Shared = State<Arc<ApiState>>;
+
+pub fn app(state: ApiState) -> App {
+    let calls = routes()
+        .router
+        .fallback(compat::unknown_path)
+        .method_not_allowed_fallback(compat::wrong_method)
+        .with_state(Arc::new(state));
+    dashboard::with_pages(calls)
+}
+
+/// All routes, with the description of each call.
+fn routes() -> Routes {
+    Routes::default()
+        .on(&compat::CREATE, compat::create)
+        .on(&compat::DELETE, compat::delete)
+        .on(&compat::QUERY, compat::query)
+        .merge(v1::routes())
+        .merge(flows::routes())
+        .merge(namespaces::routes())
+        .merge(limits::routes())
+        .merge(audit::routes())
+        .merge(tokens::routes())
+        .merge(secrets::routes())
+        .merge(export::routes())
+        .merge(backup::routes())
+        .on(&cluster::STATUS, cluster::status)
+        .on(&cluster::ACTIVITY, cluster::activity)
+        .on(&verify::VERIFY, verify::verify)
+        .on(&waiting::INIT, cluster::init)
+        .on(&cluster::REPLICAS, cluster::replicas)
+        .on(&cluster::DRAIN, cluster::drain)
+        .on(&cluster::REMOVE, cluster::remove)
+        .on(&cluster::ACCEPT_CLOCK, cluster::accept_clock)
+        .on(&health::ALIVE, health::alive)
+        .on(&health::READY, health::ready)
+        .on(&health::METRICS, health::metrics)
+        .on(&pages::OPENAPI, pages::openapi)
+        .on(&pages::DOCS, pages::docs)
+        .on(&pages::PROBLEMS, pages::problems)
+        .on(&pages::PROBLEM, pages::problem)
+}
+
+#[cfg(test)]
+mod tests;
+#[cfg(test)]
+pub(crate) use tests::open;

@@ -1,0 +1,351 @@
+//! Runs a node and stops it in order. `assemble.rs` puts it together.
+//!
+//! Everything outside the node comes in through [`World`]: `serve` passes the real one, the simulation its own.
+
+mod activity;
+mod answers;
+mod assemble;
+mod audit_file;
+mod bootstrap;
+mod certificate;
+mod disk_monitor;
+mod error;
+mod flows;
+mod found;
+mod front;
+mod gauges;
+mod known_peers;
+mod metrics;
+mod open;
+mod readiness;
+mod recover;
+mod reload;
+mod restore;
+mod secret;
+mod time;
+mod trusted_time;
+mod wait;
+mod world;
+
+use std::future::Future;
+use std::path::Path;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::config::Config;
+use xcron_cluster::admin::Cluster;
+use xcron_cluster::gossip::ClusterView;
+use xcron_cluster::net;
+use xcron_cluster::raft::Groups;
+use xcron_cluster::router::{DirectoryFollower, Router};
+use xcron_fire::dispatch::Dispatcher;
+use xcron_fire::firing::Firing;
+use xcron_fire::windows::Windows;
+use xcron_runtime::clock::Clock;
+use xcron_runtime::entropy::Entropy;
+use xcron_runtime::failure::Failure;
+use xcron_runtime::readiness::Readiness;
+use xcron_runtime::trusted_clock::TrustedClock;
+use xcron_storage::identity::{Identity, IdentityStore, Stage};
+use xcron_types::instant::rfc3339_ms;
+
+pub use audit_file::last_forwarded;
+pub use bootstrap::{Bootstrap, Bootstrapped, PeerAccess, bootstrap};
+pub use error::{BootstrapError, NodeError};
+pub use front::{Listeners, Shown, Waiting, waiting};
+pub use open::check_outbound;
+pub use open::{listen, note_damage};
+pub use recover::{Offline, Survey};
+pub use restore::Restoring;
+pub use secret::check_files;
+pub use world::{Basics, LogWorld, PeerWorld, World};
+
+use certificate::CertificateFiles;
+use front::ApiServer;
+use known_peers::Memory;
+use metrics::AllMetrics;
+use readiness::{Unserved, Watched};
+use reload::reload;
+use xcron_runtime::secret::ClusterSecret;
+
+/// How long a drained node, which leads nothing, may take to make sure of it.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a stopping node waits for running changes of members.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long open requests may take to end while the node stops.
+const REQUESTS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time that is reserved for closing the groups, whatever else a stop waits for.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time that is reserved for the last requests and callbacks after the leaderships have moved.
+const LAST_TIMEOUT: Duration = Duration::from_secs(1);
+/// How much later than the router's deadline an answer may be sent.
+const ANSWER_GRACE: Duration = Duration::from_secs(2);
+
+/// Runs a node until `shutdown` completes, it is drained, or a fault stops it. `open` completes once the node knows its identity;
+/// until then the API answers that it waits, as `shown` says. `ready` is called once, when every group has a leader and the node
+/// can serve.
+pub async fn run<L: crate::Listen, P: net::ListenPeers>(
+    config: Config,
+    basics: Basics,
+    shown: Shown,
+    open: impl Future<Output = Result<World<P>, NodeError>>,
+    listeners: Listeners<L>,
+    ready: impl FnOnce(),
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), NodeError> {
+    let mut shutdown = pin!(shutdown);
+    let mut renewing = JoinSet::new();
+    let certificate = certificate(&config, &basics, &mut renewing)?;
+    let front = ApiServer::start(&config, &basics, certificate, shown, listeners);
+    let world = tokio::select! {
+        biased;
+        () = &mut shutdown => {
+            tracing::info!("the node was stopped before it was in a cluster");
+            front.stop().await;
+            return Ok(());
+        }
+        world = open => world?,
+    };
+    let memory = world.peers.as_ref().map(|peers| peers.memory.clone());
+    let secret = secret::in_use(&basics, &world);
+    let node = Node::start(config, world).await?;
+    node.identity_store.note_sound()?;
+    let (readiness, readiness_seen) = watch::channel(Readiness::Starting);
+    front.show(node.api(readiness_seen, &basics, secret), node.directory.clone());
+    let serving = node.watched().judge(&readiness, ready);
+    let result = tokio::select! {
+        biased;
+        fault = node.failure.wait() => Err(NodeError::Fault(fault)),
+        error = forgotten(memory.as_ref(), node.identity_store.as_ref()) => Err(error),
+        duplicate = node.cluster.duplicate() => Err(BootstrapError::duplicate(node.groups.node(), &duplicate).into()),
+        () = &mut shutdown => Ok(Reason::Told),
+        never = serving => match never {},
+        () = node.cluster.drained() => {
+            tracing::info!("this node is drained, and stops");
+            mark_drained(node.identity_store.as_ref()).map(|()| Reason::Drained)
+        }
+    };
+    let why = result
+        .as_ref()
+        .err()
+        .map_or("the node is stopping".to_owned(), ToString::to_string);
+    readiness.send_replace(Readiness::NotReady(why));
+    node.metrics.node.ready.set(false);
+    let failure = node.failure.clone();
+    match &result {
+        Ok(reason) => node.stop(*reason, front).await,
+        Err(_) => drop(front.stop()),
+    }
+    // A fault during a regular stop is an error too.
+    match failure.get() {
+        Some(fault) => Err(NodeError::Fault(fault)),
+        None => result.map(drop),
+    }
+}
+
+/// Reads the certificate of the API, if there is one, and keeps it up to date.
+fn certificate(
+    config: &Config,
+    basics: &Basics,
+    renewing: &mut JoinSet<()>,
+) -> Result<Option<crate::Certificate>, NodeError> {
+    if config.tls_cert_file == Path::new("") {
+        return Ok(None);
+    }
+    let certificate = Arc::new(CertificateFiles::load(&config.tls_cert_file, &config.tls_key_file)?);
+    let (current, metrics, clock) = (certificate.clone(), basics.metrics.api.clone(), basics.clock.clone());
+    renewing.spawn(reload(
+        basics.metrics.node.reload_failures.clone(),
+        "clients refuse the API: renew the certificate in tls_cert_file",
+        move || {
+            let Some(expiry_secs) = current.expiry_secs() else {
+                return Ok(());
+            };
+            metrics.certificate_expiry.set(expiry_secs);
+            if expiry_secs < clock.wall_ms() / 1_000 {
+                return Err(format!("it has expired at {}", rfc3339_ms(expiry_secs * 1_000)));
+            }
+            Ok(())
+        },
+    ));
+    let current = certificate.clone();
+    renewing.spawn(reload(
+        basics.metrics.node.reload_failures.clone(),
+        "the API goes on with its old certificate",
+        move || current.renew(),
+    ));
+    Ok(Some(certificate))
+}
+
+/// Completes when other nodes have seen a later state of this node than its own, or when its knowledge of them cannot be stored.
+async fn forgotten(memory: Option<&Memory>, identity_store: &dyn IdentityStore) -> NodeError {
+    let Some(memory) = memory else {
+        return std::future::pending().await;
+    };
+    tokio::select! {
+        biased;
+        () = memory.until_superseded() => bootstrap::mark_superseded(identity_store).into(),
+        fault = memory.until_failed() => NodeError::Fault(fault),
+    }
+}
+
+/// Keeps a supervisor that restarts the process from undoing the drain.
+fn mark_drained(identity_store: &dyn IdentityStore) -> Result<(), NodeError> {
+    if let Some(identity) = identity_store.identity()? {
+        let stage = Stage::Drained;
+        identity_store.save(&Identity { stage, ..identity })?;
+    }
+    Ok(())
+}
+
+/// Why a node stops in order.
+#[derive(Clone, Copy, Debug)]
+enum Reason {
+    /// It received a signal.
+    Told,
+    /// It was drained: it leads nothing and has no replicas.
+    Drained,
+}
+
+/// The parts of a running node that several functions need.
+struct Node {
+    config: Config,
+    clock: Arc<dyn Clock>,
+    entropy: Arc<dyn Entropy>,
+    metrics: Arc<AllMetrics>,
+    failure: Failure,
+    groups: Groups,
+    router: Arc<Router>,
+    directory: Arc<DirectoryFollower>,
+    cluster: Cluster,
+    windows: Windows,
+    dispatcher: Dispatcher,
+    firing: Firing,
+    view: watch::Receiver<Arc<ClusterView>>,
+    /// It has no peers.
+    is_alone: bool,
+    trusted_clock: TrustedClock,
+    unserved: Arc<Mutex<Unserved>>,
+    /// Loops for peers and gossip. They end with the node.
+    _loops: JoinSet<()>,
+    /// Loops that watch the disk, the log and the directory. They end with the node.
+    _watches: JoinSet<()>,
+    /// Placement. It ends first when the node stops.
+    moving: JoinSet<()>,
+    identity_store: Arc<dyn IdentityStore>,
+}
+
+impl Node {
+    /// Stops in order, within the time that the reason allows.
+    async fn stop(mut self, reason: Reason, front: ApiServer) {
+        // The timeout of an attempt limits its time.
+        let attempt = Duration::from_millis(self.config.fire.timeout_ms) + REQUESTS_TIMEOUT;
+        let longest = match reason {
+            Reason::Told => Duration::from_millis(self.config.stop_timeout_ms),
+            Reason::Drained => TRANSFER_TIMEOUT + attempt + REQUESTS_TIMEOUT,
+        };
+        let end = self.clock.monotonic() + longest;
+        let left = || end.saturating_sub(self.clock.monotonic());
+        // Leaderships move to other nodes before this one closes its connections. Clients are served until then.
+        self.cluster.settle_members(SETTLE_TIMEOUT.min(left())).await;
+        self.moving.shutdown().await;
+        self.cluster.announce_end(left()).await;
+        let transfer = left().saturating_sub(LAST_TIMEOUT + CLOSE_TIMEOUT);
+        self.cluster.hand_everything_over(transfer.max(left() / 2)).await;
+        // This comes immediately after the transfers: otherwise placement on the other nodes would move leaderships back.
+        self.cluster.leave_gossip().await;
+        let api = front.stop();
+        // Only a leader can record outcomes. Without one, there is less to wait for.
+        let leads = self.groups.iter().any(|group| group.leads().is_some());
+        let longest = if leads { attempt } else { REQUESTS_TIMEOUT };
+        if let (_, in_flight @ 1..) = self.dispatcher.load() {
+            tracing::info!(in_flight, "waiting for the callbacks in flight");
+        }
+        self.firing
+            .stop(longest.min(left().saturating_sub(CLOSE_TIMEOUT)))
+            .await;
+        // Requests without an answer by then are cut off. For their clients the result is unknown.
+        drop(tokio::time::timeout(REQUESTS_TIMEOUT.min(left().saturating_sub(CLOSE_TIMEOUT)), api).await);
+        let close = async {
+            self.groups.shutdown().await;
+            let kv = self.groups.kv().clone();
+            self.groups.blocking().run(move || kv.flush()).await
+        };
+        match tokio::time::timeout(left().max(CLOSE_TIMEOUT), close).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::warn!(%error, "the store was not closed; everything acknowledged is in the log"),
+            Err(_) => {
+                tracing::warn!("the groups were not closed in time; everything that they acknowledged is on disk");
+            }
+        }
+    }
+
+    /// The input for `/readyz` and the gauges of the node.
+    fn watched(&self) -> Watched {
+        Watched {
+            windows: self.windows.clone(),
+            cluster: self.cluster.clone(),
+            groups: self.groups.clone(),
+            router: self.router.clone(),
+            view: self.view.clone(),
+            clock: self.clock.clone(),
+            trusted_clock: self.trusted_clock.clone(),
+            metrics: self.metrics.clone(),
+            failure: self.failure.clone(),
+            is_alone: self.is_alone,
+            replicas: self.config.replicas,
+            directory: self.directory.watch(),
+            directory_age: self.directory.age(),
+            needs_token: self.config.needs_token(),
+            unserved: self.unserved.clone(),
+        }
+    }
+
+    /// The API of a node that serves.
+    fn api(&self, readiness: watch::Receiver<Readiness>, basics: &Basics, secret: ClusterSecret) -> crate::App {
+        let known = basics.secret.clone();
+        let signing_secrets = move |namespace: &str, name: &str| Some(known.get()?.signing_texts(namespace, name));
+        crate::app(crate::ApiState {
+            secret,
+            tasks: self.router.clone(),
+            directory: self.directory.clone(),
+            cluster: Arc::new(self.cluster.clone()),
+            operations: Arc::default(),
+            forecast: Arc::default(),
+            clock: Arc::new(self.trusted_clock.clone()),
+            entropy: self.entropy.clone(),
+            readiness,
+            metrics_text: self.metrics_text(),
+            metrics: self.metrics.api.clone(),
+            events: self.dispatcher.events().clone(),
+            audit: basics.audit.clone(),
+            signing_secrets: Arc::new(signing_secrets),
+            batches: Arc::default(),
+            pace: self.dispatcher.pace().clone(),
+            searches: self.dispatcher.searches().clone(),
+            requests_per_second: self.config.requests_per_second,
+        })
+    }
+
+    /// Encodes the metrics. Sets the gauges for current values just before.
+    fn metrics_text(&self) -> Arc<dyn Fn() -> String + Send + Sync> {
+        let sources = Mutex::new(gauges::GaugeSources {
+            metrics: self.metrics.clone(),
+            groups: self.groups.clone(),
+            windows: self.windows.clone(),
+            dispatcher: self.dispatcher.clone(),
+            trusted_clock: self.trusted_clock.clone(),
+            view: self.view.clone(),
+            unserved: self.unserved.clone(),
+        });
+        Arc::new(move || sources.lock().encode())
+    }
+}
+
+#[cfg(test)]
+mod tests;

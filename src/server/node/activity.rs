@@ -1,0 +1,71 @@
+//! Collects this node's activity from the firing, the groups and the disk. `cluster/admin/activity.rs` asks for it.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+
+use crate::node::metrics::AllMetrics;
+use xcron_cluster::admin::OwnActivity;
+use xcron_cluster::raft::{Group, Groups};
+use xcron_cluster::router::KnownDirectory;
+use xcron_core::activity::{AHEAD_SECS, DueCount, NodeActivity};
+use xcron_core::apply::TimerKind;
+use xcron_fire::dispatch::Dispatcher;
+use xcron_runtime::metrics::Gauge;
+use xcron_types::id::TaskKey;
+
+/// Most entries of the due index that are read for one answer, in all groups together. That takes some milliseconds.
+pub(super) const AHEAD_ROWS_MAX: usize = 8_192;
+
+pub(super) struct ActivitySources {
+    pub(super) groups: Groups,
+    pub(super) dispatcher: Dispatcher,
+    pub(super) directory: KnownDirectory,
+    pub(super) metrics: Arc<AllMetrics>,
+}
+
+impl OwnActivity for ActivitySources {
+    fn collect(&self, now_ms: u64) -> BoxFuture<'_, NodeActivity> {
+        Box::pin(async move {
+            let directory = self.directory.borrow().clone().unwrap_or_default();
+            let value = |gauge: &Gauge| u64::try_from(gauge.get()).unwrap_or(0);
+            let mut activity = NodeActivity {
+                disk_free_bytes: value(&self.metrics.space.free),
+                disk_used_bytes: value(&self.metrics.space.used),
+                sync_us: value(&self.metrics.wal.latest_sync_us),
+                ..self
+                    .dispatcher
+                    .activity(now_ms, directory.user_flows().map(|(key, _)| key))
+            };
+            let led: Vec<Group> = self
+                .groups
+                .with_tasks()
+                .filter(|group| group.leads().is_some())
+                .collect();
+            for group in &led {
+                activity.pending += group.pending();
+                count_ahead(group, now_ms, AHEAD_ROWS_MAX / led.len(), &mut activity.ahead);
+                tokio::task::yield_now().await;
+            }
+            activity
+        })
+    }
+}
+
+pub(super) fn count_ahead(group: &Group, now_ms: u64, rows_max: usize, counts: &mut [DueCount; 3]) {
+    let ends_ms = AHEAD_SECS.map(|secs| now_ms + secs * 1_000);
+    let [.., last_ms] = ends_ms;
+    // A group that cannot be read stops the node by itself.
+    let scanned = group
+        .store()
+        .dues_bounded((now_ms, TaskKey([0; 16])), last_ms, rows_max);
+    let (rows, stopped_at) = scanned.map(|dues| (dues.found, dues.stopped_at)).unwrap_or_default();
+    for (count, end_ms) in counts.iter_mut().zip(ends_ms) {
+        let within = &rows[..rows.partition_point(|(at_ms, ..)| *at_ms < end_ms)];
+        count.tasks += within
+            .iter()
+            .filter(|(.., entry)| entry.kind == TimerKind::Fire)
+            .count() as u64;
+        count.has_more |= within.len() == rows_max || stopped_at.is_some_and(|(at_ms, _)| at_ms < end_ms);
+    }
+}

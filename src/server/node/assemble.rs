@@ -1,0 +1,391 @@
+//! Puts a node together from its world and its settings, and starts its loops. `node.rs` runs and stops it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+
+use crate::config::Config;
+use crate::node::Node;
+use crate::node::activity::ActivitySources;
+use crate::node::answers::Answers;
+use crate::node::disk_monitor::{trim, watch_disk};
+use crate::node::error::NodeError;
+use crate::node::flows::Homes;
+use crate::node::found;
+use crate::node::known_peers::Memory;
+use crate::node::time::{trusted_clock, watch_time};
+use crate::node::world::World;
+use xcron_cluster::admin;
+use xcron_cluster::admin::{Cluster, Nodes, Routes};
+use xcron_cluster::net::{self, Peers};
+use xcron_cluster::peer::{Call, NoPeers};
+use xcron_cluster::placement::{self, Placement};
+use xcron_cluster::raft::{self, Groups};
+use xcron_cluster::router::{self, DirectoryFollower, FlowLedgers, Quotas, Replicas, Router};
+use xcron_fire::dispatch::{self, Dispatcher};
+use xcron_fire::firing::{self, Firing};
+use xcron_fire::flows::{FlowParts, keep_flows};
+use xcron_fire::queues::QueueLimits;
+use xcron_fire::windows::Windows;
+use xcron_runtime::disk::Space;
+use xcron_runtime::failure::Failure;
+use xcron_runtime::trusted_clock::TrustedClock;
+use xcron_storage::identity::{Identity, Stage};
+use xcron_storage::wal::{self, Wal, WalError};
+
+impl Node {
+    /// Recovers the data on disk, and starts the groups, their firing, and this node's part in the cluster.
+    pub(super) async fn start<P: net::ListenPeers>(config: Config, mut world: World<P>) -> Result<Self, NodeError> {
+        found::warn_of_groups(&config, world.identity.groups);
+        let failure = Failure::default();
+        let windows = Windows::new(world.identity.groups, world.metrics.fire.clone());
+        let trusted_clock = trusted_clock(&config, &world);
+        let (local, peers) = peers(&world).unzip();
+        let call: Arc<dyn Call> = peers.clone().map_or(Arc::new(NoPeers), |peers| Arc::new(peers));
+        let parts = raft_parts(&world, &windows, &call, &failure)?;
+        let founds_cluster = world.identity.stage == Stage::Founding;
+        let (groups, hosted) = Groups::start(parts, founds_cluster).await?;
+        mark_settled(&world)?;
+        let dispatcher = dispatcher(&config, &world, &groups, &windows, &trusted_clock, &failure);
+        let firing = firing_parts(&config, &world, &windows, &dispatcher, &trusted_clock, &failure);
+        let firing = Firing::start(firing, hosted);
+        let mut watches = std::mem::take(&mut world.loops);
+        let space = watch_disk(&world, &failure, &mut watches);
+        compact_logs(&groups, space.clone(), &mut watches);
+        watches.spawn(trim::trim_history(&groups, &space, &world.view, &failure));
+        let verify_interval = Duration::from_secs(config.store.verify_interval_secs);
+        watches.spawn(groups.clone().keep_verified(verify_interval));
+        let replicas = replicas(&config, &world, &groups, &dispatcher, space.clone(), &trusted_clock);
+        let routes = Routes {
+            direct: call,
+            links: Arc::default(),
+            view: world.view.clone(),
+        };
+        let router = Arc::new(router(&world, &replicas, &routes, &trusted_clock));
+        let directory = follow_directory(&world, &router, &replicas, &dispatcher, &mut watches);
+        let known = (directory.as_ref(), space, dispatcher.clone());
+        let cluster = part_in_cluster(&config, &world, &groups, known, (routes, peers), &trusted_clock);
+        let is_alone = world.peers.is_none();
+        let (mut loops, moving) = cluster_loops(
+            &config,
+            &mut world,
+            local,
+            &groups,
+            replicas,
+            &cluster,
+            trusted_clock.clone(),
+        );
+        loops.spawn(admin::log_nodes(world.view.clone(), dispatcher.events().clone()));
+        let searches = dispatcher.searches();
+        watch_time(&mut loops, &groups, searches, &world, &trusted_clock, &failure);
+        Ok(Self {
+            config,
+            clock: world.clock,
+            entropy: world.entropy,
+            metrics: world.metrics,
+            failure,
+            groups,
+            router,
+            directory,
+            cluster,
+            windows,
+            dispatcher,
+            firing,
+            view: world.view,
+            is_alone,
+            trusted_clock,
+            unserved: Arc::default(),
+            _loops: loops,
+            _watches: watches,
+            moving,
+            identity_store: world.identity_store,
+        })
+    }
+}
+
+fn raft_parts<P>(
+    world: &World<P>,
+    windows: &Windows,
+    call: &Arc<dyn Call>,
+    failure: &Failure,
+) -> Result<raft::RaftParts, NodeError> {
+    Ok(raft::RaftParts {
+        node: world.identity.node,
+        wal: open_log(world, failure)?,
+        kv: world.kv.clone(),
+        header_keys: world.header_keys.clone(),
+        spools: world.spools.clone(),
+        blocking: world.blocking.clone(),
+        applying: world.applying.clone(),
+        entropy: world.entropy.clone(),
+        count: world.identity.groups,
+        log_steps: world.log.steps,
+        hook: Arc::new(windows.clone()),
+        call: call.clone(),
+        failure: failure.clone(),
+        metrics: world.metrics.raft.clone(),
+        clock: world.clock.clone(),
+    })
+}
+
+/// Keeps the logs short, and even shorter while there is little space.
+fn compact_logs(groups: &Groups, space: Space, watches: &mut JoinSet<()>) {
+    watches.spawn(raft::compact_logs(groups.clone(), move || space.is_short()));
+}
+
+/// Keeps a copy of the directory, and the limits of flows that it has.
+fn follow_directory<P>(
+    world: &World<P>,
+    router: &Arc<Router>,
+    replicas: &Replicas,
+    dispatcher: &Dispatcher,
+    watches: &mut JoinSet<()>,
+) -> Arc<DirectoryFollower> {
+    let directory = Arc::new(DirectoryFollower::new(router.clone(), world.clock.clone()));
+    watches.spawn(directory.clone().follow());
+    watches.spawn(router.clone().keep_quotas(directory.watch()));
+    let homes = Homes {
+        node: world.identity.node,
+        router: router.clone(),
+        replicas: replicas.clone(),
+    };
+    watches.spawn(keep_flows(FlowParts {
+        metrics: world.metrics.fire.clone(),
+        dispatcher: dispatcher.clone(),
+        ledgers: Arc::new(homes),
+        directory: directory.watch(),
+        clock: world.clock.clone(),
+    }));
+    directory
+}
+
+/// How this node presents itself to its peers, and the way to them; `None` for a node alone.
+fn peers<P>(world: &World<P>) -> Option<(Arc<net::Local>, Peers)> {
+    let peers = world.peers.as_ref()?;
+    let local = Arc::new(net::Local {
+        node: world.identity.node,
+        key: world.identity.key,
+        cluster: world.identity.cluster,
+        secret: peers.secret.clone(),
+        clock: world.clock.clone(),
+        entropy: world.entropy.clone(),
+        metrics: world.metrics.net.clone(),
+        memory: Arc::new(peers.memory.clone()),
+    });
+    let calls = Peers::new(net::PeerParts {
+        local: local.clone(),
+        addresses: Arc::new(Nodes(world.view.clone())),
+        dialer: peers.dialer.clone(),
+    });
+    Some((local, calls))
+}
+
+fn part_in_cluster<P>(
+    config: &Config,
+    world: &World<P>,
+    groups: &Groups,
+    (directory, space, dispatcher): (&DirectoryFollower, Space, Dispatcher),
+    (routes, peers): (Routes, Option<Peers>),
+    trusted_clock: &TrustedClock,
+) -> Cluster {
+    let memory = world.peers.as_ref().map(|peers| peers.memory.clone());
+    Cluster::new(admin::ClusterParts {
+        observing: Arc::new(admin::Observing::new(ActivitySources {
+            groups: groups.clone(),
+            dispatcher,
+            directory: directory.watch(),
+            metrics: world.metrics.clone(),
+        })),
+        remembered: Arc::new(move || memory.as_ref().map(Memory::addresses).unwrap_or_default()),
+        foreign: world.peers.as_ref().and_then(|peers| peers.foreign.clone()),
+        node: world.identity.node,
+        cluster: world.identity.cluster,
+        view: world.view.clone(),
+        directory: directory.watch(),
+        directory_age: directory.age(),
+        space,
+        gossip: world.peers.as_ref().map(|peers| peers.membership.clone()),
+        groups: groups.clone(),
+        routes,
+        health: Arc::default(),
+        peers,
+        metrics: world.metrics.cluster.clone(),
+        clock: world.clock.clone(),
+        trusted_clock: trusted_clock.clone(),
+        replace_after_ms: config.replace_after_secs * 1_000,
+        stopping: Arc::default(),
+    })
+}
+
+/// Starts the loops for the cluster: the first set answers peers and publishes facts; the second set moves groups towards the
+/// plan.
+fn cluster_loops<P: net::ListenPeers>(
+    config: &Config,
+    world: &mut World<P>,
+    local: Option<Arc<net::Local>>,
+    groups: &Groups,
+    replicas: Replicas,
+    cluster: &Cluster,
+    trusted_clock: TrustedClock,
+) -> (JoinSet<()>, JoinSet<()>) {
+    let (mut loops, mut moving) = (JoinSet::new(), JoinSet::new());
+    loops.spawn(cluster.clone().watch_clock());
+    loops.spawn(cluster.clone().watch_health());
+    let (Some(peers), Some(local)) = (world.peers.take(), local) else {
+        return (loops, moving);
+    };
+    let answers = Answers {
+        groups: groups.clone(),
+        replicas,
+        cluster: cluster.clone(),
+    };
+    loops.spawn(peers.memory.clone().keep());
+    loops.spawn(peers.memory.follow(world.view.clone()));
+    let limits = net::ConnectionsMax::of_files(config.files.peers);
+    loops.spawn(async move {
+        if let Some(listener) = peers.listener.end().await {
+            net::serve(listener, local, Arc::new(answers), limits, std::future::pending()).await;
+        }
+    });
+    loops.spawn(cluster.clone().publish());
+    let placement = Placement::new(placement::PlacementParts {
+        node: world.identity.node,
+        groups: groups.clone(),
+        view: world.view.clone(),
+        directory: cluster.directory(),
+        clock: world.clock.clone(),
+        trusted_clock,
+        replace_after_ms: config.replace_after_secs * 1_000,
+        callback: Duration::from_millis(config.fire.timeout_ms),
+        stopping: cluster.stopping(),
+    });
+    moving.spawn(placement.run());
+    moving.spawn(placement::remove_lost_replicas(groups.clone(), world.view.clone()));
+    (loops, moving)
+}
+
+fn firing_parts<P>(
+    config: &Config,
+    world: &World<P>,
+    windows: &Windows,
+    dispatcher: &Dispatcher,
+    trusted_clock: &TrustedClock,
+    failure: &Failure,
+) -> firing::FiringParts {
+    firing::FiringParts {
+        windows: windows.clone(),
+        dispatcher: dispatcher.clone(),
+        clock: world.clock.clone(),
+        trusted_clock: trusted_clock.clone(),
+        failure: failure.clone(),
+        blocking: world.blocking.clone(),
+        metrics: world.metrics.fire.clone(),
+        window_ms: config.fire.window_ms,
+        window_tasks_max: config.fire.window_tasks_max as usize,
+        count: world.identity.groups,
+    }
+}
+
+/// Marks the identity as settled. From now on, a missing log is a loss and a missing group is on other nodes. Neither may be
+/// created again.
+fn mark_settled<P>(world: &World<P>) -> Result<(), NodeError> {
+    if world.identity.stage == Stage::Settled {
+        return Ok(());
+    }
+    let settled = Identity {
+        stage: Stage::Settled,
+        ..world.identity.clone()
+    };
+    Ok(world.identity_store.save(&settled)?)
+}
+
+fn replicas<P>(
+    config: &Config,
+    world: &World<P>,
+    groups: &Groups,
+    dispatcher: &Dispatcher,
+    space: Space,
+    trusted_clock: &TrustedClock,
+) -> Replicas {
+    Replicas::new(router::ReplicaParts {
+        groups: groups.clone(),
+        deadline: Duration::from_millis(config.request_timeout_ms),
+        hints: Arc::new(Nodes(world.view.clone())),
+        clock: Arc::new(trusted_clock.clone()),
+        space,
+        retention_ms: config.retention_secs * 1_000,
+        flows: FlowLedgers::default(),
+        quotas: Quotas::default(),
+        backups: router::BackupViews::default(),
+        searches: dispatcher.searches().clone(),
+    })
+}
+
+fn router<P>(world: &World<P>, replicas: &Replicas, routes: &Routes, trusted_clock: &TrustedClock) -> Router {
+    Router::new(router::RouterParts {
+        forwarded: world.metrics.node.forwarded.clone(),
+        node: world.identity.node,
+        replicas: replicas.clone(),
+        call: Arc::new(routes.clone()),
+        hints: Arc::new(Nodes(world.view.clone())),
+        clock: Arc::new(trusted_clock.clone()),
+    })
+}
+
+fn dispatcher<P>(
+    config: &Config,
+    world: &World<P>,
+    groups: &Groups,
+    windows: &Windows,
+    trusted_clock: &TrustedClock,
+    failure: &Failure,
+) -> Dispatcher {
+    Dispatcher::new(dispatch::DispatchParts {
+        groups: groups.clone(),
+        windows: windows.clone(),
+        limits: QueueLimits {
+            in_flight_max: config.fire.in_flight_max as usize,
+            in_flight_per_target_max: config.fire.in_flight_per_target_max as usize,
+        },
+        lacks_files: config.fire.in_flight_max > config.files.in_flight,
+        deliver: world.deliver.clone(),
+        retry: config.retry.into(),
+        retention_ms: config.retention_secs * 1_000,
+        failed_retention_ms: config.failed_retention_secs * 1_000,
+        clock: world.clock.clone(),
+        trusted_clock: trusted_clock.clone(),
+        entropy: world.entropy.clone(),
+        metrics: world.metrics.fire.clone(),
+        failure: failure.clone(),
+    })
+}
+
+/// Opens the log and starts its writer. The writer blocks on the disk, so it has its own thread.
+fn open_log<P>(world: &World<P>, failure: &Failure) -> Result<Wal, NodeError> {
+    let options = wal::Options {
+        new_log_id: world.entropy.next_u64(),
+        segment_bytes: world.log.segment_bytes,
+        ..wal::Options::default()
+    };
+    let synced = world.peers.as_ref().map(|peers| peers.memory.own_log());
+    let (wal, writer) = wal::open(
+        world.log.files.clone(),
+        options,
+        world.clock.clone(),
+        world.metrics.wal.clone(),
+        synced.unwrap_or_default(),
+    )?;
+    let failure = failure.clone();
+    let ended = move |error: Option<WalError>| {
+        if let Some(error) = error {
+            failure.report(error.to_string());
+        }
+    };
+    world
+        .log
+        .runner
+        .start(writer, Box::new(ended))
+        .map_err(NodeError::Thread)?;
+    Ok(wal)
+}

@@ -1,0 +1,156 @@
+//! Trims the history of tasks while a replica's disk is in its reserve.
+//!
+//! Creates are refused then, but fires go on, and each adds to the history. Replicas must stay equal, so the leader of a group does it,
+//! by operations in the log, whichever replica is short of space. Started by `assemble.rs`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::sync::watch;
+
+use xcron_cluster::gossip::{ClusterView, Health};
+use xcron_cluster::raft::{Group, Groups};
+use xcron_core::apply::View;
+use xcron_core::op::{Op, Reply};
+use xcron_core::release::SECOND;
+use xcron_runtime::disk::Space;
+use xcron_runtime::failure::Failure;
+use xcron_storage::store::StoreError;
+use xcron_types::id::NodeId;
+use xcron_types::limits::HISTORY_PAGE_OUTCOMES;
+
+/// A disk counts as short if it is in its reserve at two polls in a row: a file that fills it for a moment costs no history.
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
+/// Most tasks, and about the most pages, of the operations that are proposed at once.
+const TASKS_AT_ONCE: usize = 64;
+const PAGES_AT_ONCE: u32 = 4_096;
+
+/// Runs for as long as it is polled.
+pub(in crate::node) fn trim_history(
+    groups: &Groups,
+    space: &Space,
+    view: &watch::Receiver<Arc<ClusterView>>,
+    failure: &Failure,
+) -> impl Future<Output = ()> + use<> {
+    run(
+        groups.clone(),
+        space.clone(),
+        view.clone(),
+        failure.clone(),
+        POLL_INTERVAL,
+    )
+}
+
+pub(in crate::node) async fn run(
+    groups: Groups,
+    space: Space,
+    view: watch::Receiver<Arc<ClusterView>>,
+    failure: Failure,
+    interval: Duration,
+) {
+    let mut before = BTreeSet::new();
+    loop {
+        tokio::time::sleep(interval).await;
+        let view = view.borrow().clone();
+        let now = in_reserve(&view, &space);
+        let short = &now & &before;
+        before = now;
+        let mut pages = 0;
+        for group in groups
+            .with_tasks()
+            .filter(|group| group.leads().is_some())
+            .collect::<Vec<_>>()
+        {
+            let replicas = group.members().members.into_keys().collect();
+            if must_trim(&replicas, &short, |node| Some(view.members.get(&node)?.facts.commands)) {
+                match halve(&group).await {
+                    Ok(removed) => pages += removed,
+                    Err(error) => return failure.report(error.to_string()),
+                }
+            }
+        }
+        if pages > 0 {
+            tracing::warn!(
+                fires = pages * HISTORY_PAGE_OUTCOMES as u64,
+                nodes = ?short.iter().map(|node| format!("{node:016x}")).collect::<Vec<_>>(),
+                "a disk is full except for its reserve: the older half of each task's history was removed in the groups that this node \
+                 leads. This is repeated until there is space"
+            );
+        }
+    }
+}
+
+/// The nodes whose disks are in their reserve.
+fn in_reserve(view: &ClusterView, space: &Space) -> BTreeSet<NodeId> {
+    let told = view.live().filter(|member| member.facts.health == Health::DiskReserve);
+    // A node without gossip tells nothing.
+    let own = (!space.takes_more()).then_some(view.me);
+    told.map(|member| member.facts.node).chain(own).collect()
+}
+
+/// Whether a replica is short of space, and all of them are known to read the operation. One that cannot would stop.
+fn must_trim(
+    replicas: &BTreeSet<NodeId>,
+    short: &BTreeSet<NodeId>,
+    release_of: impl Fn(NodeId) -> Option<u16>,
+) -> bool {
+    !replicas.is_disjoint(short) && replicas.iter().all(|node| release_of(*node) >= Some(SECOND))
+}
+
+/// Removes the older half of each task's pages, and returns their number. Ends early if the leadership does.
+pub(in crate::node) async fn halve(group: &Group) -> Result<u64, StoreError> {
+    let (store, mut next, mut removed) = (group.store(), Some(Vec::new()), 0);
+    while next.is_some() {
+        let (mut trims, mut pages) = (Vec::new(), 0);
+        while trims.len() < TASKS_AT_ONCE
+            && pages < PAGES_AT_ONCE
+            && let Some(from) = next.take()
+        {
+            let task;
+            (task, next) = store.next_with_history(&from)?;
+            if let Some(key) = task
+                && let Some(state) = store.state(key)?
+            {
+                let older = state.pages.count().div_ceil(2);
+                let first = state.pages.first + older;
+                trims.push((Op::Trim { key, first }, older));
+                pages += older;
+            }
+            tokio::task::yield_now().await;
+        }
+        let replies = join_all(trims.iter().map(|(op, _)| group.propose_waiting(op))).await;
+        let done = trims
+            .iter()
+            .zip(&replies)
+            .filter(|(_, reply)| matches!(reply, Ok(Reply::Done)));
+        removed += done.map(|((_, pages), _)| u64::from(*pages)).sum::<u64>();
+        if replies.iter().any(Result::is_err) {
+            break;
+        }
+    }
+    Ok(removed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use xcron_core::op;
+    use xcron_core::release::FIRST;
+    use xcron_types::id::TaskKey;
+
+    #[test]
+    fn a_group_is_trimmed_for_any_of_its_replicas_once_all_can_read_the_operation() {
+        let (key, replicas) = (TaskKey([0; 16]), BTreeSet::from([1, 2, 3]));
+        assert_eq!(op::needs(&Op::Trim { key, first: 1 }), SECOND);
+        let third_has = |release: Option<u16>| move |node| if node == 3 { release } else { Some(SECOND) };
+        assert!(must_trim(&replicas, &[2].into(), third_has(Some(SECOND))));
+        assert!(
+            !must_trim(&replicas, &[4].into(), third_has(Some(SECOND))),
+            "no replica is short"
+        );
+        assert!(!must_trim(&replicas, &[2].into(), third_has(Some(FIRST))));
+        assert!(!must_trim(&replicas, &[2].into(), third_has(None)));
+    }
+}

@@ -1,0 +1,111 @@
+//! The errors with which a node does not start, does not join a cluster, or stops itself.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use crate::node::certificate::BadCertificate;
+use xcron_cluster::format1::MigrationError;
+use xcron_cluster::gossip::{DuplicateNode, MembershipError};
+use xcron_cluster::raft;
+use xcron_fire::deliver::DeliverBuildError;
+use xcron_runtime::disk::DISK_BYTES_MIN;
+use xcron_runtime::secret::SecretError;
+use xcron_storage::identity::IdentityError;
+use xcron_storage::store::KvError;
+use xcron_storage::wal;
+use xcron_types::id::NodeId;
+
+#[derive(Debug, thiserror::Error)]
+pub enum NodeError {
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Migration(#[from] MigrationError),
+    /// The node cannot join its cluster.
+    #[error(transparent)]
+    Enter(#[from] BootstrapError),
+    /// The disk is too small for a node.
+    #[error(
+        "the disk of data directory {} has {} MiB, and a node needs at least {} MiB: for its log, its state, and a reserve with which it \
+         can always start and delete tasks. Choose another with --data",
+        data.display(), total_bytes >> 20, DISK_BYTES_MIN >> 20
+    )]
+    SmallDisk {
+        data: PathBuf,
+        /// Size of the file system.
+        total_bytes: u64,
+    },
+    #[error("cannot listen on {address} for other nodes: {error}; choose another address with --peer-listen")]
+    PeerListen { address: SocketAddr, error: io::Error },
+    #[error(transparent)]
+    Certificate(#[from] BadCertificate),
+    #[error(transparent)]
+    Log(#[from] wal::OpenError),
+    #[error(transparent)]
+    State(#[from] KvError),
+    #[error(transparent)]
+    Groups(#[from] raft::StartError),
+    #[error(transparent)]
+    Deliver(#[from] DeliverBuildError),
+    #[error("the audit log in the data directory cannot be written: {0}")]
+    Audit(io::Error),
+    #[error("cannot start a thread for the disk: {0}")]
+    Thread(io::Error),
+    /// A fault while the node was running. Everything that was acknowledged before is on disk, and nothing was acknowledged after
+    /// it.
+    #[error(
+        "the node has stopped itself: {0}. Everything that it acknowledged is on disk; remove the cause and start it again"
+    )]
+    Fault(String),
+}
+
+/// Why a node is not in a cluster.
+#[derive(Debug, thiserror::Error)]
+pub enum BootstrapError {
+    /// The identity cannot be read or stored.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Membership(#[from] MembershipError),
+    #[error("cluster secret {}: {what}: {error}", path.display())]
+    SecretFile {
+        path: PathBuf,
+        what: &'static str,
+        error: io::Error,
+    },
+    /// The file contains no valid secret.
+    #[error("cluster secret {}: {error}", path.display())]
+    Secret { path: PathBuf, error: SecretError },
+    /// The file of `header_key_file` cannot be used.
+    #[error("header_key_file {}: {what}", path.display())]
+    HeaderKeys { path: PathBuf, what: String },
+    /// A node needs the cluster's secret to join.
+    #[error(
+        "to join a cluster this node needs its secret: copy the file {} of the first node's data directory (or the file its \
+         --secret-file names) and start with --secret-file FILE", path.display()
+    )]
+    NoSecret {
+        /// The path where it was expected.
+        path: PathBuf,
+    },
+    /// The data directory is a copy, and the original node is running.
+    #[error(
+        "node {node:016x} is alive already, at {peer}: this data directory is a copy of that node's. To add a new node, start \
+         with an empty --data"
+    )]
+    DuplicateNode { node: NodeId, peer: SocketAddr },
+    /// The nodes of `--join` are in different clusters.
+    #[error("the addresses of --join belong to {0} different clusters: give the addresses of one cluster")]
+    TwoClusters(usize),
+}
+
+impl BootstrapError {
+    /// The error for a node whose id is alive elsewhere.
+    pub(super) fn duplicate(node: NodeId, duplicate: &DuplicateNode) -> Self {
+        Self::DuplicateNode {
+            node,
+            peer: duplicate.peer,
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! The API from the start of the process: a node that waits for its cluster, or reads its disk, already answers `/healthz` and
+//! `/readyz`.
+//!
+//! Owns the task of the API server, and the switch from the API of a waiting node to the whole API. `node.rs` starts and stops
+//! it.
+
+use std::future::Future;
+use std::num::NonZeroU32;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures_util::future::OptionFuture;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
+
+use crate::config::Config;
+use crate::node::{ANSWER_GRACE, Basics};
+use xcron_cluster::admin::init::{self, Init, InitRequests};
+use xcron_cluster::router::DirectoryCalls;
+use xcron_runtime::readiness::Readiness;
+
+/// The node's side of the API while it waits for its identity.
+#[derive(Debug)]
+pub struct Waiting {
+    /// The state that `/readyz` shows.
+    pub readiness: watch::Sender<Readiness>,
+    /// Requests of `xcron cluster init`.
+    pub requests: InitRequests,
+}
+
+/// The API's side of [`Waiting`], for [`super::run`].
+#[derive(Debug)]
+pub struct Shown {
+    readiness: watch::Receiver<Readiness>,
+    init: Init,
+}
+
+pub fn waiting() -> (Waiting, Shown) {
+    let (init, requests) = init::channel();
+    let (readiness, seen) = watch::channel(Readiness::Starting);
+    let waiting = Waiting { readiness, requests };
+    (waiting, Shown { readiness: seen, init })
+}
+
+/// The sockets at which a node answers HTTP requests.
+#[derive(Debug)]
+pub struct Listeners<L> {
+    pub api: L,
+    /// For `metrics_listen`.
+    pub metrics: Option<L>,
+}
+
+pub(super) struct ApiServer {
+    whole: Arc<OnceLock<crate::App>>,
+    access: crate::Access,
+    stop: oneshot::Sender<()>,
+    task: JoinHandle<()>,
+}
+
+impl ApiServer {
+    /// Starts the API of a waiting node.
+    pub(super) fn start<L: crate::Listen>(
+        config: &Config,
+        basics: &Basics,
+        certificate: Option<crate::Certificate>,
+        shown: Shown,
+        listeners: Listeners<L>,
+    ) -> Self {
+        let whole = Arc::<OnceLock<crate::App>>::default();
+        let metrics = basics.metrics.clone();
+        let state = crate::WaitingState {
+            readiness: shown.readiness,
+            metrics_text: Arc::new(move || metrics.encode()),
+            init: shown.init,
+            entropy: basics.entropy.clone(),
+        };
+        let (stop, stopped) = oneshot::channel::<()>();
+        let is_loopback = config.listen.ip().to_canonical().is_loopback();
+        let rules = crate::AccessRules {
+            is_open: !config.needs_token(),
+            requests_per_second: NonZeroU32::new(config.requests_per_second),
+            compat_without_token: config.compat_without_token.clone(),
+            trusted_proxies: config.trusted_proxies.clone(),
+        };
+        let secret = basics.secret.clone();
+        let is_operator = move |token| secret.get().is_some_and(|secret| secret.is_operator(token));
+        let access = crate::Access::new(rules, Arc::new(is_operator), basics.clock.clone());
+        let parts = crate::ServerParts {
+            app: crate::app_until(state, whole.clone()),
+            guard: crate::Guard {
+                is_loopback,
+                hosts: config.allowed_hosts.0.clone().into(),
+            },
+            access: access.clone(),
+            certificate,
+            bodies: crate::Bodies::new(basics.clock.clone()),
+            limits: limits(config),
+            metrics: basics.metrics.api.clone(),
+            audit: basics.audit.clone(),
+            clock: basics.clock.clone(),
+            entropy: basics.entropy.clone(),
+        };
+        // Monitoring ends with the API: its server is dropped then.
+        let monitoring = listeners.metrics.map(|listener| {
+            let parts = crate::ServerParts {
+                app: crate::monitoring(&parts.app),
+                guard: crate::Guard {
+                    is_loopback: config
+                        .metrics_listen
+                        .0
+                        .is_some_and(|address| address.ip().to_canonical().is_loopback()),
+                    ..parts.guard.clone()
+                },
+                certificate: None,
+                ..parts.clone()
+            };
+            crate::serve(listener, parts, std::future::pending())
+        });
+        let monitoring = OptionFuture::from(monitoring);
+        let serving = crate::serve(listeners.api, parts, async move { drop(stopped.await) });
+        let runtime = basics
+            .api_runtime
+            .clone()
+            .unwrap_or_else(tokio::runtime::Handle::current);
+        let task = runtime.spawn(async move {
+            tokio::select! {
+                () = serving => {}
+                Some(()) = monitoring => {}
+            }
+        });
+        Self {
+            whole,
+            access,
+            stop,
+            task,
+        }
+    }
+
+    /// From now on `app` answers every request, and the tokens in the directory are accepted.
+    pub(super) fn show(&self, app: crate::App, directory: Arc<dyn DirectoryCalls>) {
+        self.access.follow(directory);
+        // This happens once: a node enters its cluster once.
+        let _ = self.whole.set(app);
+    }
+
+    /// Accepts no more connections. Completes when the open requests have ended.
+    pub(super) fn stop(self) -> impl Future<Output = ()> {
+        drop(self.stop);
+        async move { drop(self.task.await) }
+    }
+}
+
+fn limits(config: &Config) -> crate::ServeLimits {
+    crate::ServeLimits {
+        connections_max: config.connections_max,
+        header_timeout: Duration::from_millis(config.header_timeout_ms),
+        keep_alive: Duration::from_millis(config.keep_alive_ms),
+        // Longer than the router's own deadline, so that its answer can still be sent.
+        request_timeout: Duration::from_millis(config.request_timeout_ms) + ANSWER_GRACE,
+    }
+}

@@ -1,0 +1,96 @@
+//! The metrics of a node as a whole, and those of all modules. One registry holds them, in the order of `/metrics`.
+//!
+//! `assemble.rs` passes each module its own metrics.
+
+use std::sync::Arc;
+
+use xcron_cluster::{admin, gossip, net, raft};
+use xcron_runtime::metrics::{Counter, Counters, Gauge, Gauges, Registry, declare};
+use xcron_runtime::{disk, trusted_clock};
+use xcron_storage::wal;
+use {crate as api, xcron_fire as fire};
+
+declare! {
+    /// The metrics of a node as a whole.
+    pub struct Metrics {
+        /// 1 while the node serves requests, else 0.
+        ready: Gauge = "ready";
+        /// Groups of the cluster.
+        groups: Gauge = "groups";
+        /// Groups that this node leads.
+        groups_led: Gauge = "groups_led";
+        /// Groups of which this node knows no leader that could act: their tasks do not fire.
+        groups_without_leader: Gauge = "groups_without_leader";
+        /// Groups led here of which fewer live and caught-up copies exist than wanted.
+        groups_under_replicated: Gauge = "groups_under_replicated";
+        /// Log entries that the slowest copy of a group led here lacks.
+        replication_lag: Gauge = "replication_lag_entries";
+        /// Time since the directory's leader has confirmed this node's copy of tokens, flows and quotas.
+        directory_age: Gauge = "directory_age_seconds";
+        /// Nodes that are silent and have not left in order.
+        nodes_dead: Gauge = "nodes_dead";
+        /// Live nodes whose groups are moving away.
+        nodes_draining: Gauge = "nodes_draining";
+        /// How far the store's merges are behind: above 0 batches are slowed down, and at 12 creates are refused.
+        store_backlog: Gauge = "store_backlog";
+        /// Bytes of the store's tables, without logs.
+        store_bytes: Gauge = "store_bytes";
+        /// Times that a secret, certificate or file of credentials could not be used when it was read again.
+        reload_failures: Counter = "reload_failures";
+        /// Calls for groups that were sent to other nodes, by result.
+        forwarded: Counters = "forwarded_calls", "result";
+        /// The generation of up to 64 groups that are led here.
+        generation: Gauges = "group_generation", "group";
+        /// Their last applied log entry.
+        applied_index: Gauges = "group_applied_index", "group";
+        /// Their voters.
+        voters: Gauges = "group_voters", "group";
+        /// Their learners.
+        learners: Gauges = "group_learners", "group";
+    }
+}
+
+#[derive(Debug)]
+pub struct AllMetrics {
+    registry: Registry,
+    pub node: Metrics,
+    pub fire: Arc<fire::Metrics>,
+    pub api: Arc<api::Metrics>,
+    pub wal: Arc<wal::Metrics>,
+    pub raft: Arc<raft::Metrics>,
+    pub net: Arc<net::Metrics>,
+    pub membership: Arc<gossip::Metrics>,
+    pub cluster: Arc<admin::Metrics>,
+    pub trusted_clock: Arc<trusted_clock::Metrics>,
+    pub space: Arc<disk::Metrics>,
+}
+
+impl Default for AllMetrics {
+    fn default() -> Self {
+        let mut registry = Registry::default();
+        let r = &mut registry;
+        Self {
+            node: Metrics::new(r),
+            fire: Arc::new(fire::Metrics::new(r)),
+            api: Arc::new(api::Metrics::new(r)),
+            wal: Arc::new(wal::Metrics::new(r)),
+            raft: Arc::new(raft::Metrics::new(r)),
+            net: Arc::new(net::Metrics::new(r)),
+            membership: Arc::new(gossip::Metrics::new(r)),
+            cluster: Arc::new(admin::Metrics::new(r)),
+            trusted_clock: Arc::new(trusted_clock::Metrics::new(r)),
+            space: Arc::new(disk::Metrics::new(r)),
+            registry,
+        }
+    }
+}
+
+impl AllMetrics {
+    /// The text of `/metrics`.
+    pub fn encode(&self) -> String {
+        self.registry.encode()
+    }
+}
+
+#[cfg(test)]
+mod tests;

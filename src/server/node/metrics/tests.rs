@@ -1,0 +1,361 @@
+//! The metrics: their names are a public interface, and each handle changes its own numbers.
+
+use std::time::Duration;
+
+use super::*;
+use xcron_core::apply::Tally;
+use xcron_fire::AnswerClass;
+
+/// Dashboards and alerts rely on these lines. The series of a counter have `_total` after the name.
+const DESCRIBED: &str = "\
+HELP process_start_time_seconds Start of the process since the Unix epoch.
+TYPE process_start_time_seconds gauge
+HELP process_virtual_memory_bytes Virtual memory.
+TYPE process_virtual_memory_bytes gauge
+HELP process_resident_memory_bytes Resident memory.
+TYPE process_resident_memory_bytes gauge
+HELP process_open_fds Open files.
+TYPE process_open_fds gauge
+HELP process_max_fds Most open files.
+TYPE process_max_fds gauge
+HELP process_cpu_seconds Processor time used.
+TYPE process_cpu_seconds counter
+HELP xcron_build The running program.
+TYPE xcron_build info
+HELP xcron_ready 1 while the node serves requests, else 0.
+TYPE xcron_ready gauge
+HELP xcron_groups Groups of the cluster.
+TYPE xcron_groups gauge
+HELP xcron_groups_led Groups that this node leads.
+TYPE xcron_groups_led gauge
+HELP xcron_groups_without_leader Groups of which this node knows no leader that could act: their tasks do not fire.
+TYPE xcron_groups_without_leader gauge
+HELP xcron_groups_under_replicated Groups led here of which fewer live and caught-up copies exist than wanted.
+TYPE xcron_groups_under_replicated gauge
+HELP xcron_replication_lag_entries Log entries that the slowest copy of a group led here lacks.
+TYPE xcron_replication_lag_entries gauge
+HELP xcron_directory_age_seconds Time since the directory's leader has confirmed this node's copy of tokens, flows and quotas.
+TYPE xcron_directory_age_seconds gauge
+HELP xcron_nodes_dead Nodes that are silent and have not left in order.
+TYPE xcron_nodes_dead gauge
+HELP xcron_nodes_draining Live nodes whose groups are moving away.
+TYPE xcron_nodes_draining gauge
+HELP xcron_store_backlog How far the store's merges are behind: above 0 batches are slowed down, and at 12 creates are refused.
+TYPE xcron_store_backlog gauge
+HELP xcron_store_bytes Bytes of the store's tables, without logs.
+TYPE xcron_store_bytes gauge
+HELP xcron_reload_failures Times that a secret, certificate or file of credentials could not be used when it was read again.
+TYPE xcron_reload_failures counter
+HELP xcron_fire_lateness_seconds Time from the due instant to the start of a fire's first attempt.
+TYPE xcron_fire_lateness_seconds histogram
+HELP xcron_attempts Callback requests started, retries included.
+TYPE xcron_attempts counter
+HELP xcron_attempt_answers Callback requests ended, by what came back.
+TYPE xcron_attempt_answers counter
+HELP xcron_attempt_failures Callback requests that were not answered with 2xx, by reason.
+TYPE xcron_attempt_failures counter
+HELP xcron_attempts_not_tried Callback requests put off since this node had no means to make them, by what it lacks.
+TYPE xcron_attempts_not_tried counter
+HELP xcron_callback_duration_seconds Time from the start of a callback request to its answer, or to the end of waiting for one.
+TYPE xcron_callback_duration_seconds histogram
+HELP xcron_fires_overdue Fires whose time has come and that wait to start, as far as they are in memory; all in groups without a leader.
+TYPE xcron_fires_overdue gauge
+HELP xcron_fires_behind_ms Age of the oldest due without an outcome in the groups led here or by nobody, in milliseconds.
+TYPE xcron_fires_behind_ms gauge
+HELP xcron_fires_in_flight Callback requests in progress.
+TYPE xcron_fires_in_flight gauge
+HELP xcron_fires_queued Fires held back by the limits per target or in all.
+TYPE xcron_fires_queued gauge
+HELP xcron_low_water_healed Copies whose low-water mark hid dues and was lowered when their leadership began; each is a bug.
+TYPE xcron_low_water_healed counter
+HELP xcron_firing_held 1 while firing is held after a restore or recovery, else 0.
+TYPE xcron_firing_held gauge
+HELP xcron_last_backup_timestamp_seconds When the last backup of the cluster was completed, in Unix seconds; 0 if none is recorded.
+TYPE xcron_last_backup_timestamp_seconds gauge
+HELP xcron_tasks_pending Tasks with a due or a retry ahead.
+TYPE xcron_tasks_pending gauge
+HELP xcron_creates Tasks created.
+TYPE xcron_creates counter
+HELP xcron_updates Tasks replaced by clients.
+TYPE xcron_updates counter
+HELP xcron_deletes Tasks deleted by clients.
+TYPE xcron_deletes counter
+HELP xcron_outcomes Due instants that reached their final outcome.
+TYPE xcron_outcomes counter
+HELP xcron_dues_corrected Next dues that were not what their schedules say, and were moved there.
+TYPE xcron_dues_corrected counter
+HELP xcron_tasks_failed Tasks with failed fires that can be sent again.
+TYPE xcron_tasks_failed gauge
+HELP xcron_breakers_open Targets that do not answer, and for which fires wait or run.
+TYPE xcron_breakers_open gauge
+HELP xcron_refill_duration_seconds Time to read the next part of a due index.
+TYPE xcron_refill_duration_seconds histogram
+HELP xcron_fire_rounds Rises about once a second while every group that is led here looks for due tasks.
+TYPE xcron_fire_rounds counter
+HELP xcron_retries_scheduled Attempts after which another one was scheduled.
+TYPE xcron_retries_scheduled counter
+HELP xcron_fires_throttled Fires that had to wait for a permit of their flow.
+TYPE xcron_fires_throttled counter
+HELP xcron_early_attempts_prevented Attempts that were put off at the last look, since they would have been early.
+TYPE xcron_early_attempts_prevented counter
+HELP xcron_stale_reports Claims and outcomes that were rejected, since another leadership had begun.
+TYPE xcron_stale_reports counter
+HELP xcron_window_entries Due times that are held in memory.
+TYPE xcron_window_entries gauge
+HELP xcron_tasks_paused Tasks that are paused; the count stops at some thousand.
+TYPE xcron_tasks_paused gauge
+HELP xcron_api_answers Requests answered, by call and code.
+TYPE xcron_api_answers counter
+HELP xcron_api_duration_seconds Time to answer a request, by call.
+TYPE xcron_api_duration_seconds histogram
+HELP xcron_api_connections Open connections to the API.
+TYPE xcron_api_connections gauge
+HELP xcron_api_requests_in_flight Requests whose answer has not begun.
+TYPE xcron_api_requests_in_flight gauge
+HELP xcron_api_batch_pause_ms Time for which batches were held back for the store, in milliseconds.
+TYPE xcron_api_batch_pause_ms counter
+HELP xcron_api_give_way_ms Time for which creates and batches were held back for late fires, in milliseconds.
+TYPE xcron_api_give_way_ms counter
+HELP xcron_api_batch_failures Items of batches whose result is a problem.
+TYPE xcron_api_batch_failures counter
+HELP xcron_api_refusals Requests refused for their token, their origin or a limit, by HTTP status.
+TYPE xcron_api_refusals counter
+HELP xcron_api_certificate_expiry_seconds When the certificate of the API expires, in seconds since the Unix epoch; 0 without TLS.
+TYPE xcron_api_certificate_expiry_seconds gauge
+HELP xcron_api_tls_failures TLS handshakes that have failed, as when a client refuses an expired certificate.
+TYPE xcron_api_tls_failures counter
+HELP xcron_log_batch_jobs Writes of all groups that shared one sync of the log.
+TYPE xcron_log_batch_jobs histogram
+HELP xcron_log_batch_bytes Bytes written for one sync of the log.
+TYPE xcron_log_batch_bytes histogram
+HELP xcron_log_sync_seconds Time of one sync of the log.
+TYPE xcron_log_sync_seconds histogram
+HELP xcron_log_latest_sync_us Time of the latest sync of the log, in microseconds.
+TYPE xcron_log_latest_sync_us gauge
+HELP xcron_proposal_batch_ops Operations in one log entry.
+TYPE xcron_proposal_batch_ops histogram
+HELP xcron_apply_seconds Time to apply one batch of entries to the state.
+TYPE xcron_apply_seconds histogram
+HELP xcron_snapshots_sent Snapshots of groups that another node has installed.
+TYPE xcron_snapshots_sent counter
+HELP xcron_snapshot_sent_bytes Bytes of snapshots sent to other nodes.
+TYPE xcron_snapshot_sent_bytes counter
+HELP xcron_elections Terms that have begun in the groups of which this node has a copy.
+TYPE xcron_elections counter
+HELP xcron_leaderships Leaderships that this node has begun.
+TYPE xcron_leaderships counter
+HELP xcron_unsafe_changes_refused Changes of voters that would have lowered a group's safety, and were refused.
+TYPE xcron_unsafe_changes_refused counter
+HELP xcron_replica_checks Checks of the rows of a replica that this node has finished.
+TYPE xcron_replica_checks counter
+HELP xcron_replica_faults Times that a replica on this node was found damaged, or different from others.
+TYPE xcron_replica_faults counter
+HELP xcron_replica_repairs Damaged replicas on this node that were replaced by a snapshot.
+TYPE xcron_replica_repairs counter
+HELP xcron_replicas_damaged Replicas on this node that are damaged, or differ from others.
+TYPE xcron_replicas_damaged gauge
+HELP xcron_replica_check_step_seconds Time for one step of the check of a replica.
+TYPE xcron_replica_check_step_seconds histogram
+HELP xcron_proposal_duration_seconds Time from the proposal of a client's write to its answer.
+TYPE xcron_proposal_duration_seconds histogram
+HELP xcron_snapshot_duration_seconds Time to send a snapshot and have it installed.
+TYPE xcron_snapshot_duration_seconds histogram
+HELP xcron_peer_connections Open connections between nodes.
+TYPE xcron_peer_connections gauge
+HELP xcron_peer_refusals Peer connections and messages refused or dropped, by reason.
+TYPE xcron_peer_refusals counter
+HELP xcron_gossip_dropped Gossip datagrams dropped before they were read, by reason.
+TYPE xcron_gossip_dropped counter
+HELP xcron_nodes_alive Nodes that gossip hears of, this one included.
+TYPE xcron_nodes_alive gauge
+HELP xcron_clock_offset_ms This node's wall clock against the median of its peers, in milliseconds.
+TYPE xcron_clock_offset_ms gauge
+HELP xcron_clock_held 1 while a large jump of the wall clock is held that nobody has confirmed.
+TYPE xcron_clock_held gauge
+HELP xcron_disk_in_reserve 1 while only the reserve of the disk is free.
+TYPE xcron_disk_in_reserve gauge
+HELP xcron_store_stalled 1 while this node applies none of the log entries that wait.
+TYPE xcron_store_stalled gauge
+HELP xcron_peers_unreachable Live nodes to which this node has no working TCP connection.
+TYPE xcron_peers_unreachable gauge
+HELP xcron_clock_jumps_accepted Large jumps of the wall clock that were accepted, by who confirmed them.
+TYPE xcron_clock_jumps_accepted counter
+HELP xcron_disk_free_bytes Bytes free on the disk of the data directory.
+TYPE xcron_disk_free_bytes gauge
+HELP xcron_disk_used_bytes Bytes used on the disk of the data directory, by whomever.
+TYPE xcron_disk_used_bytes gauge";
+
+fn value_of(metrics: &AllMetrics, series: &str) -> String {
+    let text = metrics.encode();
+    let line = text
+        .lines()
+        .find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+    line.unwrap_or_else(|| panic!("no series {series} in\n{text}"))
+        .to_owned()
+}
+
+#[track_caller]
+fn assert_values(metrics: &AllMetrics, expected: &[(&str, &str)]) {
+    for (series, value) in expected {
+        assert_eq!(value_of(metrics, series), *value, "{series}");
+    }
+}
+
+#[test]
+fn names_types_and_help_are_stable() {
+    let metrics = AllMetrics::default();
+    // A family without a series is not written.
+    metrics.api.answered("createTask", 0, Duration::ZERO);
+    metrics.fire.failures.inc("dns");
+    metrics.fire.not_tried.inc("files");
+    metrics.api.refusals.inc("401");
+    metrics.net.refusals.inc("secret");
+    metrics.membership.dropped.inc("magic");
+    metrics.trusted_clock.accepted.inc("time");
+    let text = metrics.encode();
+    let described: Vec<&str> = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("# "))
+        .filter(|line| *line != "EOF")
+        .collect();
+    assert_eq!(described.join("\n"), DESCRIBED);
+}
+
+#[test]
+fn lateness_counts_first_attempts_and_attempts_count_all() {
+    let metrics = AllMetrics::default();
+    metrics.fire.attempted(3, 1);
+    metrics.fire.attempted(70_000, 1);
+    metrics.fire.attempted(5_000, 2);
+    let expected = [
+        ("xcron_attempts_total", "3"),
+        ("xcron_fire_lateness_seconds_count", "2"),
+        ("xcron_fire_lateness_seconds_bucket{le=\"0.002\"}", "0"),
+        ("xcron_fire_lateness_seconds_bucket{le=\"0.005\"}", "1"),
+        ("xcron_fire_lateness_seconds_bucket{le=\"60.0\"}", "1"),
+    ];
+    assert_values(&metrics, &expected);
+}
+
+#[test]
+fn a_tally_moves_creates_deletes_and_outcomes() {
+    let metrics = AllMetrics::default();
+    metrics.fire.count(&Tally {
+        created: 1,
+        deleted: 2,
+        delivered: 3,
+        failed: 4,
+        skipped_misfire: 5,
+        skipped_overlap: 9,
+        cancelled: 6,
+        skipped_unknown: 7,
+        skipped_paused: 11,
+        skipped_asked: 12,
+        updated: 8,
+        rescheduled: 9,
+    });
+    metrics.fire.count(&Tally {
+        delivered: 10,
+        ..Tally::default()
+    });
+    let expected = [
+        ("xcron_creates_total", "1"),
+        ("xcron_deletes_total", "2"),
+        ("xcron_updates_total", "8"),
+        ("xcron_dues_corrected_total", "9"),
+        ("xcron_outcomes_total{verdict=\"delivered\"}", "13"),
+        ("xcron_outcomes_total{verdict=\"failed\"}", "4"),
+        ("xcron_outcomes_total{verdict=\"skipped_misfire\"}", "5"),
+        ("xcron_outcomes_total{verdict=\"skipped_overlap\"}", "9"),
+        ("xcron_outcomes_total{verdict=\"cancelled\"}", "6"),
+        ("xcron_outcomes_total{verdict=\"skipped_unknown\"}", "7"),
+        ("xcron_outcomes_total{verdict=\"skipped_paused\"}", "11"),
+        ("xcron_outcomes_total{verdict=\"skipped_asked\"}", "12"),
+    ];
+    assert_values(&metrics, &expected);
+}
+
+#[test]
+fn answers_are_counted_by_class() {
+    let metrics = AllMetrics::default();
+    for status in [200, 204, 301, 404, 410, 503, 0, 101, 600] {
+        metrics.fire.answers.inc(AnswerClass::of_status(status));
+    }
+    metrics.fire.answers.inc(AnswerClass::Timeout);
+    let expected = [
+        ("xcron_attempt_answers_total{class=\"2xx\"}", "2"),
+        ("xcron_attempt_answers_total{class=\"3xx\"}", "1"),
+        ("xcron_attempt_answers_total{class=\"4xx\"}", "2"),
+        ("xcron_attempt_answers_total{class=\"5xx\"}", "1"),
+        ("xcron_attempt_answers_total{class=\"connect\"}", "0"),
+        ("xcron_attempt_answers_total{class=\"timeout\"}", "1"),
+        ("xcron_attempt_answers_total{class=\"reset\"}", "0"),
+        ("xcron_attempt_answers_total{class=\"other\"}", "3"),
+    ];
+    assert_values(&metrics, &expected);
+}
+
+#[test]
+fn labels_are_shown_by_their_names() {
+    let metrics = AllMetrics::default();
+    metrics.api.answered("createTask", 0, Duration::from_micros(700));
+    metrics.api.answered("createTask", 1_003, Duration::from_secs(20));
+    metrics.fire.failures.inc("dns");
+    metrics.fire.failures.inc("dns");
+    metrics.fire.not_tried.inc("files");
+    metrics.net.refusals.inc("secret");
+    metrics.membership.dropped.inc("magic");
+    metrics.trusted_clock.accepted.inc("time");
+    let expected = [
+        ("xcron_api_answers_total{call=\"createTask\",code=\"1003\"}", "1"),
+        ("xcron_api_duration_seconds_count{call=\"createTask\"}", "2"),
+        (
+            "xcron_api_duration_seconds_bucket{le=\"0.001\",call=\"createTask\"}",
+            "1",
+        ),
+        ("xcron_attempt_failures_total{reason=\"dns\"}", "2"),
+        ("xcron_attempts_not_tried_total{lacks=\"files\"}", "1"),
+        ("xcron_peer_refusals_total{reason=\"secret\"}", "1"),
+        ("xcron_gossip_dropped_total{reason=\"magic\"}", "1"),
+        ("xcron_clock_jumps_accepted_total{by=\"time\"}", "1"),
+    ];
+    assert_values(&metrics, &expected);
+}
+
+#[test]
+fn gauges_and_histograms_show_what_they_were_given() {
+    let metrics = AllMetrics::default();
+    assert_eq!(value_of(&metrics, "xcron_ready"), "0");
+    metrics.node.ready.set(true);
+    metrics.fire.tasks_pending.set(u64::MAX);
+    metrics.fire.overdue.set(2_usize);
+    metrics.cluster.clock_offset_ms.set(-5_i64);
+    let connection = metrics.api.connections.hold();
+    drop(metrics.api.connections.hold());
+    metrics.wal.batch_jobs.observe_size(3);
+    metrics.wal.sync.observe(Duration::from_millis(4));
+    metrics.fire.callback.observe(Duration::from_millis(300));
+    let expected = [
+        ("xcron_ready", "1"),
+        ("xcron_tasks_pending", "9223372036854775807"),
+        ("xcron_fires_overdue", "2"),
+        ("xcron_clock_offset_ms", "-5"),
+        ("xcron_api_connections", "1"),
+        ("xcron_log_batch_jobs_sum", "3.0"),
+        ("xcron_log_sync_seconds_sum", "0.004"),
+        ("xcron_callback_duration_seconds_bucket{le=\"0.5\"}", "1"),
+        ("xcron_callback_duration_seconds_bucket{le=\"0.2\"}", "0"),
+        (
+            &format!(
+                "xcron_build_info{{version=\"{}\",commit=\"{}\",tzdata=\"{}\"}}",
+                env!("CARGO_PKG_VERSION"),
+                xcron_runtime::version::commit().unwrap_or_default(),
+                xcron_runtime::version::tzdata().expect("it is bundled")
+            ),
+            "1",
+        ),
+    ];
+    assert_values(&metrics, &expected);
+    drop(connection);
+    assert_eq!(value_of(&metrics, "xcron_api_connections"), "0");
+}

@@ -1,0 +1,151 @@
+//! Reads or creates the file of the cluster's secret. Called by `open.rs`.
+
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use crate::config::Config;
+use crate::node::certificate::CertificateFiles;
+use crate::node::error::BootstrapError;
+use crate::node::world::{Basics, World};
+use xcron_cluster::gossip::Membership;
+use xcron_runtime::entropy::Entropy;
+use xcron_runtime::secret::ClusterSecret;
+use xcron_storage::header_keys::HeaderKeys;
+use xcron_storage::identity::{DataDirectory, SECRET_FILE};
+
+/// Why a new secret is not taken over.
+const UNKNOWN_KEYS: &str = "it has none of the keys that this node uses, so the nodes would lose each other. Add a new key on a line of its own, \
+                            and remove the old one when every node has the new one";
+
+const READABLE_BY_ALL: u32 = 0o004;
+
+/// The secret of a node that has opened its world. A world with neither a secret nor peers gets one for this run.
+pub(super) fn in_use<P>(basics: &Basics, world: &World<P>) -> ClusterSecret {
+    let known = basics.secret.get().or(world.peers.as_ref().map(|peers| &peers.secret));
+    (known.cloned()).unwrap_or_else(|| ClusterSecret::generate(basics.entropy.as_ref()).1)
+}
+
+/// Reads the secret from its file. A node that does not join others creates a secret if there is none.
+pub(super) fn secret(
+    config: &Config,
+    data: &DataDirectory,
+    entropy: &dyn Entropy,
+) -> Result<(PathBuf, ClusterSecret), BootstrapError> {
+    let is_joining = !config.join.0.is_empty();
+    let is_named = config.secret_file != Path::new("");
+    let path = path(config);
+    match fs::read_to_string(&path) {
+        Ok(text) => match ClusterSecret::parse(&text) {
+            Ok(secret) => Ok((path, secret)),
+            Err(error) => Err(BootstrapError::Secret { path, error }),
+        },
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !is_named => {
+            if is_joining {
+                return Err(BootstrapError::NoSecret { path });
+            }
+            if data.stored().is_ok_and(|identity| identity.is_some()) {
+                tracing::warn!(
+                    path = %path.display(),
+                    "the file of the cluster's secret was missing, and a new one is made: receivers refuse signed callbacks until they \
+                     have the new secrets ('xcron secret NAME')"
+                );
+            }
+            let (text, secret) = ClusterSecret::generate(entropy);
+            write_private(&path, &text).map_err(|error| BootstrapError::SecretFile {
+                path: path.clone(),
+                what: "cannot be written",
+                error,
+            })?;
+            Ok((path, secret))
+        }
+        Err(error) => Err(BootstrapError::SecretFile {
+            path,
+            what: "cannot be read",
+            error,
+        }),
+    }
+}
+
+/// Reads the keys for the headers of tasks, if a file is named.
+pub(super) fn header_keys(config: &Config) -> Result<HeaderKeys, BootstrapError> {
+    let path = &config.header_key_file;
+    if path == Path::new("") {
+        return Ok(HeaderKeys::default());
+    }
+    let refused = |what: String| BootstrapError::HeaderKeys {
+        path: path.clone(),
+        what,
+    };
+    let text = fs::read_to_string(path).map_err(|error| refused(error.to_string()))?;
+    HeaderKeys::parse(&text).map_err(|error| refused(error.to_string()))
+}
+
+/// Reads the secret, the keys and the certificate as a start would, but makes none. For `xcron doctor`.
+pub fn check_files(config: &Config, now_ms: u64) -> Result<(), String> {
+    header_keys(config).map_err(|error| error.to_string())?;
+    let path = path(config);
+    if config.secret_file != Path::new("") || !config.join.0.is_empty() || path.exists() {
+        let text = fs::read_to_string(&path).map_err(|error| error.to_string());
+        let secret = text.and_then(|text| ClusterSecret::parse(&text).map_err(|error| error.to_string()));
+        secret.map_err(|why| format!("secret_file {}: {why}", path.display()))?;
+    }
+    if config.tls_cert_file != Path::new("") {
+        let files =
+            CertificateFiles::load(&config.tls_cert_file, &config.tls_key_file).map_err(|error| error.to_string())?;
+        if files.expiry_secs().is_some_and(|secs| secs < now_ms / 1_000) {
+            return Err(format!("{} has expired: renew it", config.tls_cert_file.display()));
+        }
+    }
+    Ok(())
+}
+
+/// Warns about files with secrets that every user of the machine can read.
+pub(super) fn warn_about_readable(config: &Config, secret: &Path) {
+    for path in [
+        secret,
+        &config.header_key_file,
+        &config.tls_key_file,
+        &config.fire.credentials_file,
+    ] {
+        let mode = fs::metadata(path).map_or(0, |file| file.permissions().mode());
+        if mode & READABLE_BY_ALL != 0 {
+            tracing::warn!(path = %path.display(), "every user of this machine can read this file, which has secrets: use chmod 600");
+        }
+    }
+}
+
+fn path(config: &Config) -> PathBuf {
+    if config.secret_file == Path::new("") {
+        config.data.join(SECRET_FILE)
+    } else {
+        config.secret_file.clone()
+    }
+}
+
+/// Reads the file again, and takes over its keys. So the secret can be changed without a restart.
+pub(super) fn renew(path: &Path, secret: &ClusterSecret, gossip: Option<&Membership>) -> Result<(), String> {
+    let text = fs::read_to_string(path).map_err(|error| error.to_string())?;
+    let found = ClusterSecret::parse(&text).map_err(|error| error.to_string())?;
+    if !secret.has_key_of(&found) {
+        return Err(UNKNOWN_KEYS.to_owned());
+    }
+    // Two keys may be too alike for gossip. Then neither part changes.
+    let changed = gossip.map_or(Ok(()), |gossip| gossip.change_keys(&found.gossip_keys()));
+    changed.map_err(|error| error.to_string())?;
+    if secret.replace(&found) {
+        tracing::info!(path = %path.display(), "the cluster's secret has changed: its new keys are used from now on");
+    }
+    Ok(())
+}
+
+fn write_private(path: &Path, text: &str) -> io::Result<()> {
+    let mut file = fs::OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()
+}

@@ -1,0 +1,196 @@
+//! Bounds how many parts of batches a node reads and writes at a time, so that outcomes of fires wait behind few. Used by `batch.rs`.
+
+use std::collections::BTreeMap;
+use std::num::NonZero;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use xcron_types::id::Namespace;
+
+/// Parts of batches that are written at the same time. One thread applies them, and other writes wait for it: some 7 ms for each.
+const WRITTEN_AT_ONCE: usize = 24;
+/// While the node fires, a part takes so many places.
+const BESIDE_FIRES: u32 = 4;
+/// How often a part that has not ended looks whether it may be waiting for a leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The places for the batches of a node.
+#[derive(Debug)]
+pub struct BatchPlaces {
+    /// Only half of the processors read items. If all did, batches would move in step: the runtime and the apply thread would wait for
+    /// each other in turns.
+    reading: Turns,
+    writing: Turns,
+    /// Number of parts of each namespace that pause at the moment.
+    pausing: Mutex<BTreeMap<Namespace, u32>>,
+}
+
+impl Default for BatchPlaces {
+    fn default() -> Self {
+        let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
+        Self {
+            reading: Turns::new(processors.div_ceil(2)),
+            writing: Turns::new(WRITTEN_AT_ONCE),
+            pausing: Mutex::default(),
+        }
+    }
+}
+
+/// Places that are given in turn. A namespace waits for and holds no more than there are, and its further parts queue apart. So one
+/// alone can use all places, and another still gets the next that is freed.
+#[derive(Debug)]
+struct Turns {
+    places: usize,
+    all: Semaphore,
+    of_each: Mutex<BTreeMap<Namespace, Weak<Semaphore>>>,
+}
+
+impl Turns {
+    fn new(places: usize) -> Self {
+        Self {
+            places,
+            all: Semaphore::new(places),
+            of_each: Mutex::default(),
+        }
+    }
+
+    async fn take<'a>(&'a self, namespace: &Namespace, places: u32) -> impl Sized + use<'a> {
+        let own = self.of(namespace).acquire_many_owned(places).await;
+        (self.all.acquire_many(places).await, own)
+    }
+
+    fn of(&self, namespace: &Namespace) -> Arc<Semaphore> {
+        let mut of_each = self.of_each.lock();
+        of_each.get(namespace).and_then(Weak::upgrade).unwrap_or_else(|| {
+            of_each.retain(|_, own| own.strong_count() > 0);
+            let own = Arc::new(Semaphore::new(self.places));
+            of_each.insert(namespace.clone(), Arc::downgrade(&own));
+            own
+        })
+    }
+}
+
+/// Counts a part while it pauses.
+struct Pausing<'a>(&'a BatchPlaces, &'a Namespace);
+
+impl Drop for Pausing<'_> {
+    fn drop(&mut self) {
+        let mut pausing = self.0.pausing.lock();
+        match pausing.get_mut(self.1) {
+            Some(parts @ 2..) => *parts -= 1,
+            _ => drop(pausing.remove(self.1)),
+        }
+    }
+}
+
+impl BatchPlaces {
+    /// How long a part must pause, if the store needs `own` for it, and what counts it meanwhile. The namespaces that pause share the
+    /// store's time, and the parts of each share its part, so more clients do not get more through. There is no queue, so a small part is
+    /// never behind large ones.
+    pub(super) fn pause<'a>(&'a self, namespace: &'a Namespace, own: Duration) -> (Duration, impl Sized) {
+        let mut pausing = self.pausing.lock();
+        let parts = *pausing
+            .entry(namespace.clone())
+            .and_modify(|parts| *parts += 1)
+            .or_insert(1);
+        let namespaces = u32::try_from(pausing.len()).unwrap_or(u32::MAX);
+        (own * parts * namespaces, Pausing(self, namespace))
+    }
+
+    /// Reads items. `read` cannot wait, so a place is free again within milliseconds.
+    pub(super) async fn read<T>(&self, namespace: &Namespace, read: impl FnOnce() -> T) -> T {
+        let _place = self.reading.take(namespace, 1).await;
+        read()
+    }
+
+    pub(super) async fn to_write<'a>(&'a self, namespace: &Namespace, is_firing: bool) -> impl Sized + use<'a> {
+        let places = if is_firing { BESIDE_FIRES } else { 1 };
+        self.writing.take(namespace, places).await
+    }
+}
+
+/// Holds `place` during `write`, unless a group has no leader: parts that wait for one must not hold up the others. Slowness alone frees
+/// no place, since more parts would make all slower still.
+pub(super) async fn hold<T>(place: impl Sized, lacks_leader: impl Fn() -> bool, write: impl Future<Output = T>) -> T {
+    let mut write = std::pin::pin!(write);
+    loop {
+        if let Ok(written) = tokio::time::timeout(POLL_INTERVAL, &mut write).await {
+            return written;
+        }
+        if lacks_leader() {
+            drop(place);
+            return write.await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    /// Most of 100 parts that wait at a time for a very slow store.
+    async fn waiting_max(is_firing: bool, lacks_leader: bool) -> Option<usize> {
+        let (places, store, waiting) = (BatchPlaces::default(), Semaphore::new(1), Cell::new(0));
+        let own = Namespace::default();
+        let write = async || {
+            let seen = waiting.replace(waiting.get() + 1) + 1;
+            let _turn = store.acquire().await;
+            tokio::time::sleep(POLL_INTERVAL * 10).await;
+            waiting.set(waiting.get() - 1);
+            seen
+        };
+        let part = async |_| hold(places.to_write(&own, is_firing).await, || lacks_leader, write()).await;
+        join_all((0..100).map(part)).await.into_iter().max()
+    }
+
+    fn namespaces() -> [Namespace; 2] {
+        ["a", "b"].map(|name| Namespace::parse(name).expect("a name"))
+    }
+
+    #[test]
+    fn parts_that_pause_share_the_time_of_the_store() {
+        let (places, second, [a, b]) = (BatchPlaces::default(), Duration::from_secs(1), namespaces());
+        let large: Vec<_> = (0..3).map(|_| places.pause(&a, second)).collect();
+        assert_eq!(large[2].0, 3 * second);
+        assert_eq!(
+            places.pause(&a, second / 1_000).0,
+            second / 250,
+            "a small part is behind none"
+        );
+        assert_eq!(places.pause(&b, second).0, 2 * second, "another namespace has half");
+        drop(large);
+        assert_eq!(places.pause(&a, second).0, second);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn another_namespace_gets_the_next_place_however_many_parts_wait() {
+        let (places, begun, [a, b]) = (BatchPlaces::default(), Cell::new(0), namespaces());
+        let part = async |namespace| {
+            let _place = places.to_write(namespace, false).await;
+            let before = begun.replace(begun.get() + 1);
+            tokio::time::sleep(POLL_INTERVAL).await;
+            before
+        };
+        let flood = join_all((0..10 * WRITTEN_AT_ONCE).map(|_| part(&a)));
+        let late = async {
+            tokio::time::sleep(POLL_INTERVAL / 2).await;
+            part(&b).await
+        };
+        let (_, before) = tokio::join!(flood, late);
+        assert!((WRITTEN_AT_ONCE..2 * WRITTEN_AT_ONCE).contains(&before), "{before}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_parts_keep_their_places_unless_a_leader_is_missing() {
+        assert_eq!(waiting_max(false, false).await, Some(WRITTEN_AT_ONCE));
+        assert_eq!(waiting_max(true, false).await, Some(6));
+        assert_eq!(waiting_max(false, true).await, Some(100));
+    }
+}

@@ -1,0 +1,6 @@
+//! What a node keeps on disk: the write-ahead log, the state of its groups, and its identity.
+
+pub mod header_keys;
+pub mod identity;
+pub mod store;
+pub mod wal;

@@ -1,0 +1,127 @@
+//! Reads the rows of a group for a backup, and writes those of a backup into a new group, with all indexes.
+//!
+//! `core/backup.rs` has their form. Called by `router/backups.rs` and `node/restore.rs`.
+
+use std::sync::Arc;
+
+use crate::store::commits::GroupMeta;
+use crate::store::error::StoreError;
+use crate::store::group::GroupStore;
+use crate::store::key::{self, Table};
+use crate::store::kv::{ReadKv, Row};
+use crate::store::snapshot::{SCAN_ROWS, range};
+use xcron_core::apply::{Batch, GroupState};
+use xcron_core::backup::{BackupHead, BackupPart, BackupRow};
+use xcron_core::directory::Edit;
+use xcron_core::op::Op;
+use xcron_core::stored;
+use xcron_types::id::GroupId;
+
+/// A part is closed when it has this many bytes.
+const PART_BYTES: usize = 512 << 10;
+/// The others follow from these.
+const TABLES: [Table; 3] = [Table::Task, Table::State, Table::History];
+
+/// One group at one position of its log. The store keeps overwritten rows as long as it exists.
+#[derive(Clone)]
+pub struct BackupView {
+    rows: Arc<dyn ReadKv>,
+    pub head: BackupHead,
+}
+
+impl BackupView {
+    /// The part that begins at `from`: the ordinal of a table, and a key. Blocks.
+    pub fn part(&self, from: &[u8]) -> Result<BackupPart, StoreError> {
+        let mut part = BackupPart {
+            head: self.head,
+            from: from.to_vec(),
+            next: None,
+            rows: Vec::new(),
+        };
+        let (first_table, first_key) = from.split_first().unwrap_or((&0, &[]));
+        let mut bytes = 0;
+        for table in TABLES.into_iter().filter(|table| *table as u8 >= *first_table) {
+            let (mut from, end) = range(self.head.groups, self.head.group, table);
+            if table as u8 == *first_table {
+                from = from.max(first_key.to_vec());
+            }
+            loop {
+                let rows = self.rows.scan(table, &from, &end, SCAN_ROWS)?;
+                let Some((last, _)) = rows.last() else { break };
+                from = [last, &[0][..]].concat();
+                for row in rows {
+                    if bytes >= PART_BYTES {
+                        part.next = Some([&[table as u8][..], &row.0].concat());
+                        return Ok(part);
+                    }
+                    bytes += row.0.len() + row.1.len();
+                    part.rows.push(self.row(table, row).ok_or_else(|| StoreError::Torn {
+                        group: self.head.group,
+                        what: format!("table {} holds a row of another layout", table.name()),
+                    })?);
+                }
+            }
+        }
+        Ok(part)
+    }
+
+    fn row(&self, table: Table, (key, value): Row) -> Option<BackupRow> {
+        Some(match table {
+            Table::State if self.head.group == GroupId::DIRECTORY => BackupRow::Directory(value),
+            Table::State => BackupRow::State(key::parse_task(&key)?, value),
+            Table::Task => BackupRow::Task(key::parse_task(&key)?, value),
+            _ => {
+                let (task, number) = key.split_last_chunk()?;
+                BackupRow::History(key::parse_task(task)?, u32::from_be_bytes(*number), value)
+            }
+        })
+    }
+}
+
+impl GroupStore {
+    /// The rows as they are now. The caller makes sure that they are at this position.
+    pub fn backup_view(&self, log_index: u64, state: GroupState) -> BackupView {
+        BackupView {
+            rows: self.kv().view(),
+            head: BackupHead {
+                groups: self.groups(),
+                group: self.group(),
+                log_index,
+                state,
+            },
+        }
+    }
+
+    /// Adds rows of a backup, and counts them in `meta`. Blocks.
+    pub fn restore(&self, meta: &mut GroupMeta, rows: Vec<BackupRow>) -> Result<(), StoreError> {
+        let unreadable = |error| StoreError::Record {
+            group: self.group(),
+            error,
+        };
+        let (mut batch, mut tasks, mut pages) = (Batch::new(self, meta.state), Vec::new(), Vec::new());
+        for row in rows {
+            match row {
+                BackupRow::Task(key, bytes) => tasks.push((key, Some(bytes.into()))),
+                BackupRow::History(key, number, bytes) => pages.push((key, number, Some(bytes.into()))),
+                BackupRow::State(key, bytes) => {
+                    batch.restore(key, stored::decode_state(&bytes).map_err(unreadable)?)?;
+                }
+                BackupRow::Directory(bytes) => {
+                    batch.restore_directory(stored::decode_directory(&bytes).map_err(unreadable)?);
+                }
+            }
+        }
+        let (state, mut changes) = batch.finish();
+        (meta.state, changes.tasks, changes.pages) = (state, tasks, pages);
+        self.commit(meta, &mut changes)
+    }
+
+    /// Edits a restored directory before its log begins, so that every replica gets the edit with the rows. Blocks.
+    pub fn edit_restored(&self, meta: &mut GroupMeta, edit: Edit) -> Result<(), StoreError> {
+        let mut batch = Batch::new(self, meta.state);
+        batch.apply(&Op::Edit(edit))?;
+        let (state, mut changes) = batch.finish();
+        meta.state = state;
+        self.commit(meta, &mut changes)
+    }
+}

@@ -1,0 +1,422 @@
+//! One group's part of the store: reads its tasks, commits the changes of each batch of entries, and scans the due index.
+//!
+//! Called by `raft/machine.rs`, which is the only writer, and by the firing code for scans and the low-water mark.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::header_keys::HeaderKeys;
+use crate::store::commits::{Commits, GroupMeta};
+use crate::store::error::StoreError;
+use crate::store::key::{self, Fact, Table};
+use crate::store::kv::{Kv, Row, Scanned, Write, lock_unless_stalled};
+use xcron_core::apply::{Changes, DueChange, DueEntry, View};
+use xcron_core::directory::Directory;
+use xcron_core::secondary_index::Facet;
+use xcron_core::stored::{self, RecordError};
+use xcron_core::task::{HistoryPage, Task, TaskState};
+use xcron_types::id::{GroupCount, GroupId, TaskKey};
+
+const LOWEST_KEY: TaskKey = TaskKey([0; 16]);
+
+/// An entry of the due index.
+pub type Due = (u64, TaskKey, DueEntry);
+
+/// A row of the state table: its stored key, the key of the task, and its state.
+pub type TaskRow = (Vec<u8>, TaskKey, TaskState);
+
+/// One group's rows in the store.
+#[derive(Debug)]
+pub struct GroupStore {
+    kv: Arc<dyn Kv>,
+    groups: GroupCount,
+    group: GroupId,
+    /// They open the tasks that are read.
+    pub header_keys: HeaderKeys,
+    /// Locked during every commit of rows or of the mark. So a new entry before the mark and a change of the mark
+    /// cannot happen at the same time. A commit waits for a stalled store, so the runtime never takes this lock.
+    mark: Mutex<Mark>,
+    /// A copy of the mark's instant for readers. Changed under the lock.
+    low_water_ms: AtomicU64,
+}
+
+/// The low-water mark, whether it may change, and what the writer knows about the stored rows.
+#[derive(Clone, Debug)]
+struct Mark {
+    /// The due index has no entry before this instant.
+    at_ms: u64,
+    rows: Rows,
+    commits: Commits,
+    /// Facets that are known to have no rows, because too many tasks have them.
+    common: BTreeSet<Facet>,
+}
+
+/// What is happening to the group's rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rows {
+    /// The rows are consistent, and entries are applied to them.
+    Whole,
+    /// They are being replaced by the rows of a snapshot. The mark stays at 0 until all new rows are there, so that no
+    /// due time is missed.
+    Replaced,
+    /// They will be removed.
+    Closed,
+}
+
+impl GroupStore {
+    /// Opens the group's rows and checks that no table lacks a commit.
+    pub fn open(kv: Arc<dyn Kv>, groups: GroupCount, group: GroupId) -> Result<(Self, GroupMeta), StoreError> {
+        let (meta, commits) = Commits::load(kv.as_ref(), group)?;
+        let low_water = kv.get(Table::Due, &key::fact(Fact::LowWater, group))?;
+        let low_water = low_water.and_then(|bytes| Some(u64::from_be_bytes(bytes.as_ref().try_into().ok()?)));
+        let store = Self::with_mark(kv, groups, group, low_water.unwrap_or(0), commits);
+        Ok((store, meta))
+    }
+
+    /// The group's rows without any check. Only for replacing or removing them.
+    pub(super) fn unchecked(kv: Arc<dyn Kv>, groups: GroupCount, group: GroupId) -> Self {
+        Self::with_mark(kv, groups, group, 0, Commits::default())
+    }
+
+    fn with_mark(kv: Arc<dyn Kv>, groups: GroupCount, group: GroupId, at_ms: u64, commits: Commits) -> Self {
+        Self {
+            kv,
+            groups,
+            group,
+            header_keys: HeaderKeys::default(),
+            low_water_ms: AtomicU64::new(at_ms),
+            mark: Mutex::new(Mark {
+                at_ms,
+                rows: Rows::Whole,
+                commits,
+                common: BTreeSet::new(),
+            }),
+        }
+    }
+
+    /// The group.
+    pub fn group(&self) -> GroupId {
+        self.group
+    }
+
+    /// The number of groups in the store.
+    pub fn groups(&self) -> GroupCount {
+        self.groups
+    }
+
+    /// The key-value store.
+    pub fn kv(&self) -> &Arc<dyn Kv> {
+        &self.kv
+    }
+
+    /// Writes the changes of a batch of entries together with the position after it, all or nothing. Takes the rows of
+    /// tasks and states out of `changes` to avoid a copy.
+    pub fn commit(&self, meta: &GroupMeta, changes: &mut Changes) -> Result<(), StoreError> {
+        let rows = changes.tasks.len() + changes.states.len() + changes.dues.len() + changes.ids.len();
+        let mut writes = Vec::with_capacity(8 + rows);
+        let mut task_rows = |table: Table, rows: &mut Vec<(TaskKey, Option<Vec<u8>>)>| {
+            writes.extend(rows.drain(..).map(|(key, value)| Write {
+                table,
+                key: key::task(key).to_vec(),
+                value,
+            }));
+        };
+        task_rows(Table::Task, &mut changes.tasks);
+        task_rows(Table::State, &mut changes.states);
+        writes.extend(changes.pages.drain(..).map(|(key, number, value)| Write {
+            table: Table::History,
+            key: key::page(key, number).to_vec(),
+            value,
+        }));
+        writes.extend(changes.directory.take().map(|row| Write {
+            table: Table::State,
+            key: key::directory().to_vec(),
+            value: Some(row),
+        }));
+        writes.extend(self.id_writes(&changes.ids));
+        let mut mark = self.whole("an entry is applied")?;
+        writes.extend(self.facet_writes(&changes.facets, &mut mark.common)?);
+        let lowest = changes
+            .dues
+            .iter()
+            .filter(|due| due.after.is_some())
+            .map(|due| due.at_ms)
+            .min();
+        for DueChange {
+            at_ms,
+            key,
+            after: entry,
+            ..
+        } in &changes.dues
+        {
+            let value = entry.map(|entry| key::due_entry(entry).to_vec());
+            writes.push(Write {
+                table: Table::Due,
+                key: key::due(self.group, *at_ms, *key).to_vec(),
+                value,
+            });
+        }
+        let lowered = lowest.filter(|lowest| lowest < &mark.at_ms);
+        writes.extend(lowered.map(|at_ms| self.low_water_write(at_ms)));
+        let mut commits = mark.commits;
+        let rows = commits.rows(self.group, meta, &writes);
+        writes.extend(rows);
+        self.kv.commit(writes)?;
+        mark.commits = commits;
+        if let Some(at_ms) = lowered {
+            self.move_mark(&mut mark, at_ms);
+        }
+        Ok(())
+    }
+
+    /// Up to `limit` entries of the due index, from `from` on and before `to_ms`, in order. Steps over any number of removed entries.
+    pub fn dues(&self, from: (u64, TaskKey), to_ms: u64, limit: usize) -> Result<Vec<Due>, StoreError> {
+        let (first, end) = (key::due(self.group, from.0, from.1), key::due_from(self.group, to_ms));
+        let found = self.kv.scan(Table::Due, &first, &end, limit)?;
+        Ok(self
+            .parse_dues(Scanned {
+                found,
+                stopped_at: None,
+            })?
+            .found)
+    }
+
+    /// The same for the runtime's threads: it may stop early.
+    pub fn dues_bounded(
+        &self,
+        from: (u64, TaskKey),
+        to_ms: u64,
+        limit: usize,
+    ) -> Result<Scanned<Due, (u64, TaskKey)>, StoreError> {
+        let (first, end) = (key::due(self.group, from.0, from.1), key::due_from(self.group, to_ms));
+        self.parse_dues(self.kv.scan_bounded(Table::Due, &first, &end, limit)?)
+    }
+
+    fn parse_dues(&self, rows: Scanned<Row, Bytes>) -> Result<Scanned<Due, (u64, TaskKey)>, StoreError> {
+        let position = |key: Bytes| key::parse_due(&key).map(|(_, at_ms, key)| (at_ms, key));
+        let due = |(key, entry): Row| {
+            let (at_ms, key) = position(key)?;
+            Some((at_ms, key, key::parse_due_entry(&entry)?))
+        };
+        rows.parse(due, position).ok_or_else(|| StoreError::Torn {
+            group: self.group,
+            what: "the due index holds a row of another layout".into(),
+        })
+    }
+
+    /// Up to `limit` states of the group's tasks with their stored keys, from the key `from` on. If `from` is empty,
+    /// starts at the first one. Also returns the key from which to continue, unless the last state was read.
+    pub fn states_bounded(&self, from: &[u8], limit: usize) -> Result<(Vec<TaskRow>, Option<Vec<u8>>), StoreError> {
+        let Scanned { found, stopped_at } = self.task_rows(Table::State, from, limit)?;
+        let last = found.last().filter(|_| found.len() == limit);
+        let next = last
+            .map(|(row, _)| [row, &[0][..]].concat())
+            .or(stopped_at.map(Vec::from));
+        let parse = |(row, value): Row| {
+            let key = key::parse_task(&row).ok_or_else(|| StoreError::Torn {
+                group: self.group,
+                what: "the table of states holds a row of another layout".into(),
+            })?;
+            let state = self.decoded(stored::decode_state(&value))?;
+            Ok((row.to_vec(), key, state))
+        };
+        Ok((found.into_iter().map(parse).collect::<Result<_, StoreError>>()?, next))
+    }
+
+    /// The first task with pages of history from the key `from` on, if the scan finds one, and the key from which to continue.
+    pub fn next_with_history(&self, from: &[u8]) -> Result<(Option<TaskKey>, Option<Vec<u8>>), StoreError> {
+        let Scanned { found, stopped_at } = self.task_rows(Table::History, from, 1)?;
+        let task = (found.first()).and_then(|(page, _)| key::parse_task(page.split_last_chunk::<4>()?.0));
+        let behind = task.map(|task| key::page(task, u32::MAX).to_vec());
+        Ok((task, behind.or(stopped_at.map(Vec::from))))
+    }
+
+    /// The group's rows in a table whose keys begin with the shard.
+    fn task_rows(&self, table: Table, from: &[u8], limit: usize) -> Result<Scanned<Row, Bytes>, StoreError> {
+        let shards = self.groups.shards_of(self.group);
+        let (first, end) = (key::shard(shards.start), key::shard(shards.end));
+        Ok(self.kv.scan_bounded(table, from.max(&first), &end, limit)?)
+    }
+
+    /// The due index is empty before this instant. Every scan starts here, so that it skips the tombstones of removed
+    /// entries.
+    pub fn low_water_ms(&self) -> u64 {
+        self.low_water_ms.load(Ordering::SeqCst)
+    }
+
+    fn move_mark(&self, mark: &mut Mark, at_ms: u64) {
+        mark.at_ms = at_ms;
+        self.low_water_ms.store(at_ms, Ordering::SeqCst);
+    }
+
+    /// Raises the low-water mark to the first entry, but not above `to_ms`. The mark is local to this replica and is
+    /// not synced: after a crash an older mark only makes the next scan longer. It does not change while the rows are
+    /// being replaced or removed, or while a commit waits for a stalled store. Blocks.
+    pub fn raise_low_water(&self, to_ms: u64) -> Result<u64, StoreError> {
+        let Some(mut mark) = lock_unless_stalled(&self.mark, self.kv.as_ref()) else {
+            return Ok(self.low_water_ms());
+        };
+        if mark.rows != Rows::Whole {
+            return Ok(mark.at_ms);
+        }
+        let first = self.dues((mark.at_ms, LOWEST_KEY), to_ms, 1)?;
+        let raised = first.first().map_or(to_ms, |(at_ms, ..)| *at_ms);
+        if raised > mark.at_ms {
+            self.kv.commit_fact(self.low_water_write(raised))?;
+            self.move_mark(&mut mark, raised);
+        }
+        Ok(mark.at_ms)
+    }
+
+    /// Lowers the mark to the first entry before it, if there is one. That would be a bug, and no scan would find this
+    /// entry. Reads the tombstones of all removed entries, without the lock, so that commits do not wait.
+    pub fn heal_low_water(&self) -> Result<Option<Due>, StoreError> {
+        let below = self.dues((0, LOWEST_KEY), self.low_water_ms(), 1)?;
+        let Some(found) = below.first().copied() else {
+            return Ok(None);
+        };
+        let mut mark = self.mark.lock();
+        // The entry may have been added, and fired, after the scan.
+        let row = key::due(self.group, found.0, found.1);
+        if mark.rows != Rows::Whole || mark.at_ms <= found.0 || self.kv.get(Table::Due, &row)?.is_none() {
+            return Ok(None);
+        }
+        self.kv.commit_fact(self.low_water_write(found.0))?;
+        self.move_mark(&mut mark, found.0);
+        Ok(Some(found))
+    }
+
+    /// Whether the rows are consistent: they are not being replaced or removed. Blocks.
+    pub fn is_whole(&self) -> bool {
+        self.mark.lock().rows == Rows::Whole
+    }
+
+    /// From now on, the rows may only be removed. Blocks.
+    pub fn close(&self) {
+        self.mark.lock().rows = Rows::Closed;
+    }
+
+    /// Stores that the rows are damaged, until a snapshot replaces them. Rows that are being removed need no mark.
+    pub fn mark_damaged(&self, cause: &str) -> Result<(), StoreError> {
+        let mark = self.mark.lock();
+        if mark.rows == Rows::Whole {
+            self.kv
+                .commit(vec![self.fact_write(Fact::Damaged, Some(cause.into()))])?;
+        }
+        Ok(())
+    }
+
+    /// Why the rows were marked as damaged, if they were.
+    pub fn damage(&self) -> Result<Option<String>, StoreError> {
+        let cause = self.kv.get(Table::State, &key::fact(Fact::Damaged, self.group))?;
+        Ok(cause.map(|cause| String::from_utf8_lossy(&cause).into_owned()))
+    }
+
+    /// Starts to replace the rows. This is stored, so the next process knows it too. The mark is set to 0 and stays
+    /// there. Uses one batch, under the lock of all writers.
+    pub(super) fn begin_replacing(&self) -> Result<(), StoreError> {
+        let mut mark = self.whole("a snapshot is installed")?;
+        self.kv.commit(vec![
+            self.low_water_write(0),
+            self.fact_write(Fact::Installing, Some(Vec::new())),
+        ])?;
+        *mark = Mark {
+            at_ms: 0,
+            rows: Rows::Replaced,
+            commits: Commits::default(),
+            common: BTreeSet::new(),
+        };
+        self.move_mark(&mut mark, 0);
+        Ok(())
+    }
+
+    /// Ends the replacement. The rows are consistent again, at the position in `meta`.
+    pub(super) fn end_replacing(&self, meta: &GroupMeta) -> Result<(), StoreError> {
+        let mut mark = self.mark.lock();
+        let mut writes = mark.commits.rows(self.group, meta, &[]);
+        writes.extend([self.low_water_write(0), self.fact_write(Fact::Installing, None)]);
+        writes.push(self.fact_write(Fact::Damaged, None));
+        self.kv.commit(writes)?;
+        mark.rows = Rows::Whole;
+        Ok(())
+    }
+
+    /// Locks the mark, if the rows may be written. `what` names the operation for the error text.
+    fn whole(&self, what: &str) -> Result<MutexGuard<'_, Mark>, StoreError> {
+        let mark = self.mark.lock();
+        match mark.rows {
+            Rows::Whole => Ok(mark),
+            Rows::Replaced | Rows::Closed => Err(StoreError::Torn {
+                group: self.group,
+                what: format!("{what} while the rows are being replaced or removed"),
+            }),
+        }
+    }
+
+    fn fact_write(&self, fact: Fact, value: Option<Vec<u8>>) -> Write {
+        Write {
+            table: Table::State,
+            key: key::fact(fact, self.group).to_vec(),
+            value,
+        }
+    }
+
+    fn low_water_write(&self, at_ms: u64) -> Write {
+        let key = key::fact(Fact::LowWater, self.group).to_vec();
+        Write {
+            table: Table::Due,
+            key,
+            value: Some(at_ms.to_be_bytes().to_vec()),
+        }
+    }
+
+    /// The revision of the directory, if this is its group.
+    pub fn directory_revision(&self) -> Result<u64, StoreError> {
+        let bytes = self.kv.get(Table::State, &key::directory())?;
+        bytes.map_or(Ok(0), |bytes| self.decoded(stored::directory_revision(&bytes)))
+    }
+
+    fn decoded<T>(&self, result: Result<T, RecordError>) -> Result<T, StoreError> {
+        result.map_err(|error| StoreError::Record {
+            group: self.group,
+            error,
+        })
+    }
+}
+
+impl View for GroupStore {
+    type Error = StoreError;
+
+    fn state(&self, key: TaskKey) -> Result<Option<TaskState>, StoreError> {
+        let bytes = self.kv.get(Table::State, &key::task(key))?;
+        bytes
+            .map(|bytes| self.decoded(stored::decode_state(&bytes)))
+            .transpose()
+    }
+
+    fn task(&self, key: TaskKey) -> Result<Option<Task>, StoreError> {
+        let bytes = self.kv.get(Table::Task, &key::task(key))?;
+        let task = bytes
+            .map(|bytes| self.decoded(stored::decode_task(&bytes)))
+            .transpose()?;
+        Ok(task.map(|task| self.header_keys.open(task)))
+    }
+
+    fn page(&self, key: TaskKey, number: u32) -> Result<Option<HistoryPage>, StoreError> {
+        let bytes = self.kv.get(Table::History, &key::page(key, number))?;
+        bytes.map(|bytes| self.decoded(stored::decode_page(&bytes))).transpose()
+    }
+
+    fn directory(&self) -> Result<Directory, StoreError> {
+        let bytes = self.kv.get(Table::State, &key::directory())?;
+        let found = bytes.map(|bytes| self.decoded(stored::decode_directory(&bytes)));
+        Ok(found.transpose()?.unwrap_or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests;

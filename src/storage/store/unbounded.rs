@@ -1,0 +1,82 @@
+//! Reads that step over any number of removed rows, for programs that use the library. A node uses the bounded ones.
+
+use crate::store::error::StoreError;
+use crate::store::group::{GroupStore, TaskRow};
+use crate::store::kv::Scanned;
+use xcron_core::secondary_index::Facet;
+use xcron_types::id::TaskKey;
+
+/// Repeats a bounded scan from where it has stopped, until it has found `limit` rows or reached its end.
+fn whole<T, K>(
+    mut from: K,
+    limit: usize,
+    mut scan: impl FnMut(K, usize) -> Result<Scanned<T, K>, StoreError>,
+) -> Result<Vec<T>, StoreError> {
+    let mut all = Vec::new();
+    loop {
+        let Scanned { found, stopped_at } = scan(from, limit - all.len())?;
+        all.extend(found);
+        match stopped_at {
+            Some(next) if all.len() < limit => from = next,
+            _ => return Ok(all),
+        }
+    }
+}
+
+impl GroupStore {
+    /// [`Self::states_bounded`] without its bound of work.
+    pub fn states(&self, from: &[u8], limit: usize) -> Result<Vec<TaskRow>, StoreError> {
+        whole(from.to_vec(), limit, |from, limit| {
+            let (found, stopped_at) = self.states_bounded(&from, limit)?;
+            Ok(Scanned { found, stopped_at })
+        })
+    }
+
+    /// [`Self::with_facet_bounded`] without its bound of work.
+    pub fn with_facet(&self, facet: Facet, from: &[u8], limit: usize) -> Result<Option<Vec<TaskKey>>, StoreError> {
+        let mut is_indexed = true;
+        let found = whole(from.to_vec(), limit, |from, limit| {
+            let scanned = self.with_facet_bounded(facet, &from, limit)?;
+            is_indexed &= scanned.is_some();
+            Ok(scanned.unwrap_or(Scanned {
+                found: Vec::new(),
+                stopped_at: None,
+            }))
+        })?;
+        Ok(is_indexed.then(|| found.into_iter().map(|(_, key)| key).collect()))
+    }
+
+    /// [`Self::with_ids_bounded`] without its bound of work.
+    pub fn with_ids(&self, start: &str, from: &[u8], limit: usize) -> Result<Vec<(Vec<u8>, TaskKey)>, StoreError> {
+        whole(from.to_vec(), limit, |from, limit| {
+            self.with_ids_bounded(start, &from, limit)
+        })
+    }
+
+    /// [`Self::failed_fires_bounded`] without its bound of work.
+    pub fn failed_fires(
+        &self,
+        from: (u64, TaskKey),
+        to_ms: u64,
+        limit: usize,
+    ) -> Result<Vec<(u64, TaskKey)>, StoreError> {
+        whole(from, limit, |from, limit| self.failed_fires_bounded(from, to_ms, limit))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scan_that_stops_early_is_continued_up_to_the_limit() {
+        // One row in ten is there, and a scan looks at three.
+        let scan = |from: usize, limit| {
+            let found = (from..from + 3).filter(|row| row % 10 == 9).take(limit).collect();
+            let stopped_at = Some(from + 3).filter(|next| *next < 30);
+            Ok(Scanned { found, stopped_at })
+        };
+        assert_eq!(whole(0, 2, scan).ok(), Some(vec![9, 19]));
+        assert_eq!(whole(0, usize::MAX, scan).ok(), Some(vec![9, 19, 29]));
+    }
+}

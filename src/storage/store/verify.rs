@@ -1,0 +1,174 @@
+//! Checks that the rows of a group fit together, and computes the digest by which its replicas are compared.
+//!
+//! The states must add up to the digest that was kept while the log was applied. They also say which rows the other tables must
+//! have. Both sides are summed as hashes, so the check needs one pass and no memory, and a write costs nothing more.
+//! Fed by `snapshot.rs`. See doc/decisions/043-verification.md.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::store::facets::FacetCount;
+use crate::store::key::{self, Table};
+use crate::store::kv::{KvError, ReadKv};
+use xcron_core::apply::{GroupState, digest_of_row, timers_of};
+use xcron_core::secondary_index::{Facet, facets_of, listed_id};
+use xcron_core::stored;
+use xcron_core::task::{Life, TaskState};
+use xcron_core::verify::Digest;
+use xcron_types::id::{GroupId, TaskKey};
+
+/// Raise it when the digest of the same rows changes.
+const DIGEST_VERSION: u8 = 1;
+/// Most targets of which the check remembers whether they have rows.
+const TARGETS_KEPT: usize = 1_024;
+
+type Sums = [u64; Table::ALL.len()];
+
+/// The check of one group's rows. It takes them in any order.
+#[derive(Debug)]
+pub(super) struct RowCheck {
+    group: GroupId,
+    expected: Sums,
+    found: Sums,
+    /// Pending tasks that the group has counted and the check has not seen yet.
+    pending: u64,
+    unreadable: Option<Table>,
+    digest: u64,
+    common: BTreeMap<Facet, bool>,
+}
+
+fn add(sum: &mut u64, part: u64) {
+    *sum = sum.wrapping_add(part);
+}
+
+fn hash(key: &[u8], value: &[u8]) -> u64 {
+    xxh3_64_with_seed(value, xxh3_64(key))
+}
+
+impl RowCheck {
+    pub fn new(group: GroupId, state: GroupState) -> Self {
+        let mut expected = Sums::default();
+        expected[Table::State as usize] = state.digest;
+        Self {
+            group,
+            expected,
+            found: Sums::default(),
+            pending: state.pending,
+            unreadable: None,
+            digest: hash(&state.generation.to_be_bytes(), &[]),
+            common: BTreeMap::new(),
+        }
+    }
+
+    /// Takes one row of `view`.
+    pub fn take(&mut self, view: &dyn ReadKv, table: Table, key: &[u8], value: &[u8]) -> Result<(), KvError> {
+        // Which targets have rows depends on the batches in which a replica has applied the log.
+        if table != Table::Facet || !key::is_of_target(key) {
+            add(&mut self.digest, hash(&hash(key, value).to_be_bytes(), &[table as u8]));
+        }
+        let part = match table {
+            Table::Task => (stored::decode_task(value).ok()).map(|task| hash(key, &task.revision.to_be_bytes())),
+            Table::State => self.state(view, key, value)?,
+            Table::Due => Some(hash(key, value)),
+            Table::Facet if key::is_facet_count(key) => FacetCount::decode(value)
+                .map(|count| hash(key, &[]).wrapping_mul(if count.is_common { 0 } else { count.tasks })),
+            Table::History | Table::Facet => Some(hash(key, &[])),
+        };
+        match part {
+            Some(part) => add(&mut self.found[table as usize], part),
+            None => self.unreadable = Some(table),
+        }
+        Ok(())
+    }
+
+    /// The part of a row in the digest of the states. `None` if it cannot be read.
+    fn state(&mut self, view: &dyn ReadKv, row: &[u8], value: &[u8]) -> Result<Option<u64>, KvError> {
+        let Some(key) = key::parse_task(row) else {
+            return Ok(None);
+        };
+        if self.group != GroupId::DIRECTORY {
+            let Ok(state) = stored::decode_state(value) else {
+                return Ok(None);
+            };
+            self.expect_rows(key, &state);
+            self.expect_facets(view, key, &state)?;
+        }
+        Ok(Some(digest_of_row(key, value)))
+    }
+
+    fn expect(&mut self, table: Table, key: &[u8], value: &[u8]) {
+        add(&mut self.expected[table as usize], hash(key, value));
+    }
+
+    fn expect_rows(&mut self, key: TaskKey, state: &TaskState) {
+        self.pending = self.pending.wrapping_sub(u64::from(state.life == Life::Pending));
+        if state.life != Life::Deleted {
+            self.expect(Table::Task, &key::task(key), &state.revision.to_be_bytes());
+        }
+        for (at_ms, entry) in timers_of(state) {
+            self.expect(Table::Due, &key::due(self.group, at_ms, key), &key::due_entry(entry));
+        }
+        for number in state.pages.first..state.pages.end {
+            self.expect(Table::History, &key::page(key, number), &[]);
+        }
+    }
+
+    fn expect_facets(&mut self, view: &dyn ReadKv, key: TaskKey, state: &TaskState) -> Result<(), KvError> {
+        if let Some(id) = listed_id(state) {
+            self.expect(Table::Facet, &key::id(self.group, id), &[]);
+        }
+        for facet in facets_of(state).collect::<BTreeSet<_>>() {
+            let (has_row, is_counted) = match facet {
+                Facet::Label(_) | Facet::FailedAt(_) | Facet::Paused => (true, false),
+                Facet::Target(_) if self.is_common(view, facet)? => (false, false),
+                Facet::Target(_) | Facet::Failed => (true, true),
+                Facet::Pending(_) => (false, true),
+            };
+            if has_row {
+                self.expect(Table::Facet, &key::facet(self.group, facet, key), &[]);
+            }
+            if is_counted {
+                self.expect(Table::Facet, &key::facet_count(self.group, facet), &[]);
+            }
+        }
+        Ok(())
+    }
+
+    fn is_common(&mut self, view: &dyn ReadKv, facet: Facet) -> Result<bool, KvError> {
+        if let Some(known) = self.common.get(&facet) {
+            return Ok(*known);
+        }
+        let row = view.get(Table::Facet, &key::facet_count(self.group, facet))?;
+        let is_common = (row.and_then(|row| FacetCount::decode(&row))).is_some_and(|count| count.is_common);
+        if self.common.len() == TARGETS_KEPT {
+            self.common.clear();
+        }
+        self.common.insert(facet, is_common);
+        Ok(is_common)
+    }
+
+    /// The digest of the rows that were taken.
+    pub fn digest(&self) -> Digest {
+        Digest {
+            version: DIGEST_VERSION,
+            sum: self.digest,
+        }
+    }
+
+    /// What is wrong, after all rows were taken.
+    pub fn fault(&self) -> Option<String> {
+        let differs = |table: &Table| self.expected[*table as usize] != self.found[*table as usize];
+        if let Some(table) = self.unreadable {
+            return Some(format!("table `{}` has a row that cannot be read", table.name()));
+        }
+        if differs(&Table::State) || self.pending != 0 {
+            return Some("table `state` does not match its digest".to_owned());
+        }
+        let table = Table::ALL.into_iter().find(differs)?;
+        Some(format!("table `{}` does not match table `state`", table.name()))
+    }
+}
+
+#[cfg(test)]
+mod tests;
