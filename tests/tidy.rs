@@ -200,13 +200,21 @@ fn no_two_public_types_have_one_name() {
 
 #[test]
 fn imports_name_the_whole_path() {
-    breaks("src/net/link.rs", "use super::frame::Frame;", "begins with crate::");
-    breaks("src/net/link.rs", "pub use super::frame::Frame;", "begins with crate::");
+    breaks(
+        "src/cluster/net/link.rs",
+        "use super::frame::Frame;",
+        "begins with crate::",
+    );
+    breaks(
+        "src/cluster/net/link.rs",
+        "pub use super::frame::Frame;",
+        "begins with crate::",
+    );
     passes(
-        "src/net/link.rs",
+        "src/cluster/net/link.rs",
         "use crate::net::frame::Frame;\nfn f() { super::g(); }",
     );
-    passes("src/net/tests.rs", "use super::*;");
+    passes("src/cluster/net/tests.rs", "use super::*;");
 }
 
 #[test]
@@ -255,70 +263,49 @@ fn passes(path: &str, sample: &str) {
 }
 
 #[test]
-fn an_import_from_a_higher_layer_is_found_in_every_form() {
-    let what = "core may not import store";
+fn a_limited_import_is_found_in_every_form() {
     for sample in [
-        "use crate::store::key;",
-        "use crate::{id::TaskId, store::{key, Kv}};",
-        "use crate::store;",
-        "fn f() { super::super::store::key(); }",
-        "fn f() { crate::store::open(); }",
-        "fn f(x: Vec<crate::store::Kv>) {}",
+        "use std::fs::File;",
+        "use std::{fmt::Debug, fs::{self, File}};",
+        "use std::fs;",
+        "fn f() { std::fs::read(); }",
+        "fn f(x: Vec<std::fs::File>) {}",
     ] {
-        breaks(
-            "src/core/task/deep.rs",
-            &sample.replace("super::super", "super::super::super"),
-            what,
-        );
-        breaks("src/core/task.rs", sample, what);
+        breaks("src/fire/group.rs", sample, "std::fs may be named only");
     }
-    breaks("src/core.rs", "fn f() { super::store::key(); }", what);
-    breaks("src/clock.rs", "use crate::store::Kv;", "clock may not import store");
-    breaks("src/store.rs", "use crate::cli::run;", "store may not import cli");
-    breaks(
-        "src/core/retry.rs",
-        "use crate::clock::Clock;",
-        "core may not import clock",
-    );
 }
 
 #[test]
 fn a_node_id_in_the_log_is_hexadecimal() {
     let what = "%NodeHex(node)";
     breaks(
-        "src/net/link.rs",
+        "src/cluster/net/link.rs",
         "fn f() { tracing::info!(node, %address, \"x\"); }",
         what,
     );
-    breaks("src/net/link.rs", "fn f() { warn!(%address, ?voters, \"x\"); }", what);
+    breaks(
+        "src/cluster/net/link.rs",
+        "fn f() { warn!(%address, ?voters, \"x\"); }",
+        what,
+    );
     passes(
-        "src/net/link.rs",
+        "src/cluster/net/link.rs",
         "fn f() { info!(node = %NodeHex(node), \"node, x\"); g(node); }",
     );
 }
 
 #[test]
-fn an_import_from_a_lower_layer_passes() {
+fn comments_strings_and_tests_may_name_anything() {
     passes(
         "src/core/task.rs",
-        "use crate::id::TaskId;\nuse crate::limits::*;\nfn f() { super::g(); }",
-    );
-    passes(
-        "src/store/key.rs",
-        "use crate::core::task;\nuse crate::clock::Clock;\nuse crate::store::kv::Kv;",
-    );
-    passes("src/main.rs", "use xcron::cli;");
-    passes("src/lib.rs", "pub use crate::store::Kv;");
-    passes(
-        "src/core/task.rs",
-        "// use crate::store::key;\nconst TEXT: &str = \"crate::store::key\";",
+        "// use std::fs;\nconst TEXT: &str = \"std::fs::read\";",
     );
     passes(
         "src/core/task.rs",
-        "#[cfg(test)]\nmod tests {\n    use crate::store::Kv;\n}\nuse crate::id::TaskId;",
+        "#[cfg(test)]\nmod tests {\n    use std::fs;\n}\nuse std::fmt;",
     );
     for tests in ["src/core/task/tests.rs", "src/core/task_tests.rs", "src/core/suite.rs"] {
-        passes(tests, "use crate::store::Kv;");
+        passes(tests, "use std::fs;");
     }
     passes(
         "src/core/task.rs",
@@ -330,81 +317,82 @@ fn an_import_from_a_lower_layer_passes() {
 fn code_after_a_test_module_is_checked() {
     let found = check_rust(
         "src/core/a.rs",
-        "//! S.\n#[cfg(test)]\nmod t { fn f() { g('{', '\"'); } }\nuse crate::store::Kv;\n",
+        "//! S.\n#[cfg(test)]\nmod t { fn f() { g('{', '\"'); } }\nuse tokio::time;\n",
     );
-    assert_eq!(found, ["src/core/a.rs:4: core may not import store"]);
-    let found = check_rust(
-        "src/core/a.rs",
-        "//! S.\n#[cfg(test)]\nmod tests;\nuse crate::store::Kv;\n",
-    );
-    assert_eq!(found, ["src/core/a.rs:4: core may not import store"]);
+    assert_eq!(found, ["src/core/a.rs:4: core never names tokio"]);
+    let found = check_rust("src/core/a.rs", "//! S.\n#[cfg(test)]\nmod tests;\nuse tokio::time;\n");
+    assert_eq!(found, ["src/core/a.rs:4: core never names tokio"]);
 }
 
 #[test]
-fn a_module_without_a_row_is_found() {
-    let found = check_rust("src/extra/a.rs", "//! Sample.\n");
-    assert_eq!(found.len(), 1);
-    assert!(found[0].contains("extra has no row in LAYERS"), "{found:?}");
+fn a_crate_without_a_row_is_found() {
+    assert!(check_manifest("src/extra/Cargo.toml", "")[0].contains("no row in LAYERS"));
 }
 
 #[test]
 fn each_limited_crate_is_found_outside_its_place() {
     for (name, identity_store) in [
-        ("fjall", "src/store/fjall_kv/a.rs"),
-        ("lsm_tree", "src/store/fjall_kv/a.rs"),
-        ("raft_rs", "src/raft/log.rs"),
-        ("slog", "src/raft/library.rs"),
-        ("chitchat", "src/membership/gossip.rs"),
-        ("axum", "src/api/a.rs"),
+        ("fjall", "src/storage/store/fjall_kv/a.rs"),
+        ("lsm_tree", "src/storage/store/fjall_kv/a.rs"),
+        ("raft_rs", "src/cluster/raft/log.rs"),
+        ("slog", "src/cluster/raft/library.rs"),
+        ("chitchat", "src/cluster/gossip/gossip.rs"),
         ("reqwest", "src/fire/deliver.rs"),
         ("hickory_resolver", "src/fire/deliver/names/system.rs"),
         ("rustls", "src/fire/deliver/tls.rs"),
-        ("ring", "src/secret.rs"),
-        ("snow", "src/net/session.rs"),
+        ("ring", "src/runtime/secret.rs"),
+        ("snow", "src/cluster/net/session.rs"),
         ("hashring", "src/core/plan/ring.rs"),
         ("saffron", "src/core/schedule.rs"),
-        ("schemars", "src/api/v1/task.rs"),
         ("jiff", "src/core/schedule/zone.rs"),
-        ("prometheus_client", "src/metrics.rs"),
-        ("clap", "src/config.rs"),
-        ("toml", "src/config/load.rs"),
+        ("prometheus_client", "src/runtime/metrics.rs"),
+        ("clap", "src/server/config.rs"),
+        ("toml", "src/server/config/load.rs"),
         ("tracing_subscriber", "src/cli/logging.rs"),
         ("anyhow", "src/main.rs"),
-        ("rand", "src/entropy.rs"),
+        ("rand", "src/runtime/entropy.rs"),
         ("std::env", "src/cli/a.rs"),
-        ("std::fs", "src/wal/files.rs"),
+        ("std::fs", "src/storage/wal/files.rs"),
         ("std::process", "src/cli/a.rs"),
-        ("std::time::SystemTime", "src/clock.rs"),
-        ("std::time::Instant", "src/clock.rs"),
+        ("std::time::SystemTime", "src/runtime/clock.rs"),
+        ("std::time::Instant", "src/runtime/clock.rs"),
     ] {
         for sample in [
             format!("use {name}::X;"),
             format!("fn f() {{ {name}::x(); }}"),
             format!("use ::{name};"),
         ] {
-            breaks("src/wal/frame.rs", &sample, &format!("{name} may be named only in "));
+            breaks(
+                "src/storage/wal/frame.rs",
+                &sample,
+                &format!("{name} may be named only in "),
+            );
             passes(identity_store, &sample);
         }
     }
-    breaks("src/raft/library.rs", "use protobuf::Message;", "protobuf may be named");
     breaks(
-        "src/node/recover.rs",
-        "use crate::format1::X;",
-        "crate::format1 may be named",
+        "src/cluster/raft/library.rs",
+        "use protobuf::Message;",
+        "protobuf may be named",
+    );
+    breaks(
+        "src/server/node/recover.rs",
+        "use xcron_cluster::format1::X;",
+        "xcron_cluster::format1 may be named",
     );
     assert_eq!(rules::ONLY.len(), 28, "each row has its sample above");
     breaks(
-        "src/api/a.rs",
+        "src/server/a.rs",
         "use std::{collections::BTreeMap, fs::File};",
         "std::fs may be named only in",
     );
     breaks(
         "src/core/task.rs",
         "use jiff::Zoned;",
-        "jiff may be named only in src/core/instant, src/core/schedule",
+        "jiff may be named only in src/cli/, src/core/schedule, src/types/",
     );
     passes(
-        "src/raft/a.rs",
+        "src/cluster/raft/a.rs",
         "use crate::store::fjall_kv::X;\nuse std::fmt;\nlet fs = x.fs();",
     );
 }
@@ -417,7 +405,7 @@ fn core_neither_awaits_nor_does_io() {
             &format!("use {name}::X;"),
             &format!("core never names {name}"),
         );
-        passes("src/raft/a.rs", &format!("use {name}::X;"));
+        passes("src/cluster/raft/a.rs", &format!("use {name}::X;"));
     }
     breaks("src/core/a.rs", "async fn f() {}", "core never awaits");
     breaks("src/core/a.rs", "let x = f().await;", "core never awaits");
@@ -425,9 +413,9 @@ fn core_neither_awaits_nor_does_io() {
 
 #[test]
 fn unwrap_is_found_only_in_the_product() {
-    breaks("src/id.rs", "fn f() { g().unwrap(); }", ".unwrap()");
+    breaks("src/types/id.rs", "fn f() { g().unwrap(); }", ".unwrap()");
     passes(
-        "src/id.rs",
+        "src/types/id.rs",
         "fn f() { g().unwrap_or(1); }\n/// `.unwrap()` in a comment.\n#[cfg(test)]\nmod t { fn f() { g().unwrap() } }",
     );
 }
@@ -435,15 +423,18 @@ fn unwrap_is_found_only_in_the_product() {
 #[test]
 fn unfinished_work_is_found() {
     breaks("tests/it/a.rs", "#[ignore = \"slow\"]", "no test");
-    breaks("src/id.rs", "#[ignore]", "no test");
+    breaks("src/types/id.rs", "#[ignore]", "no test");
     for sample in ["todo!()", "unimplemented!()", "dbg!(1)"] {
-        breaks("src/id.rs", &format!("fn f() {{ {sample} }}"), "unfinished");
+        breaks("src/types/id.rs", &format!("fn f() {{ {sample} }}"), "unfinished");
     }
     for note in [concat!("TO", "DO"), concat!("FIX", "ME")] {
-        breaks("src/id.rs", &format!("// {note}: later"), "a note to self");
+        breaks("src/types/id.rs", &format!("// {note}: later"), "a note to self");
         assert_eq!(check_text("scripts/a.sh", &format!("# {note}\n")).len(), 1);
     }
-    passes("src/id.rs", concat!("const AUTO", "DOC: u8 = 1; // mas", "TO", "DON"));
+    passes(
+        "src/types/id.rs",
+        concat!("const AUTO", "DOC: u8 = 1; // mas", "TO", "DON"),
+    );
 }
 
 #[test]
@@ -455,24 +446,24 @@ fn a_path_of_one_machine_is_found() {
         concat!("/wo", "rk/x"),
     ] {
         breaks(
-            "src/id.rs",
+            "src/types/id.rs",
             &format!("const P: &str = \"{place}\";"),
             "a path of one machine",
         );
         assert_eq!(check_text("doc/a.md", &format!("in `{place}`\n")).len(), 1);
     }
     passes(
-        "src/id.rs",
+        "src/types/id.rs",
         concat!("const P: &str = \"http://127.0.0.1/api/wo", "rk/x\"; // $HO", "ME"),
     );
 }
 
 #[test]
 fn the_form_of_a_file_is_checked() {
-    assert_eq!(check_rust("src/id.rs", "use std::fmt;\n").len(), 1, "no header");
+    assert_eq!(check_rust("src/types/id.rs", "use std::fmt;\n").len(), 1, "no header");
     let long = |lines| format!("//! Sample.{}", "\n".repeat(lines));
-    assert_eq!(check_rust("src/id.rs", &long(600)), Vec::<String>::new());
-    assert!(check_rust("src/id.rs", &long(601))[0].contains("at most 600 lines"));
+    assert_eq!(check_rust("src/types/id.rs", &long(600)), Vec::<String>::new());
+    assert!(check_rust("src/types/id.rs", &long(601))[0].contains("at most 600 lines"));
 }
 
 #[test]

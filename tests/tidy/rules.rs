@@ -207,10 +207,7 @@ pub fn check_rust(path: &str, text: &str) -> Vec<String> {
     } else {
         code::without_tests(&code)
     };
-    let paths: Vec<PathAt> = code::paths(&product)
-        .into_iter()
-        .map(|(line, parts)| (line, absolute(path, parts)))
-        .collect();
+    let paths = code::paths(&product);
     let mut found = Vec::new();
     if !text.starts_with("//!") {
         found.push((1, "a file opens with //! and says what it owns".to_owned()));
@@ -294,27 +291,6 @@ fn module(path: &str) -> Option<&str> {
     let path = path.strip_prefix("src/")?;
     let module = path.split('/').next()?.trim_end_matches(".rs");
     (module != "lib" && module != "main").then_some(module)
-}
-
-/// A path from the root of the crate. Resolves `super` and `self` by the location of the file.
-fn absolute(file: &str, parts: Vec<String>) -> Vec<String> {
-    let first = parts.first().map(String::as_str);
-    if first != Some("super") && first != Some("self") {
-        return parts;
-    }
-    let file = file.trim_start_matches("src/").trim_end_matches(".rs");
-    let mut from: Vec<String> = std::iter::once("crate")
-        .chain(file.split('/'))
-        .map(str::to_owned)
-        .collect();
-    let mut rest = parts.into_iter().peekable();
-    while let Some(part) = rest.next_if(|part| part == "super" || part == "self") {
-        if part == "super" {
-            from.pop();
-        }
-    }
-    from.extend(rest);
-    from
 }
 
 /// The dependencies in the manifest of a crate below `src/` that its layer does not allow.
