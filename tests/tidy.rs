@@ -380,7 +380,7 @@ fn each_limited_crate_is_found_outside_its_place() {
         "use xcron_cluster::format1::X;",
         "xcron_cluster::format1 may be named",
     );
-    assert_eq!(rules::ONLY.len(), 28, "each row has its sample above");
+    assert_eq!(rules::ONLY.len(), 26, "each row has its sample above");
     breaks(
         "src/server/a.rs",
         "use std::{collections::BTreeMap, fs::File};",

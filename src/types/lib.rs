@@ -2,9 +2,26 @@
 //! the signatures of callbacks.
 
 mod as_text;
+pub mod audit;
+pub mod backup;
+pub mod cluster;
+pub mod common;
+pub mod events;
+pub mod explain;
+pub mod fires;
+pub mod flows;
+pub mod forecast;
 pub mod id;
 pub mod instant;
+pub mod json;
 pub mod language;
 pub mod limits;
+pub mod namespaces;
+pub mod operations;
+pub mod problem;
 pub mod signature;
+pub mod task;
+pub mod tasks;
 pub mod text;
+pub mod tokens;
+pub mod webhook;

@@ -1,0 +1,1 @@
+//! Parameters and pages that several resources share.

@@ -1,0 +1,1 @@
+//! Strict parsing of JSON requests, with errors that name the field.
