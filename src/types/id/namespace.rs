@@ -1,6 +1,10 @@
 //! The namespace of a task. Each namespace has its own ids, so two teams can use the same one.
 
+use std::borrow::Cow;
 use std::fmt;
+use std::str::FromStr;
+
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 /// The namespace of requests that name none.
 pub const DEFAULT: &str = "default";
@@ -13,7 +17,7 @@ pub struct Namespace(Box<str>);
 
 /// The text is not the name of a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("must have 1 to {CHARS_MAX} characters, and only a-z, 0-9 and -")]
+#[error("must be 1 to {CHARS_MAX} characters of a-z, 0-9 and -")]
 pub struct NamespaceError;
 
 impl Namespace {
@@ -44,6 +48,30 @@ impl Default for Namespace {
 impl fmt::Display for Namespace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
+    }
+}
+
+impl FromStr for Namespace {
+    type Err = NamespaceError;
+
+    fn from_str(text: &str) -> Result<Self, NamespaceError> {
+        Self::parse(text)
+    }
+}
+
+crate::as_text!(Namespace);
+
+impl JsonSchema for Namespace {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        "NamespaceName".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({"type": "string", "pattern": "^[a-z0-9-]{1,32}$", "examples": [DEFAULT]})
     }
 }
 
