@@ -1,6 +1,6 @@
-//! Tells in words when a task fires, what it waits for, and what became of its latest fires.
+//! Explains in plain language when a task runs, what it is waiting for, and how its latest runs ended.
 //!
-//! Pure: the caller passes the task and the time. Used by `GET /v1/tasks/{id}/explain`.
+//! Pure: the caller passes the task and the time.
 
 use crate::reason::{NoAnswer, Reason};
 use crate::schedule::{Cron, Seed, Timetable};
@@ -10,7 +10,7 @@ use crate::task::{
 use xcron_types::instant::{duration, rfc3339_ms};
 use xcron_types::language::{Language, Phrase};
 
-/// Latest outcomes that are told.
+/// How many of the latest outcomes are explained.
 const OUTCOMES_TOLD: usize = 3;
 
 /// Sentences about the task, in the order in which a reader asks for them.
@@ -26,8 +26,7 @@ pub fn explain(view: &TaskView, now_ms: u64, language: Language) -> Vec<String> 
     );
     if definition.bounds.jitter_ms != 0 {
         let (delay, most) = (duration(state.delay_ms), duration(definition.bounds.jitter_ms));
-        let jitter =
-            language.t("Each fire starts {} after its due time: that is this task's share of its jitter, which is {}.");
+        let jitter = language.t("Each run starts {} after its scheduled time (jitter of up to {}).");
         told.push(jitter.with(delay).with(most).into());
     }
     told.extend(pause(state, definition.schedule.is_periodic(), language));
@@ -65,16 +64,16 @@ pub fn explain_due(view: &TaskView, history: &[Outcome], due_ms: u64, language: 
         .next_due_ms
         .is_some_and(|next_ms| next_ms == due_ms || (is_scheduled && next_ms < due_ms));
     let sentence = if is_ahead {
-        language.t("{} is a due time of its schedule, and has no outcome yet.")
+        language.t("The run scheduled for {} has no outcome yet.")
     } else if due_ms < view.task.created_ms {
-        language.t("At {} the task did not exist yet.")
+        language.t("The task did not exist yet at {}.")
     } else if is_scheduled {
         language
-            .t("{} fits its schedule, but is not in its history: it is too old, or the task was changed or had ended.")
+            .t("{} matches the schedule but is not in the history: it is too old, or the task was updated or had finished.")
     } else if from_ms.is_some() {
-        language.t("{} is no due time of its present schedule. The first one after it is {}.")
+        language.t("{} does not match the current schedule. The next match is {}.")
     } else {
-        language.t("Nothing is due at {}, and its history has no such fire.")
+        language.t("No run is scheduled for {}, and the history has none.")
     };
     vec![
         sentence
@@ -95,7 +94,7 @@ pub fn schedule(schedule: &Schedule, bounds: &Bounds, seed: Seed, created_ms: u6
         bounds
             .exclude
             .iter()
-            .map(|exclusion| passed_over(exclusion, seed, language)),
+            .map(|exclusion| excluded(exclusion, seed, language)),
     );
     told
 }
@@ -103,43 +102,50 @@ pub fn schedule(schedule: &Schedule, bounds: &Bounds, seed: Seed, created_ms: u6
 /// One schedule, or the introduction to a list of them.
 fn rule(schedule: &Schedule, seed: Seed, created_ms: u64, language: Language) -> String {
     match schedule {
-        Schedule::Once { at_ms } => language.t("It fires once, at {}.").with(rfc3339_ms(*at_ms)),
+        Schedule::Once { at_ms } => language.t("Runs once at {}.").with(rfc3339_ms(*at_ms)),
         Schedule::After { after_ms } => language
-            .t("It fires once, {} after it was accepted at {}.")
+            .t("Runs once, {} after its creation at {}.")
             .with(duration(*after_ms))
             .with(rfc3339_ms(created_ms)),
         Schedule::Every { interval_ms, anchor_ms } => language
-            .t("It fires every {}, counted from {}.")
+            .t("Runs every {}, counted from {}.")
             .with(duration(*interval_ms))
             .with(rfc3339_ms(anchor_ms.unwrap_or(created_ms))),
-        Schedule::Cron { expression, timezone } => language
-            .t("It fires by the line `{}`. {}")
-            .with(expression)
-            .with(line(expression, timezone, seed, language)),
-        Schedule::Any(_) => language.t("It fires whenever one of these schedules is due, and once if several are."),
+        Schedule::Cron { expression, timezone } => {
+            with_times(language.t("Runs {}."), expression, timezone, seed, language)
+        }
+        Schedule::Any(_) => language.t("Runs on each of these schedules, and only once when they coincide."),
     }
     .into()
 }
 
-fn passed_over(exclusion: &Exclusion, seed: Seed, language: Language) -> String {
+fn excluded(exclusion: &Exclusion, seed: Seed, language: Language) -> String {
     match exclusion {
         Exclusion::Span { from_ms, end_ms } => language
-            .t("Nothing is due from {} to before {}.")
+            .t("Does not run from {} until {}.")
             .with(rfc3339_ms(*from_ms))
             .with(rfc3339_ms(*end_ms)),
-        Exclusion::Cron { expression, timezone } => language
-            .t("Nothing is due at the times of the line `{}`. {}")
-            .with(expression)
-            .with(line(expression, timezone, seed, language)),
+        Exclusion::Cron { expression, timezone } => {
+            with_times(language.t("Excluded: {}."), expression, timezone, seed, language)
+        }
     }
     .into()
 }
 
-/// A crontab line as a sentence.
-fn line(expression: &str, timezone: &str, seed: Seed, language: Language) -> String {
+/// Completes `sentence` with the times of a cron expression.
+fn with_times(
+    sentence: Phrase<'static>,
+    expression: &str,
+    timezone: &str,
+    seed: Seed,
+    language: Language,
+) -> Phrase<'static> {
     match Cron::of_task(expression, timezone, seed) {
-        Ok(cron) => cron.describe_in(language),
-        Err(error) => language.t("This release cannot read this line: {}.").with(error).into(),
+        Ok(cron) => sentence.with(cron.phrase(language)),
+        Err(error) => language
+            .t("This version cannot parse the cron expression `{}`: {}.")
+            .with(expression)
+            .with(error),
     }
 }
 
@@ -147,25 +153,25 @@ fn limits(bounds: &Bounds, language: Language) -> Option<String> {
     let parts = [
         bounds
             .start_ms
-            .map(|at_ms| language.t("not before {}").with(rfc3339_ms(at_ms))),
+            .map(|at_ms| language.t("no earlier than {}").with(rfc3339_ms(at_ms))),
         bounds
             .end_ms
             .map(|at_ms| language.t("only before {}").with(rfc3339_ms(at_ms))),
         match bounds.runs_max {
             0 => None,
-            1 => Some(language.t("at most 1 time")),
+            1 => Some(language.t("at most once")),
             runs => Some(language.t("at most {} times").with(runs)),
         },
     ];
     let parts: Vec<String> = parts.into_iter().flatten().map(String::from).collect();
-    (!parts.is_empty()).then(|| language.t("It fires {}.").with(parts.join(", ")).into())
+    (!parts.is_empty()).then(|| language.t("Limits: {}.").with(parts.join(", ")).into())
 }
 
 fn pause(state: &TaskState, is_periodic: bool, language: Language) -> Option<String> {
     let pause = state.pause.as_ref()?;
     let until = match pause.until_ms {
         Some(until_ms) => language.t("until {}").with(rfc3339_ms(until_ms)),
-        None => language.t("until it is resumed"),
+        None => language.t("until further notice"),
     };
     let note = if pause.note.is_empty() {
         String::new()
@@ -173,13 +179,11 @@ fn pause(state: &TaskState, is_periodic: bool, language: Language) -> Option<Str
         format!(" ({})", pause.note)
     };
     let effect = if is_periodic {
-        language.t("Due times that pass meanwhile are skipped.")
+        language.t("Runs scheduled during the pause are skipped.")
     } else {
-        language.t("Its fire waits for the end of the pause.")
+        language.t("The run waits until the pause ends.")
     };
-    let told = language
-        .t("It is paused since {} {}{}. {}")
-        .with(rfc3339_ms(pause.at_ms));
+    let told = language.t("Paused since {} {}{}. {}").with(rfc3339_ms(pause.at_ms));
     Some(told.with(until).with(note).with(effect).into())
 }
 
@@ -187,26 +191,28 @@ fn next(state: &TaskState, now_ms: u64, language: Language) -> String {
     let due_ms = match state.next_due_ms {
         Some(due_ms) => due_ms,
         None if state.life == Life::Pending => {
-            return language.t("It has no further due time after the fires below.").into();
+            return language.t("No more runs are scheduled after those below.").into();
         }
-        None => return language.t("It is finished: no due time is left.").into(),
+        None => return language.t("Finished: no more runs are scheduled.").into(),
     };
     let due = rfc3339_ms(due_ms);
     let told = if due_ms > now_ms {
         let left = duration((due_ms - now_ms).next_multiple_of(1_000));
-        language.t("Its next due time is {}, in {}.").with(due).with(left)
+        language.t("The next run is at {}, in {}.").with(due).with(left)
     } else if state.pause.is_some() {
-        language.t("It was due at {}.").with(due)
+        language.t("The next run was due at {}.").with(due)
     } else if let Some(start_ms) = state.next_start_ms().filter(|start_ms| *start_ms > now_ms) {
         language
-            .t("It is due since {}, and its fire starts at {}.")
+            .t("The next run was due at {} and starts at {}.")
             .with(due)
             .with(rfc3339_ms(start_ms))
     } else {
-        language.t("It is due since {}: its fire is queued, waits for an earlier one, or no node can fire it at the moment.").with(due)
+        language
+            .t("Overdue since {}: the run is queued, is waiting for an earlier run, or no node can start it right now.")
+            .with(due)
     };
     if state.is_touched {
-        let moved = language.t("A client has moved it there, or left out the one before.");
+        let moved = language.t("A client rescheduled it or skipped the previous run.");
         return format!("{told} {moved}");
     }
     told.into()
@@ -215,11 +221,11 @@ fn next(state: &TaskState, now_ms: u64, language: Language) -> String {
 /// A fire, as the beginning of a sentence.
 fn named(fire: FireKey, language: Language) -> Phrase<'static> {
     match fire.trigger {
-        Trigger::Schedule => language.t("The fire that was due at {}"),
-        Trigger::Manual => language.t("The manual fire of {}"),
+        Trigger::Schedule => language.t("The run scheduled for {}"),
+        Trigger::Manual => language.t("The manual run of {}"),
         Trigger::Backfill => language.t("The backfill of {}"),
-        Trigger::Redrive(_) => language.t("The redrive of the failed fire of {}"),
-        Trigger::Result => language.t("The call to `on_result` of {}"),
+        Trigger::Redrive(_) => language.t("The redrive of the failed run of {}"),
+        Trigger::Result => language.t("The result notification of {}"),
     }
     .with(rfc3339_ms(fire.due_ms))
 }
@@ -228,15 +234,15 @@ fn named(fire: FireKey, language: Language) -> Phrase<'static> {
 fn live(live: &LiveFire, is_held: bool, language: Language) -> String {
     let fire = named(live.fire, language);
     match live.phase {
-        Phase::Queued { .. } => language.t("{} waits for its first attempt.").with(fire),
-        Phase::Claimed { .. } => language.t("{} is being attempted, once at most.").with(fire),
+        Phase::Queued { .. } => language.t("{} is waiting for its first attempt.").with(fire),
+        Phase::Claimed { .. } => language.t("{} is in progress (at most once).").with(fire),
         Phase::Retrying { at_ms, reason, .. } => {
             let next = if is_held {
-                language.t("The next attempt is when the task goes on.")
+                language.t("It will be retried when the task is resumed.")
             } else {
-                language.t("The next attempt is at {}.").with(rfc3339_ms(at_ms))
+                language.t("It will be retried at {}.").with(rfc3339_ms(at_ms))
             };
-            let told = language.t("{} had {}, the last one ended with {}. {}").with(fire);
+            let told = language.t("{} has had {}; the last ended with {}. {}").with(fire);
             let told = told.with(attempts(live.attempts, language)).with(reason.with_cause());
             with_advice(told.with(next), reason, language)
         }
@@ -255,14 +261,14 @@ fn attempts(count: u16, language: Language) -> Phrase<'static> {
 fn outcome(outcome: &Outcome, language: Language) -> String {
     let fire = match (outcome.fire.trigger, outcome.count) {
         (Trigger::Schedule, count @ 2..) => language
-            .t("{} due times from {} on")
+            .t("{} runs starting at {}")
             .with(count)
             .with(rfc3339_ms(outcome.fire.due_ms)),
         _ => named(outcome.fire, language),
     };
     let told = match outcome.verdict {
-        Verdict::Delivered => language.t("{}: delivered at {}, after {} ({})."),
-        Verdict::Failed => language.t("{}: failed at {}, after {} ({})."),
+        Verdict::Delivered => language.t("{}: delivered at {} after {} ({})."),
+        Verdict::Failed => language.t("{}: failed at {} after {} ({})."),
         Verdict::Skipped | Verdict::Cancelled => return why(outcome.reason, language).with(fire).into(),
     };
     let (at, tries) = (rfc3339_ms(outcome.at_ms), attempts(outcome.attempts, language));
@@ -276,25 +282,24 @@ fn with_advice(told: Phrase<'static>, reason: Reason, language: Language) -> Phr
         return told;
     }
     language
-        .t("{} The node does not call this address: see its settings fire.allow_targets and fire.private_targets.")
+        .t("{} The address is blocked: see the settings fire.allow_targets and fire.private_targets.")
         .with(told)
 }
 
 /// Why a fire had no result.
 fn why(reason: Reason, language: Language) -> Phrase<'static> {
     match reason {
-        Reason::Misfire => language.t("{}: skipped, because no node could fire then."),
-        Reason::Overlap => language.t("{}: skipped, because an earlier fire of the task was not over."),
-        Reason::Paused => language.t("{}: skipped, because the task was paused."),
-        Reason::Asked => language.t("{}: skipped, because a client asked for it."),
-        Reason::Grace => language.t("{}: skipped, because it could begin only after the grace period."),
-        Reason::Unknown => {
-            language.t("{}: not sent again, because its only attempt may have been delivered: its answer is not known.")
-        }
-        Reason::Deleted => language.t("{}: cancelled, because the task was deleted."),
-        Reason::Updated => language.t("{}: cancelled, because the task was replaced."),
-        Reason::Gone => language.t("{}: cancelled, because the target has ended the task."),
-        Reason::Http(_) | Reason::None(_) => language.t("{}: ended by its last answer."),
+        Reason::Misfire => language.t("{}: skipped because no node was available."),
+        Reason::Overlap => language.t("{}: skipped because an earlier run was still in progress."),
+        Reason::Paused => language.t("{}: skipped because the task was paused."),
+        Reason::Asked => language.t("{}: skipped at a client's request."),
+        Reason::Grace => language.t("{}: skipped because it could not start within the grace period."),
+        Reason::Unknown => language
+            .t("{}: not sent again because its only attempt may have been delivered (no response was recorded)."),
+        Reason::Deleted => language.t("{}: cancelled because the task was deleted."),
+        Reason::Updated => language.t("{}: cancelled because the task was replaced."),
+        Reason::Gone => language.t("{}: cancelled because the target ended the task (410 Gone)."),
+        Reason::Http(_) | Reason::None(_) => language.t("{}: ended by its last response."),
     }
 }
 
@@ -322,11 +327,11 @@ mod tests {
         };
         for (due_ms, part) in [
             (HOUR, "did not exist"),
-            (9 * HOUR, "not in its history"),
+            (9 * HOUR, "not in the history"),
             (10 * HOUR, "was paused"),
             (12 * HOUR, "was paused"),
-            (13 * HOUR, "not in its history"),
-            (11 * HOUR + 1, "after it is 1970-01-01T12:00"),
+            (13 * HOUR, "not in the history"),
+            (11 * HOUR + 1, "next match is 1970-01-01T12:00"),
             (21 * HOUR, "no outcome yet"),
         ] {
             let told = explain_due(&view, &[paused], due_ms, Language::English);
@@ -365,12 +370,12 @@ mod tests {
         }];
         let told = explain(&view, 24 * HOUR, Language::English).join("\n");
         for part in [
-            "It fires by the line `0 1 * * *`. At 01:00",
-            "It fires at most 5 times.",
-            "It is paused since 1970-01-01T01:00:00.000Z until it is resumed (audit).",
-            "Its next due time is 1970-01-02T01:00:00.000Z, in 1h.",
-            "had 2 attempts, the last one ended with http_503. The next attempt is when the task goes on.",
-            "2 due times from 1970-01-01T00:00:00.000Z on: skipped, because no node could fire then.",
+            "Runs daily at 01:00 (UTC).",
+            "Limits: at most 5 times.",
+            "Paused since 1970-01-01T01:00:00.000Z until further notice (audit).",
+            "The next run is at 1970-01-02T01:00:00.000Z, in 1h.",
+            "has had 2 attempts; the last ended with http_503. It will be retried when the task is resumed.",
+            "2 runs starting at 1970-01-01T00:00:00.000Z: skipped because no node was available.",
         ] {
             assert!(told.contains(part), "{part}\n{told}");
         }
@@ -392,24 +397,24 @@ mod tests {
         definition.bounds.jitter_ms = 60_000;
         view.state.delay_ms = 17_000;
         let told = explain(&view, HOUR + 1_000, Language::English).join("\n");
-        let expected = "It fires whenever one of these schedules is due, and once if several are.\n\
-            It fires by the line `0 1 * * *`. At 01:00, every day (UTC).\n\
-            It fires once, at 1970-01-01T00:00:00.000Z.\n\
-            Nothing is due at the times of the line `* * 25 12 *`. Every minute, on the 25th of the month, in December (UTC).\n\
-            Nothing is due from 1970-01-01T00:00:00.000Z to before 1970-01-01T01:00:00.000Z.\n\
-            Each fire starts 17s after its due time: that is this task's share of its jitter, which is 1m.\n\
-            It is due since 1970-01-01T01:00:00.000Z, and its fire starts at 1970-01-01T01:00:17.000Z.";
+        let expected = "Runs on each of these schedules, and only once when they coincide.\n\
+            Runs daily at 01:00 (UTC).\n\
+            Runs once at 1970-01-01T00:00:00.000Z.\n\
+            Excluded: every minute, on the 25th of the month, in December (UTC).\n\
+            Does not run from 1970-01-01T00:00:00.000Z until 1970-01-01T01:00:00.000Z.\n\
+            Each run starts 17s after its scheduled time (jitter of up to 1m).\n\
+            The next run was due at 1970-01-01T01:00:00.000Z and starts at 1970-01-01T01:00:17.000Z.";
         assert_eq!(told, expected);
     }
 
     #[test]
     fn a_finished_and_an_overdue_task_say_so() {
         let mut view = view(task("t", once(HOUR, "http://h/")), HOUR);
-        assert!(explain(&view, 2 * HOUR, Language::English)[1].starts_with("It is due since"));
+        assert!(explain(&view, 2 * HOUR, Language::English)[1].starts_with("Overdue since"));
         (view.state.life, view.state.next_due_ms) = (Life::Finished, None);
         assert_eq!(
             explain(&view, 2 * HOUR, Language::English)[1],
-            "It is finished: no due time is left."
+            "Finished: no more runs are scheduled."
         );
     }
 }

@@ -136,7 +136,7 @@ async fn the_past_and_the_next_due(api: &Api, sink: &Sink) {
             before.as_str().expect("an instant")
         ))
         .await;
-    assert!(told["text"][0].to_string().contains("a client asked for it"), "{told}");
+    assert!(told["text"][0].to_string().contains("at a client's request"), "{told}");
 }
 
 /// `POST /v1/tasks:batch` and `/v1/tasks:bulk` with its operation.

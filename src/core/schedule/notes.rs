@@ -1,4 +1,4 @@
-//! Tells what the next changes of the clocks, as for daylight saving time, do to a crontab line. Used by explanations and previews.
+//! Explains how the next clock changes, such as daylight saving time, affect a cron expression.
 
 use std::iter::successors;
 use std::ops::RangeInclusive;
@@ -12,7 +12,7 @@ use xcron_types::language::Language;
 const CHANGES_SEEN: usize = 2;
 
 impl Cron {
-    /// A sentence for each of the next changes from `now_ms` on that skips or repeats a time of the line, or lies within `shown_ms`.
+    /// A sentence for each of the next changes from `now_ms` on that skips or repeats a scheduled time, or lies within `shown_ms`.
     pub fn clock_notes(&self, now_ms: u64, shown_ms: &RangeInclusive<u64>, language: Language) -> Vec<String> {
         let following = |at: i64| {
             let end = Some(self.zone.stretch(at).end).filter(|end| *end <= LAST_SECOND)?;
@@ -25,23 +25,19 @@ impl Cron {
             let before = after - change.shift;
             let is_hit = self.pattern.count(before.min(after), before.max(after)).0 > 0;
             let effect = match (is_hit, change.shift > 0, self.fields.is_fixed_time()) {
-                (true, true, true) => {
-                    language.t("A time of the line does not exist then: it fires at the end of the gap.")
-                }
-                (true, true, false) => language.t("The times in the gap do not fire."),
-                (true, false, true) => {
-                    language.t("A time of the line occurs twice then: it fires the first time only.")
-                }
-                (true, false, false) => language.t("The repeated times fire twice."),
+                (true, true, true) => language.t("A scheduled time falls into the gap, so it runs when the gap ends."),
+                (true, true, false) => language.t("Runs in the gap are skipped."),
+                (true, false, true) => language.t("A scheduled time occurs twice, and runs the first time only."),
+                (true, false, false) => language.t("Times in the repeated interval run twice."),
                 _ if shown_ms.contains(&(change.at.unsigned_abs() * 1_000)) => {
-                    language.t("The local time stays, and the time in UTC moves.")
+                    language.t("Runs keep their local time and shift in UTC.")
                 }
                 _ => return None,
             };
             let note = if change.shift > 0 {
-                language.t("On {} the clocks of {} go forward by {}. {}")
+                language.t("On {}, clocks in {} go forward by {}. {}")
             } else {
-                language.t("On {} the clocks of {} go back by {}. {}")
+                language.t("On {}, clocks in {} go back by {}. {}")
             };
             let (local, shift) = (self.zone.text(change.at), duration(change.shift.unsigned_abs() * 1_000));
             Some(
@@ -70,12 +66,11 @@ mod tests {
         };
         let fixed = notes("30 2 * * *", "Europe/Berlin", 5);
         assert!(
-            fixed[0]
-                .starts_with("On 2026-03-29 the clocks of Europe/Berlin go forward by 1h. A time of the line does not")
+            fixed[0].starts_with("On 2026-03-29, clocks in Europe/Berlin go forward by 1h. A scheduled time falls")
         );
         assert!(fixed[1].starts_with("On 2026-10-25") && fixed[1].ends_with("the first time only."));
-        assert!(notes("*/30 * * * *", "Europe/Berlin", 0)[1].ends_with("fire twice."));
-        assert!(notes("0 9 * * *", "Europe/Berlin", 40)[0].ends_with("UTC moves."));
+        assert!(notes("*/30 * * * *", "Europe/Berlin", 0)[1].ends_with("run twice."));
+        assert!(notes("0 9 * * *", "Europe/Berlin", 40)[0].ends_with("shift in UTC."));
         for (line, zone) in [
             ("0 3 * * *", "Europe/Berlin"),
             ("30 2 * * MON", "Europe/Berlin"),

@@ -1,6 +1,6 @@
-//! Describes a crontab line in one English sentence.
+//! Describes a cron expression in one English sentence.
 //!
-//! Owns the wording. Two lines get the same sentence exactly if they match the same local times; `tests/laws.rs` checks that.
+//! Two expressions get the same sentence exactly if they match the same local times; `tests/laws.rs` checks that.
 
 mod chinese;
 
@@ -40,43 +40,72 @@ const WEEKDAYS: [&str; 7] = [
 ];
 
 impl Cron {
+    /// The schedule in one sentence.
     pub fn describe_in(&self, language: Language) -> String {
         match language {
             Language::English => self.describe(),
-            Language::Chinese => chinese::describe(&self.fields, self.timezone()),
+            Language::Chinese => self.phrase(language) + "。",
         }
     }
 
-    /// The schedule in one English sentence, such as `At 02:30, on the 1st of the month and also on every Friday (UTC).`
+    /// The schedule in one English sentence, such as `Daily at 02:30 (UTC).`
     pub fn describe(&self) -> String {
+        let mut sentence = self.phrase(Language::English) + ".";
+        sentence[..1].make_ascii_uppercase();
+        sentence
+    }
+
+    /// The schedule as part of a sentence, such as `daily at 02:30 (UTC)`.
+    pub(crate) fn phrase(&self, language: Language) -> String {
         let fields = &self.fields;
+        if language == Language::Chinese {
+            return chinese::describe(fields, self.timezone());
+        }
         let months = if fields.month.bits == Field::Month.full() {
             String::new()
         } else {
             let names = spans(fields.month.bits, |month| MONTHS[month - 1].to_owned());
             format!(", in {}", joined(names, "and"))
         };
-        format!("{}, {}{months} ({}).", times(fields), days(fields), self.timezone())
+        let when = match (clock_times(fields), days(fields)) {
+            (Some(times), None) => format!("daily {times}"),
+            (None, None) => times(fields),
+            (named, Some(days)) => format!("{}, {days}", named.unwrap_or_else(|| times(fields))),
+        };
+        format!("{when}{months} ({})", self.timezone())
     }
 }
 
+/// The times of day one by one, if there are few.
+fn clock_times(fields: &Fields) -> Option<String> {
+    let (seconds, minutes, hours) = (fields.second.bits, fields.minute.bits, fields.hour.bits);
+    if seconds.count_ones() * minutes.count_ones() * hours.count_ones() > TIMES_NAMED_MAX {
+        return None;
+    }
+    let times = numbers(hours).flat_map(|hour| numbers(minutes).map(move |minute| clock(hour, minute)));
+    let named = times.flat_map(|time| {
+        numbers(seconds).map(move |second| match seconds {
+            FULL_MINUTE => time.clone(),
+            _ => format!("{time}:{second:02}"),
+        })
+    });
+    Some(format!("at {}", joined(named.collect(), "and")))
+}
+
+/// The times of day as a pattern.
 fn times(fields: &Fields) -> String {
     if fields.second.bits != FULL_MINUTE {
         return times_with_seconds(fields);
     }
     let (minutes, hours) = (fields.minute.bits, fields.hour.bits);
     let every_hour = hours == Field::Hour.full();
-    if !every_hour && minutes.count_ones() * hours.count_ones() <= TIMES_NAMED_MAX {
-        let named = numbers(hours).flat_map(|hour| numbers(minutes).map(move |minute| clock(hour, minute)));
-        return format!("At {}", joined(named.collect(), "and"));
-    }
     let (what, of) = match even_step(minutes) {
-        Some(1) => ("Every minute".to_owned(), ""),
-        Some(step) => (format!("Every {step} minutes"), ""),
+        Some(1) => ("every minute".to_owned(), ""),
+        Some(step) => (format!("every {step} minutes"), ""),
         None => {
             let plural = if minutes.is_power_of_two() { "" } else { "s" };
             let named = joined(spans(minutes, |minute| minute.to_string()), "and");
-            (format!("At minute{plural} {named}"), " of every hour")
+            (format!("at minute{plural} {named}"), " of every hour")
         }
     };
     match runs(hours)[..] {
@@ -86,7 +115,7 @@ fn times(fields: &Fields) -> String {
             format!("{what}{of} from {from} to {to}")
         }
         _ => format!(
-            "{what} of the hours {}",
+            "{what} of hours {}",
             joined(spans(hours, |hour| hour.to_string()), "and")
         ),
     }
@@ -96,20 +125,15 @@ fn times(fields: &Fields) -> String {
 fn times_with_seconds(fields: &Fields) -> String {
     let (seconds, minutes, hours) = (fields.second.bits, fields.minute.bits, fields.hour.bits);
     let (is_every_minute, is_every_hour) = (minutes == Field::Minute.full(), hours == Field::Hour.full());
-    if !is_every_hour && seconds.count_ones() * minutes.count_ones() * hours.count_ones() <= TIMES_NAMED_MAX {
-        let times = numbers(hours).flat_map(|hour| numbers(minutes).map(move |minute| clock(hour, minute)));
-        let named = times.flat_map(|time| numbers(seconds).map(move |second| format!("{time}:{second:02}")));
-        return format!("At {}", joined(named.collect(), "and"));
-    }
     let named = |what: &str, bits: Bits| {
         let plural = if bits.is_power_of_two() { "" } else { "s" };
         let numbers = joined(spans(bits, |number| number.to_string()), "and");
         format!("{what}{plural} {numbers}")
     };
     let (what, of_minutes) = match even_step(seconds) {
-        Some(1) => ("Every second".to_owned(), ""),
-        Some(step) => (format!("Every {step} seconds"), ""),
-        None => (format!("At {}", named("second", seconds)), " of every minute"),
+        Some(1) => ("every second".to_owned(), ""),
+        Some(step) => (format!("every {step} seconds"), ""),
+        None => (format!("at {}", named("second", seconds)), " of every minute"),
     };
     match (is_every_minute, is_every_hour) {
         (true, true) => format!("{what}{of_minutes}"),
@@ -119,28 +143,30 @@ fn times_with_seconds(fields: &Fields) -> String {
     }
 }
 
-fn days(fields: &Fields) -> String {
+/// `None` for every day.
+fn days(fields: &Fields) -> Option<String> {
     let any_date = is_full(fields.day_of_month, Field::DayOfMonth);
     let any_weekday = is_full(fields.day_of_week, Field::DayOfWeek);
-    match (fields.day_rule(), any_date, any_weekday) {
-        (_, true, true) | (DayRule::Either, true, _) | (DayRule::Either, _, true) => "every day".to_owned(),
+    let days = match (fields.day_rule(), any_date, any_weekday) {
+        (_, true, true) | (DayRule::Either, true, _) | (DayRule::Either, _, true) => return None,
         (DayRule::Both, true, false) => on_weekday(fields.day_of_week),
         (DayRule::Both, false, true) => on_date(fields.day_of_month),
         (DayRule::Both, false, false) => {
             format!(
-                "{}, but only when that is {}",
+                "{} if that is {}",
                 on_date(fields.day_of_month),
                 is_weekday(fields.day_of_week)
             )
         }
         (DayRule::Either, false, false) => {
             format!(
-                "{} and also {}",
+                "{} and {}",
                 on_date(fields.day_of_month),
                 on_weekday(fields.day_of_week)
             )
         }
-    }
+    };
+    Some(days)
 }
 
 fn is_full(parsed: Parsed, field: Field) -> bool {
@@ -152,12 +178,9 @@ fn on_date(parsed: Parsed) -> String {
         Some(Sign::LastDay { before: 0 }) => "on the last day of the month".to_owned(),
         Some(Sign::LastDay { before: 1 }) => "on the day before the last day of the month".to_owned(),
         Some(Sign::LastDay { before }) => format!("{before} days before the last day of the month"),
-        Some(Sign::LastWorkday) => "on the last Monday-to-Friday day of the month".to_owned(),
+        Some(Sign::LastWorkday) => "on the last weekday of the month".to_owned(),
         Some(Sign::NearestWorkday { day }) => {
-            format!(
-                "on the Monday-to-Friday day nearest to the {} of the month",
-                ordinal(day.into())
-            )
+            format!("on the weekday nearest the {} of the month", ordinal(day.into()))
         }
         _ => {
             format!("on the {} of the month", joined(spans(parsed.bits, ordinal), "and"))
@@ -170,7 +193,7 @@ fn on_weekday(parsed: Parsed) -> String {
         return format!("on {}", is_weekday(parsed));
     }
     let names = spans(monday_first(parsed.bits), |day| WEEKDAYS[day].to_owned());
-    format!("on every {}", joined(names, "and"))
+    format!("on {}", joined(names, "and"))
 }
 
 fn is_weekday(parsed: Parsed) -> String {

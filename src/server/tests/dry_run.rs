@@ -13,14 +13,14 @@ const ONCE: &str = r#"{"schedule":{"after":"5s"},"callback":{"url":"http://h/"}}
 #[tokio::test]
 async fn a_dry_run_tells_what_the_task_would_do_and_writes_nothing() {
     for (method, path, body, told) in [
-        (Method::POST, "/v1/tasks", ONCE, "fires once, 5s after"),
-        (Method::PUT, "/v1/tasks/new", ONCE, "fires once, 5s after"),
-        (Method::PUT, "/v1/tasks/clearing", ONCE, "fires once, 5s after"),
+        (Method::POST, "/v1/tasks", ONCE, "Runs once, 5s after"),
+        (Method::PUT, "/v1/tasks/new", ONCE, "Runs once, 5s after"),
+        (Method::PUT, "/v1/tasks/clearing", ONCE, "Runs once, 5s after"),
         (
             Method::PATCH,
             "/v1/tasks/clearing",
             r#"{"schedule":{"every":"90s"}}"#,
-            "fires every 1m30s",
+            "Runs every 1m30s",
         ),
     ] {
         let tasks = has(clearing());

@@ -11,7 +11,7 @@ async fn a_task_is_explained_with_its_next_dues() {
     let answer = get(&app, "/v1/tasks/t/explain").await.json();
     let text = answer["text"][1].as_str().expect("a sentence");
     assert!(
-        text.starts_with("Its next due time is 2026-03-01T00:00:01.500Z, in 1s."),
+        text.starts_with("The next run is at 2026-03-01T00:00:01.500Z, in 1s."),
         "{text}"
     );
     assert_eq!(answer["next"].as_array().map(Vec::len), Some(5));

@@ -223,7 +223,7 @@ fn limits(api: &ApiState, view: &TaskView, language: Language) -> Option<String>
     let key = flow_key_of(&view.task.id, definition.flow.as_deref(), &definition.callback.url);
     let (directory, (_, name)) = (api.directory.known()?, parts_of(&key));
     if directory.firing_held_ms.is_some() {
-        let told = language.t("The cluster holds all firing: no callback begins until an operator resumes it.");
+        let told = language.t("All runs in the cluster are on hold until an operator resumes them.");
         return Some(told.into());
     }
     let of_flow = directory.flows.get(&key).map(|limits| limits.in_words(name, language));
@@ -232,7 +232,7 @@ fn limits(api: &ApiState, view: &TaskView, language: Language) -> Option<String>
     let at_once = (quota.callbacks_in_flight).map(|most| language.t("run at most {} at a time").with(most));
     let limits: Vec<String> = rate.into_iter().chain(at_once).map(String::from).collect();
     let of_quota = (!limits.is_empty()).then(|| {
-        let told = language.t("By its quota, the callbacks of its namespace {}, so they may have to wait.");
+        let told = language.t("Under the namespace's quota, callbacks {}, so runs may be delayed.");
         String::from(told.with(limits.join(&language.t(", and ").to_string())))
     });
     of_flow
@@ -302,8 +302,7 @@ async fn preview_of(
     let mut text = schedule(&when, &bounds, seed, now_ms, language);
     if bounds.jitter_ms != 0 {
         let jitter = duration(bounds.jitter_ms);
-        let told =
-            language.t("Each fire starts up to {} after its due time; how long after, the id of the task decides.");
+        let told = language.t("Each run starts up to {} after its scheduled time; the task id determines the delay.");
         text.push(told.with(jitter).into());
     }
     let delay_ms = own_seed.map_or(0, |seed| seed.delay_ms(bounds.jitter_ms));

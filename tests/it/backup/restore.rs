@@ -85,7 +85,7 @@ async fn a_hold_lasts_through_joins_and_restarts_until_firing_is_resumed() {
         );
     }
     let explained = get(&mut client, "/v1/tasks/t0/explain").await.to_string();
-    assert!(explained.contains("holds all firing"), "{explained}");
+    assert!(explained.contains("are on hold"), "{explained}");
     ends(
         &format!("cluster resume-firing --api {}", cluster.apis()[2]),
         0,

@@ -1,4 +1,4 @@
-//! Describes a crontab line in one Chinese sentence: from the month down to the second. Called by `words.rs`.
+//! Describes a cron expression in Chinese, from the month down to the second.
 
 use crate::schedule::error::Field;
 use crate::schedule::field::{Bits, Parsed, Sign};
@@ -13,7 +13,7 @@ pub(super) fn describe(fields: &Fields, zone: &str) -> String {
     } else {
         format!("每年 {} 月，", listed(fields.month.bits))
     };
-    format!("{months}{}，{}（{zone}）。", days(fields), times(fields))
+    format!("{months}{}，{}（{zone}）", days(fields), times(fields))
 }
 
 fn times(fields: &Fields) -> String {
