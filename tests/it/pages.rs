@@ -62,14 +62,14 @@ async fn a_task_is_made_watched_and_deleted_on_the_pages() {
     ]);
     let (preview, _) = submit(&mut browsers[0], "/new", &fields).await;
     assert!(
-        preview.text().contains("At 01:00, every day (Europe/Berlin)"),
+        preview.text().contains("Runs daily at 01:00 (Europe/Berlin)"),
         "{}",
         preview.text()
     );
     fields[0].1 = "create";
     let (_, made) = submit(&mut browsers[0], "/new", &fields).await;
     assert_eq!(made, "/tasks/clearing");
-    let shown = shows(&mut browsers[1], &made, "every day (Europe/Berlin)").await;
+    let shown = shows(&mut browsers[1], &made, "daily at 01:00 (Europe/Berlin)").await;
     assert!(!shown.contains("<b>bold") && shown.contains("bold"), "{shown}");
 
     let (_, run) = submit(&mut browsers[1], &made, &[("do", "run")]).await;

@@ -34,7 +34,7 @@ fn wrong(task: &StoredTask, state: &TaskState, now_ms: u64) -> Option<String> {
     let told = explain(&view, now_ms, Language::English);
     let has = |parts: &[&str]| told.iter().any(|line| parts.iter().all(|part| line.contains(part)));
     let next = state.next_due_ms.filter(|due_ms| *due_ms > now_ms).map(rfc3339_ms);
-    let next = next.filter(|next| !has(&["next due time is", next]));
+    let next = next.filter(|next| !has(&["next run is at", next]));
     let live = state.live.iter().map(|live| rfc3339_ms(live.fire.due_ms));
     let missing = next.or_else(|| live.into_iter().find(|due| !has(&[due])));
     if let Some(due) = missing {

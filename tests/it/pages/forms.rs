@@ -25,7 +25,7 @@ async fn forms_do_what_they_say_and_no_more() {
     )
     .await;
     let mut shop = cluster.client(0).with_token(made["token"].as_str().expect("a text"));
-    shows(&mut shop, "/tasks/t2", "It fires once").await;
+    shows(&mut shop, "/tasks/t2", "Runs once").await;
     let (foreign, _) = submit(&mut shop, "/tasks/t2?namespace=default", &[("do", "delete")]).await;
     assert_eq!(foreign.status, StatusCode::FORBIDDEN, "its own t2 is not meant");
     let mut chinese = cluster.client(0).with_cookies("xcron_language=zh");

@@ -34,7 +34,7 @@ async fn a_person_works_with_a_cluster_while_its_nodes_die() {
 async fn life_of_a_task(browser: &mut Browser, nodes: &[String], sink: &Sink) {
     browser.open(&format!("{}/new?kind=every", nodes[0])).await;
     browser.write("[name=value]", "1s").await;
-    browser.shows("#preview", "It fires every 1s").await;
+    browser.shows("#preview", "Runs every 1s").await;
     browser.write("[name=url]", &sink.url("/ok")).await;
     browser.write("[name=id]", "watched").await;
     browser.press("[value=create]").await;

@@ -268,7 +268,7 @@ fn the_choices_of_a_task_are_frozen() {
     );
     assert_eq!(
         of("clearing", "~ 0~29,30~59 3 * * ~"),
-        "At 03:16:55 and 03:35:55, on every Tuesday (UTC)."
+        "At 03:16:55 and 03:35:55, on Tuesday (UTC)."
     );
     assert_eq!(
         of("a", "~ ~ ~ ~ *"),
