@@ -336,7 +336,7 @@ fn each_limited_crate_is_found_outside_its_place() {
         ("lsm_tree", "src/storage/store/fjall_kv/a.rs"),
         ("raft_rs", "src/cluster/raft/log.rs"),
         ("slog", "src/cluster/raft/library.rs"),
-        ("chitchat", "src/cluster/gossip/gossip.rs"),
+        ("chitchat", "src/cluster/gossip/driver.rs"),
         ("reqwest", "src/fire/deliver.rs"),
         ("hickory_resolver", "src/fire/deliver/names/system.rs"),
         ("rustls", "src/fire/deliver/tls.rs"),

@@ -5,8 +5,8 @@
 //! can cost time but not safety. doc/decisions/006-gossip.md describes the messages. Started by the node; used by
 //! placement, by the router, and for the addresses of peers.
 mod contacts;
+mod driver;
 pub mod facts;
-mod gossip;
 mod health;
 mod metrics;
 mod observe;
@@ -40,7 +40,7 @@ pub use transport::{Datagrams, Names, Network, UdpNetwork};
 pub use view::{ClusterView, DUPLICATE_OLDER_MS, DuplicateNode, Member};
 
 use contacts::Contacts;
-use gossip::{Gossip, Shared, Stop};
+use driver::{Gossip, Shared, Stop};
 use observe::Reporter;
 use readings::Readings;
 use seeds::Seeds;

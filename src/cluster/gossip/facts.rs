@@ -1,7 +1,7 @@
 //! The facts that a node sends about itself, and the key-value pairs that carry them.
 //!
 //! Owns the text format. Received values are not trusted: they may come from another version or from a faulty node. The
-//! facts are only hints and never decide which node owns a group. Used by `gossip.rs`.
+//! facts are only hints and never decide which node owns a group. Used by `driver.rs`.
 
 use std::net::SocketAddr;
 

@@ -1,5 +1,5 @@
 //! Reads the members' facts from chitchat's state. Each member is only read again when it has changed. Only used by
-//! `gossip.rs`.
+//! `driver.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
 //! The addresses of the seeds. The texts are checked once, and the names are resolved regularly, because the address of
-//! a name can change. Started by `membership.rs`.
+//! a name can change. Started by `gossip.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
 //! The task that runs chitchat: starts it, passes this node's facts to it, computes views from its state, contacts
-//! addresses that it does not know, and restarts it if it fails. Started by `membership.rs`.
+//! addresses that it does not know, and restarts it if it fails. Started by `gossip.rs`.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
