@@ -1,6 +1,6 @@
 //! The command line. Each command has a file or folder, which parses its flags and calls the library.
 //!
-//! `exit.rs` has the exit codes, `online.rs` what the commands share that talk to a node. Called by `main.rs`.
+//! `exit.rs` has the exit codes, `online.rs` the connection to a node, and `output.rs` the output formats.
 
 mod backup;
 mod bench;
@@ -42,14 +42,14 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::error::{ContextKind, ContextValue};
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use xcron_runtime::clock::SystemClock;
 
 /// Exit code for invalid flags or settings. clap uses the same one.
 const EXIT_USAGE: u8 = 2;
 
-/// A timer service: post a task to any node, and its body is posted to its URL at the due time.
+/// A timer service: create a task on any node, and the cluster sends its callback when it is due.
 #[derive(Debug, Parser)]
 #[command(name = "xcron", version = xcron_runtime::version::own(), after_help = EXAMPLES)]
 struct Cli {
@@ -59,76 +59,76 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a node (what `xcron` alone does)
+    /// Run a node (the default command)
     #[command(after_help = serve::EXAMPLES)]
     Serve(serve::Args),
-    /// Create, list, show, change, pause, run and delete tasks
+    /// Create, list, show, update, pause, run and delete tasks
     Task(task::Args),
-    /// Measure nodes from outside: create tasks, wait for their callbacks, report rates and lateness
+    /// Benchmark a cluster: create tasks, receive their callbacks, report throughput and lateness
     Bench(bench::BenchArgs),
-    /// Say when a crontab line fires, before a task is made of it
+    /// Preview the run times of a cron expression
     Cron(cron::CronArgs),
-    /// Look at a running cluster, or ask a node to leave it
+    /// Inspect and manage a cluster and its nodes
     Cluster(cluster::Args),
-    /// Give clusters names, and choose the one that commands ask
+    /// Save and switch between connection profiles
     Profile(profile::Args),
-    /// Save a running cluster, check a backup, or make a new cluster of one
+    /// Create, verify and restore backups
     Backup(backup::Args),
-    /// Say in one line, and by the exit code, whether the cluster is well: for monitors
+    /// Report cluster health as one line and an exit code, for monitoring
     Check(check::Args),
-    /// Check disk, clock, limits and ports before a start; takes the settings of `serve`
+    /// Check disk, clock, limits and ports before starting a node; takes the same options as `serve`
     Doctor(xcron_server::config::Flags),
-    /// Write the tasks of a cluster or of a data directory, one line of JSON each
+    /// Export the tasks of a cluster or data directory as NDJSON
     Export(export::Args),
-    /// Show how many callbacks the next 24 hours have, and when most of them are due
+    /// Forecast the callbacks of the next 24 hours
     Forecast(forecast::Args),
-    /// Create the tasks of an export, a crontab or dkron; nothing that is there is changed
+    /// Import tasks from an export, a crontab or dkron; existing tasks are not changed
     Import(import::Args),
-    /// Make a surviving data directory a cluster of its own, after the majority was lost for good
+    /// Rebuild a cluster from a surviving data directory after a permanent loss of quorum
     Recover(recover::Args),
-    /// Say that a node's wall clock is right after a jump that nobody else can confirm
+    /// Accept a node's clock after a jump that no peer can confirm
     Clock(clock::Args),
-    /// Try a cluster on this machine: nodes to kill and restart, and a target that prints every callback
+    /// Run a local playground cluster, with a receiver that prints every callback
     Dev(dev::Args),
-    /// Print every callback that arrives here: a target to try tasks with
+    /// Run a test receiver that prints every callback
     Listen(listen::Args),
-    /// Print the secret with which receivers check the signatures of callbacks
+    /// Print the secret that receivers use to verify callback signatures
     Secret(secret::Args),
-    /// Limit how fast the callbacks of several tasks begin together, or pause them
+    /// Rate-limit or pause the callbacks of a group of tasks
     Flow(flow::Args),
-    /// Limit how many tasks a namespace may have and create
+    /// Manage namespace quotas
     Namespace(namespace::Args),
-    /// Make, list and revoke tokens: who may use the API
+    /// Create, list and revoke API tokens
     Token(token::Args),
     /// Show or check settings
     Config(config::Args),
-    /// Print what a shell needs to complete commands
+    /// Generate shell completions
     Completion(shell::Completion),
-    /// Write the manual pages
+    /// Generate man pages
     Man(shell::Man),
 }
 
 const EXAMPLES: &str = "\
 Examples:
   xcron                                     run a node: API on 127.0.0.1:8000, data in ./xcron-data
-  xcron serve --listen 127.0.0.1:9000       the same on another port
-  xcron serve --config xcron.toml           the same with settings from a file
-  xcron dev                                 a cluster of three nodes to play with
-  xcron listen                              a target that prints every callback
-  xcron task create --after 5s --to URL     a callback in five seconds
-  xcron task list                           the tasks of the cluster
-  xcron cron next '0 8 * * MON-FRI'         the next instants of a crontab line
-  xcron config show                         every setting, its value, and where it came from
-  xcron bench --tasks 1000                  how fast and how punctual is the node on this machine
+  xcron serve --listen 127.0.0.1:9000       run it on another port
+  xcron serve --config xcron.toml           run it with settings from a file
+  xcron dev                                 run a local three-node cluster
+  xcron listen                              print every callback received
+  xcron task create --after 5s --to URL     send a callback in five seconds
+  xcron task list                           list tasks
+  xcron cron next '0 8 * * MON-FRI'         preview a cron expression
+  xcron config show                         show each setting, its value and its source
+  xcron bench --tasks 1000                  benchmark the local node
 
 Exit codes:
-  0 done, 1 failed, 2 wrong flags or values, 3 not found, 4 in conflict with what is there,
-  5 not done or not known, 6 not authorised, 7 too many requests";
+  0 success, 1 failure, 2 invalid usage, 3 not found, 4 conflict,
+  5 unavailable or result unknown, 6 unauthorized, 7 rate limited";
 
 /// Runs the command in `arguments`. The first argument is the name of the program.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> anyhow::Result<ExitCode> {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
-    let command = match Cli::try_parse_from(&arguments).and_then(or_serve) {
+    let command = match parse(&arguments) {
         Ok(command) => command,
         Err(error) => return usage(error, &arguments),
     };
@@ -165,14 +165,33 @@ fn start(command: Command) -> anyhow::Result<ExitCode> {
         Command::Namespace(args) => namespace::run(args),
         Command::Token(args) => token::run(args),
         Command::Config(args) => config::run(args),
-        Command::Completion(args) => args.run(Cli::command()).map(|()| ExitCode::SUCCESS),
-        Command::Man(args) => args.run(Cli::command()).map(|()| ExitCode::SUCCESS),
+        Command::Completion(args) => args.run(definition()).map(|()| ExitCode::SUCCESS),
+        Command::Man(args) => args.run(definition()).map(|()| ExitCode::SUCCESS),
     }
 }
 
-/// Without a command, `serve` runs. It is parsed from no arguments, so that variables of the environment count.
-fn or_serve(cli: Cli) -> Result<Command, clap::Error> {
-    match cli.command {
+/// All commands and their options.
+fn definition() -> clap::Command {
+    with_conventions(Cli::command())
+}
+
+/// Applies what holds for every command: `ls` means `list`, `--tz` means `--timezone`, and global options have their own heading.
+fn with_conventions(command: clap::Command) -> clap::Command {
+    let option = |option: Arg| match option.get_long() {
+        _ if option.is_global_set() => option.help_heading("Global options"),
+        Some("timezone") => option.visible_alias("tz"),
+        Some("tz") => option.visible_alias("timezone"),
+        _ => option,
+    };
+    let alias = (command.get_name() == "list").then_some("ls");
+    (command.visible_aliases(alias))
+        .mut_args(option)
+        .mut_subcommands(with_conventions)
+}
+
+/// Without a command, `serve` runs. It is parsed from no arguments, so that environment variables apply.
+fn parse(arguments: &[OsString]) -> Result<Command, clap::Error> {
+    match Cli::from_arg_matches(&definition().try_get_matches_from(arguments)?)?.command {
         Some(command) => Ok(command),
         None => Ok(Command::Serve(serve::Args::parse_from_environment()?)),
     }
@@ -244,12 +263,11 @@ mod tests {
 
     #[test]
     fn the_command_line_is_well_formed() {
-        Cli::command().debug_assert();
+        definition().debug_assert();
     }
 
     #[test]
     fn no_command_means_serve() {
-        let cli = Cli::try_parse_from(["xcron"]).expect("no argument is needed");
-        assert!(matches!(or_serve(cli), Ok(Command::Serve(_))));
+        assert!(matches!(parse(&["xcron".into()]), Ok(Command::Serve(_))));
     }
 }

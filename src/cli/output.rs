@@ -1,36 +1,43 @@
-//! What a command prints of a node's answer: `-o table|wide|json|yaml|id`.
+//! Prints responses in the format that `-o table|wide|json|yaml|id` selects.
 //!
-//! Values are printed as the node wrote them: members keep their order, and numbers their digits. Only control characters
-//! are escaped, so that a value stays on its line. `output/yaml.rs` has the rules of YAML. Used by all commands that show something.
+//! JSON and YAML show what the server sent: members keep their order, and numbers their digits. Only control characters are escaped, so
+//! that a value stays on its line. Tables and times adapt to a terminal; what a pipe gets is stable, because scripts read it.
 
 use anyhow::Context;
-use comfy_table::Table;
-use comfy_table::presets::UTF8_FULL_CONDENSED;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::cli::print;
+use crate::cli::output::fields::Style;
+use crate::cli::output::table::{Grid, Row, Table};
+use crate::cli::output::times::Times;
+use crate::cli::{complain, print, terminal};
 use xcron_core::form::json::JsonMembers;
 use xcron_types::text::{escaped, escaped_json};
 
+mod fields;
+pub(super) mod table;
+pub(super) mod times;
 mod yaml;
 
-/// The flag that chooses the form of the output.
-#[derive(Clone, Copy, Debug, clap::Args)]
+/// The flags that select the output format.
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub(super) struct Show {
-    /// table: for people; wide: with every detail; json: one object a line; id: only the ids, one a line
+    /// Output format: wide adds details, json prints one object per line, id prints one id per line
     #[arg(
         short = 'o',
         long = "output",
         global = true,
-        value_name = "FORM",
+        value_name = "FORMAT",
         value_enum,
         default_value_t
     )]
     form: Form,
-    /// The same as -o json
+    /// Same as -o json
     #[arg(long, global = true, conflicts_with = "form")]
     json: bool,
+    /// Show times in UTC instead of the task's time zone; piped output always uses UTC
+    #[arg(long, global = true)]
+    utc: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -88,67 +95,124 @@ impl Show {
         matches!(self.form(), Form::Table | Form::Wide)
     }
 
-    /// Prints several things.
-    pub(super) fn list(self, items: &[Box<RawValue>], listing: &Listing) -> anyhow::Result<()> {
-        Ok(print(&self.list_text(items, listing)?)?)
+    /// Whether a table or text goes to a terminal.
+    pub(super) fn is_interactive(self) -> bool {
+        self.is_for_people() && terminal::width().is_some()
     }
 
-    /// Prints one thing; `id` is the field that `-o id` prints.
-    pub(super) fn one(self, answer: &[u8], id: &str) -> anyhow::Result<()> {
-        Ok(print(&self.one_text(answer, id)?)?)
+    /// Whether times are shown in a task's zone, so that the zone is worth looking up.
+    pub(super) fn uses_zones(self) -> bool {
+        self.is_interactive() && !self.utc
     }
 
-    /// Prints that a write to `id` is done: `sentence` for people, the answer for programs.
-    pub(super) fn done(self, id: &str, answer: &[u8], sentence: &str) -> anyhow::Result<()> {
+    /// How the timestamps of something in this time zone are printed.
+    pub(super) fn times(self, zone: Option<&str>) -> Times {
+        if self.is_interactive() {
+            Times::local(zone.filter(|_| !self.utc), self.form() == Form::Wide)
+        } else {
+            Times::default()
+        }
+    }
+
+    /// Prints a list.
+    pub(super) fn table<T>(self, rows: &[Row<T>], table: &Table<T>) -> anyhow::Result<()> {
+        let (text, hidden) = self.table_text(rows, table)?;
+        print(&text)?;
+        if !hidden.is_empty() {
+            complain(&format!("hidden columns: {} (use -o wide)", hidden.join(", ")));
+        }
+        Ok(())
+    }
+
+    /// Prints one object, field by field. `id` names the field that `-o id` prints.
+    pub(super) fn one(self, body: &[u8], id: &str) -> anyhow::Result<()> {
+        Ok(print(&self.one_text(body, id, &self.style(None))?)?)
+    }
+
+    /// Prints a task as [`Self::one`] does, but with times in `zone`, without the fields in `except`, and with no array as JSON.
+    pub(super) fn task(self, body: &[u8], zone: Option<&str>, except: &[&str]) -> anyhow::Result<()> {
+        let style = self.style(zone);
+        let style = Style {
+            separator: style.separator.or(Some("; ")),
+            except,
+            ..style
+        };
+        Ok(print(&self.one_text(body, "id", &style)?)?)
+    }
+
+    /// Reports a successful write to `id`: `message` for people, the response body for programs.
+    pub(super) fn done(self, id: &str, body: &[u8], message: &str) -> anyhow::Result<()> {
         match self.form() {
-            Form::Table | Form::Wide => Ok(print(&format!("{sentence}\n"))?),
+            Form::Table | Form::Wide => Ok(print(&format!("{message}\n"))?),
             Form::Id => Ok(print(&format!("{id}\n"))?),
-            Form::Json | Form::Yaml => self.one(answer, "id"),
+            Form::Json | Form::Yaml => self.one(body, "id"),
         }
     }
 
-    fn list_text(self, items: &[Box<RawValue>], listing: &Listing) -> anyhow::Result<String> {
-        match self.form() {
-            Form::Json => Ok(items.iter().map(|item| escaped_json(item.get()) + "\n").collect()),
-            Form::Yaml => yaml::list(items),
-            Form::Id => items
-                .iter()
-                .map(|item| id_line(item.get().as_bytes(), listing.id))
-                .collect(),
-            Form::Table | Form::Wide if items.is_empty() => Ok(format!("{}\n", listing.if_empty)),
-            Form::Table | Form::Wide => self.table(items, listing.columns),
+    fn style(self, zone: Option<&str>) -> Style<'static> {
+        Style {
+            times: self.times(zone),
+            has_empty: self.form() == Form::Wide,
+            separator: self.is_interactive().then_some("\n"),
+            except: &[],
         }
     }
 
-    fn table(self, items: &[Box<RawValue>], columns: &[Column]) -> anyhow::Result<String> {
-        let is_shown = |column: &&Column| self.form() == Form::Wide || !column.is_wide;
-        let columns: Vec<&Column> = columns.iter().filter(is_shown).collect();
-        let mut table = Table::new();
-        table
-            .load_style(UTF8_FULL_CONDENSED)
-            .set_header(columns.iter().map(|column| column.name));
-        for item in items {
-            let value = with_escapes(serde_json::from_str(item.get())?);
-            table.add_row(columns.iter().map(|column| (column.cell)(&value)));
-        }
-        Ok(format!("{table}\n"))
-    }
-
-    fn one_text(self, answer: &[u8], id: &str) -> anyhow::Result<String> {
-        let raw: &RawValue =
-            serde_json::from_slice(answer).context("the answer is no JSON: is that the API of a node?")?;
-        match self.form() {
-            Form::Json => Ok(escaped_json(raw.get()) + "\n"),
-            Form::Yaml => yaml::one(raw),
-            Form::Id => id_line(answer, id),
-            Form::Table | Form::Wide => {
-                let mut fields = Vec::new();
-                flatten("", raw, self.form() == Form::Wide, &mut fields)?;
-                let width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
-                let lines = fields.iter().map(|(name, value)| format!("{name:<width$}  {value}\n"));
-                Ok(lines.collect())
+    /// The text of a list, and the columns that did not fit.
+    fn table_text<T>(self, rows: &[Row<T>], table: &Table<T>) -> anyhow::Result<(String, Vec<&'static str>)> {
+        let text = match self.form() {
+            Form::Json => rows.iter().map(|row| escaped_json(row.json.get()) + "\n").collect(),
+            Form::Yaml => yaml::list(&rows.iter().map(|row| &*row.json).collect::<Vec<_>>())?,
+            Form::Id => {
+                let line = |row: &Row<T>| escaped(&(table.id)(&row.value)).into_owned() + "\n";
+                rows.iter().map(line).collect()
             }
+            Form::Table | Form::Wide if rows.is_empty() => format!("{}\n", table.if_empty),
+            Form::Table | Form::Wide => {
+                let grid = Grid::new(table, rows, self.form() == Form::Wide, |zone| self.times(zone));
+                match terminal::width() {
+                    Some(width) => return Ok(grid.fitted(width)),
+                    None => grid.full(),
+                }
+            }
+        };
+        Ok((text, Vec::new()))
+    }
+
+    fn one_text(self, body: &[u8], id: &str, style: &Style<'_>) -> anyhow::Result<String> {
+        let json = serde_json::from_slice(body).context("the response is not JSON; is this an xcron API?")?;
+        match self.form() {
+            Form::Json => Ok(escaped_json(RawValue::get(json)) + "\n"),
+            Form::Yaml => yaml::one(json),
+            Form::Id => id_line(body, id),
+            Form::Table | Form::Wide => style.text(json),
         }
+    }
+
+    /// Prints untyped items. Use [`Self::table`].
+    pub(super) fn list(self, items: &[Box<RawValue>], listing: &Listing) -> anyhow::Result<()> {
+        let text = match self.form() {
+            Form::Json => items.iter().map(|item| escaped_json(item.get()) + "\n").collect(),
+            Form::Yaml => yaml::list(&items.iter().map(|item| &**item).collect::<Vec<_>>())?,
+            Form::Id => (items.iter())
+                .map(|item| id_line(item.get().as_bytes(), listing.id))
+                .collect::<Result<_, _>>()?,
+            Form::Table | Form::Wide if items.is_empty() => format!("{}\n", listing.if_empty),
+            Form::Table | Form::Wide => {
+                let is_shown = |column: &&Column| self.form() == Form::Wide || !column.is_wide;
+                let columns: Vec<&Column> = listing.columns.iter().filter(is_shown).collect();
+                let mut table = comfy_table::Table::new();
+                table
+                    .load_style(comfy_table::presets::UTF8_FULL_CONDENSED)
+                    .set_header(columns.iter().map(|column| column.name));
+                for item in items {
+                    let value = with_escapes(serde_json::from_str(item.get())?);
+                    table.add_row(columns.iter().map(|column| (column.cell)(&value)));
+                }
+                format!("{table}\n")
+            }
+        };
+        Ok(print(&text)?)
     }
 }
 
@@ -163,35 +227,13 @@ fn with_escapes(value: Value) -> Value {
     }
 }
 
-fn id_line(item: &[u8], id: &str) -> anyhow::Result<String> {
-    let value: Value = serde_json::from_slice(item)?;
-    Ok(text(&value[id]) + "\n")
-}
-
-/// The fields of an object, those of inner ones as `schedule.cron`. Without `with_empty`, fields that say nothing are left out.
-fn flatten(prefix: &str, raw: &RawValue, with_empty: bool, fields: &mut Vec<(String, String)>) -> anyhow::Result<()> {
-    if !raw.get().starts_with('{') {
-        let value: Value = serde_json::from_str(raw.get())?;
-        let shown = if let Value::String(text) = value {
-            escaped(&text).into_owned()
-        } else {
-            escaped_json(raw.get())
-        };
-        if with_empty || !matches!(shown.as_str(), "" | "null" | "[]") {
-            fields.push((escaped(prefix).into_owned(), shown));
-        }
-        return Ok(());
-    }
-    let JsonMembers(members) = serde_json::from_str(raw.get())?;
-    for (name, value) in members {
-        let name = if prefix.is_empty() {
-            name.into_owned()
-        } else {
-            format!("{prefix}.{name}")
-        };
-        flatten(&name, value, with_empty, fields)?;
-    }
-    Ok(())
+/// The field `id` of an object: a string without its quotes, and nothing for `null`.
+fn id_line(object: &[u8], id: &str) -> anyhow::Result<String> {
+    let JsonMembers(members) = serde_json::from_slice(object)?;
+    let json = members.iter().find(|(name, _)| name == id).map(|(_, json)| json.get());
+    let json = json.filter(|json| *json != "null").unwrap_or_default();
+    let text: String = serde_json::from_str(json).unwrap_or_else(|_| json.to_owned());
+    Ok(format!("{}\n", escaped(&text)))
 }
 
 /// A value in a cell: a text without its quotes, and nothing for `null`.
@@ -206,48 +248,66 @@ pub(super) fn text(value: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::output::table::{Column, rows};
 
-    const LISTING: Listing = Listing {
+    #[derive(serde::Deserialize)]
+    struct Item {
+        id: String,
+        e: String,
+    }
+
+    const ITEMS: Table<Item> = Table {
         columns: &[
-            Column::new("id", |value| text(&value["id"])),
-            Column::wide("big", |value| text(&value["big"])),
+            Column::id("id", |item: &Item| item.id.clone()),
+            Column::text("note", |item: &Item| item.e.clone()).wide(),
         ],
-        id: "id",
+        id: |item| item.id.clone(),
         if_empty: "nothing",
     };
     const ITEM: &str = r#"{"id":"b","big":123456789012345678901234567890,"a":{"x":null,"z":[1]},"e":"it: is"}"#;
 
-    fn items() -> Vec<Box<RawValue>> {
-        vec![RawValue::from_string(ITEM.to_owned()).expect("JSON")]
+    fn show(form: Form) -> Show {
+        Show {
+            form,
+            ..Show::default()
+        }
+    }
+
+    fn list(form: Form, items: &str) -> String {
+        let rows = rows(format!(r#"{{"items":[{items}]}}"#).as_bytes(), "items").expect("a list");
+        show(form).table_text(&rows, &ITEMS).expect("JSON").0
+    }
+
+    /// As a pipe gets it, even if the tests run on a terminal.
+    fn one(form: Form, item: &str) -> String {
+        let style = Style {
+            separator: None,
+            ..show(form).style(None)
+        };
+        show(form).one_text(item.as_bytes(), "id", &style).expect("JSON")
     }
 
     #[test]
     fn a_list_has_five_forms() {
-        let list = |form, items: &[_]| Show { form, json: false }.list_text(items, &LISTING).expect("JSON");
-        assert_eq!(list(Form::Json, &items()), format!("{ITEM}\n"));
-        assert_eq!(list(Form::Id, &items()), "b\n");
-        let table = list(Form::Table, &items());
-        assert!(table.contains("id") && !table.contains("big"), "{table}");
-        assert!(list(Form::Wide, &items()).contains("big"));
-        assert_eq!(list(Form::Table, &[]), "nothing\n");
-        assert_eq!(list(Form::Json, &[]), "");
-        assert_eq!(list(Form::Yaml, &[]), "[]\n");
+        assert_eq!(list(Form::Json, ITEM), format!("{ITEM}\n"));
+        assert_eq!(list(Form::Id, ITEM), "b\n");
+        let table = list(Form::Table, ITEM);
+        assert!(table.contains('b') && !table.contains("it: is"), "{table}");
+        assert!(list(Form::Wide, ITEM).contains("it: is"));
+        assert_eq!(list(Form::Table, ""), "nothing\n");
+        assert_eq!(list(Form::Json, ""), "");
+        assert_eq!(list(Form::Yaml, ""), "[]\n");
     }
 
     #[test]
-    fn one_thing_is_shown_field_by_field() {
-        let one = |form| {
-            Show { form, json: false }
-                .one_text(ITEM.as_bytes(), "id")
-                .expect("JSON")
-        };
+    fn one_object_is_shown_field_by_field() {
         assert_eq!(
-            one(Form::Table),
+            one(Form::Table, ITEM),
             "id   b\nbig  123456789012345678901234567890\na.z  [1]\ne    it: is\n"
         );
-        assert!(one(Form::Wide).contains("a.x  null\n"));
-        assert_eq!(one(Form::Json), format!("{ITEM}\n"));
-        assert_eq!(one(Form::Id), "b\n");
+        assert!(one(Form::Wide, ITEM).contains("a.x  null\n"));
+        assert_eq!(one(Form::Json, ITEM), format!("{ITEM}\n"));
+        assert_eq!(one(Form::Id, ITEM), "b\n");
     }
 
     #[test]
@@ -258,20 +318,15 @@ mod tests {
             (Form::Json, "{\"id\":\"a\\nb\",\"c\\nd\":[1,   2]}\n"),
             (Form::Id, "a\\nb\n"),
         ] {
-            let shown = Show { form, json: false }.one_text(item.as_bytes(), "id");
-            assert_eq!(shown.expect("JSON"), wanted);
+            assert_eq!(one(form, item), wanted);
         }
     }
 
     #[test]
     fn yaml_keeps_the_order_and_the_digits() {
-        let yaml = Show {
-            form: Form::Yaml,
-            json: false,
-        };
         let wanted = "id: b\nbig: 123456789012345678901234567890\na:\n  x: null\n  z:\n    - 1\ne: \"it: is\"\n";
-        assert_eq!(yaml.one_text(ITEM.as_bytes(), "id").expect("JSON"), wanted);
-        let listed = yaml.list_text(&items(), &LISTING).expect("JSON");
+        assert_eq!(one(Form::Yaml, ITEM), wanted);
+        let listed = list(Form::Yaml, ITEM);
         assert!(listed.starts_with("- id: b\n  big: "), "{listed}");
     }
 }

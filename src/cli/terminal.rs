@@ -1,11 +1,14 @@
 //! Standard output and standard error of every command. What is written here has no control character but the line feed, so no text
 //! of a user or of a node can command the terminal.
 //!
-//! Only the caller knows whether a line feed is its own: `output.rs` and `client.rs` escape those in the values of a node.
+//! Only the caller knows whether a line feed is its own, so callers escape those in values.
 
 use std::io::{self, IsTerminal, Write};
 
 use xcron_types::text::escaped_except;
+
+/// The width of a terminal that does not report one.
+const DEFAULT_WIDTH: u16 = 80;
 
 /// Escapes what is written. Each write must end with a whole character, as those of `write!` do.
 struct Escaping<W>(W);
@@ -37,6 +40,18 @@ pub(super) fn exact() -> Box<dyn Write> {
     } else {
         Box::new(io::stdout().lock())
     }
+}
+
+/// The columns of standard output, or `None` if it is not a terminal. `COLUMNS` overrides what the terminal reports.
+pub(super) fn width() -> Option<u16> {
+    io::stdout().is_terminal().then(|| {
+        let variable = std::env::var("COLUMNS").ok().and_then(|columns| columns.parse().ok());
+        let reported = || terminal_size::terminal_size_of(io::stdout()).map(|(width, _)| width.0);
+        variable
+            .filter(|columns| *columns > 0)
+            .or_else(reported)
+            .unwrap_or(DEFAULT_WIDTH)
+    })
 }
 
 /// Writes over the current line of standard error, if that is a terminal. It is for people, and may be lost.

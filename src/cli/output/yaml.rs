@@ -1,6 +1,6 @@
 //! Writes JSON as YAML: blocks instead of brackets, and as few quotes as are safe.
 //!
-//! Every JSON scalar is a YAML scalar, so a text that could be read as anything else simply keeps its quotes. Used by `output.rs`.
+//! Every JSON scalar is a YAML scalar, so a string that could be read as anything else keeps its quotes.
 
 use std::fmt::Write;
 
@@ -12,7 +12,7 @@ use xcron_core::form::json::JsonMembers;
 const WORDS: &[&str] = &["null", "true", "false", "yes", "no", "on", "off", "y", "n"];
 
 /// Several values, as one YAML list.
-pub(super) fn list(items: &[Box<RawValue>]) -> anyhow::Result<String> {
+pub(super) fn list(items: &[&RawValue]) -> anyhow::Result<String> {
     if items.is_empty() {
         return Ok("[]\n".to_owned());
     }

@@ -1,0 +1,121 @@
+//! Prints one object as lines of name and value, with nested fields as `schedule.cron`.
+//!
+//! It walks the server's JSON, so that a field which this build does not know is printed too.
+
+use serde_json::value::RawValue;
+
+use crate::cli::output::times::Times;
+use xcron_core::form::json::JsonMembers;
+use xcron_types::text::{escaped, escaped_json};
+
+/// Fields that hold the user's own data, which is never reformatted.
+const VERBATIM: [&str; 3] = ["labels", "callback.body", "callback.headers"];
+
+/// How the fields of an object are printed.
+pub(super) struct Style<'a> {
+    pub(super) times: Times,
+    /// Whether null and empty fields are printed.
+    pub(super) has_empty: bool,
+    /// What separates the items of an array. `None` prints arrays as JSON.
+    pub(super) separator: Option<&'static str>,
+    /// Fields that are left out.
+    pub(super) except: &'a [&'a str],
+}
+
+impl Style<'_> {
+    pub(super) fn text(&self, object: &RawValue) -> anyhow::Result<String> {
+        Ok(aligned(&self.flatten("", object)?))
+    }
+
+    fn flatten(&self, path: &str, json: &RawValue) -> anyhow::Result<Vec<(String, String)>> {
+        if self.except.contains(&path) {
+            return Ok(Vec::new());
+        }
+        if !json.get().starts_with('{') {
+            let value = self.value(path, json)?;
+            let is_shown = self.has_empty || !matches!(value.as_str(), "" | "null" | "[]");
+            return Ok(Vec::from_iter(is_shown.then(|| (escaped(path).into_owned(), value))));
+        }
+        let JsonMembers(members) = serde_json::from_str(json.get())?;
+        let dot = if path.is_empty() { "" } else { "." };
+        let mut fields = Vec::new();
+        for (name, value) in members {
+            fields.extend(self.flatten(&format!("{path}{dot}{name}"), value)?);
+        }
+        Ok(fields)
+    }
+
+    fn value(&self, path: &str, json: &RawValue) -> anyhow::Result<String> {
+        let is_verbatim = VERBATIM.iter().any(|start| path.starts_with(start));
+        if json.get().starts_with('"') {
+            let mut text: String = serde_json::from_str(json.get())?;
+            if !is_verbatim && is_timestamp(path) {
+                text = self.times.format(text);
+            }
+            return Ok(escaped(&text).into_owned());
+        }
+        let items: Vec<&RawValue> = serde_json::from_str(json.get()).unwrap_or_default();
+        let Some(separator) = self.separator.filter(|_| !is_verbatim && !items.is_empty()) else {
+            return Ok(escaped_json(json.get()));
+        };
+        let item = |item: &&RawValue| {
+            let pair = |(name, value): (String, String)| {
+                if name.is_empty() {
+                    value
+                } else {
+                    format!("{name} {value}")
+                }
+            };
+            let pairs: Vec<String> = self.flatten("", item)?.into_iter().map(pair).collect();
+            anyhow::Ok(pairs.join(", "))
+        };
+        let has_objects = items.iter().any(|item| item.get().starts_with('{'));
+        let items: Vec<String> = items.iter().map(item).collect::<Result<_, _>>()?;
+        Ok(items.join(if has_objects { separator } else { ", " }))
+    }
+}
+
+/// Whether the API uses this name for timestamps. A name or note that only looks like one must stay as it is.
+fn is_timestamp(path: &str) -> bool {
+    let name = path.rsplit(['.', '_']).next().unwrap_or_default();
+    matches!(name, "at" | "until" | "since" | "anchor" | "from" | "to")
+}
+
+/// Names and values in two columns.
+pub(super) fn aligned(fields: &[(String, String)]) -> String {
+    let width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
+    let indented = format!("\n{:width$}  ", "");
+    let line = |(name, value): &(String, String)| format!("{name:<width$}  {}\n", value.replace('\n', &indented));
+    fields.iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn text(json: &str) -> String {
+        let style = Style {
+            times: Times::local(Some("Asia/Tokyo"), false),
+            has_empty: false,
+            separator: Some("\n"),
+            except: &[],
+        };
+        style.text(serde_json::from_str(json).expect("JSON")).expect("JSON")
+    }
+
+    #[test]
+    fn arrays_are_printed_as_text() {
+        let json = r#"{"when":["a","b"],"any":[{"every":"5s","x":null},{"at":"2027-01-01T00:00:00Z","n":1}]}"#;
+        let expected = "when  a, b\nany   every 5s\n      at 2027-01-01 09:00:00 +09:00, n 1\n";
+        assert_eq!(text(json), expected);
+    }
+
+    #[test]
+    fn the_users_own_data_is_not_reformatted() {
+        let at = "2027-01-01T00:00:00Z";
+        let json =
+            format!(r#"{{"name":"{at}","labels":{{"at":"{at}"}},"callback":{{"body":{{"at":"{at}","n":[1]}}}}}}"#);
+        let text = text(&json);
+        assert!(text.matches(at).count() == 3 && text.ends_with("[1]\n"), "{text}");
+    }
+}

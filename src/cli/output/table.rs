@@ -1,0 +1,283 @@
+//! Tables of typed values. A pipe gets every column at its full width; a terminal gets a layout that fits.
+//!
+//! To fit, text is wrapped first, and then columns are hidden. Ids and timestamps are never wrapped or cut.
+
+use anyhow::Context;
+use comfy_table::presets::{NOTHING, UTF8_FULL_CONDENSED};
+use comfy_table::{ColumnConstraint, Width};
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+
+use crate::cli::output::fields;
+use crate::cli::output::times::Times;
+use xcron_core::form::json::JsonMembers;
+use xcron_types::text::escaped;
+
+/// Spaces between two columns on a terminal.
+const GAP: u16 = 2;
+/// Text is not wrapped into a column narrower than this.
+const WRAP_WIDTH_MIN: u16 = 16;
+/// Lines after which a wrapped cell is cut, except with `-o wide`.
+const ROW_LINES_MAX: usize = 3;
+
+/// One item of a list response.
+pub(in crate::cli) struct Row<T> {
+    pub(in crate::cli) value: T,
+    /// The time zone of its timestamps on a terminal. Default: UTC.
+    pub(in crate::cli) zone: Option<String>,
+    /// The item as the server sent it, including fields that this build does not know.
+    pub(super) json: Box<RawValue>,
+}
+
+/// The items of the array `field` in a response body.
+pub(in crate::cli) fn rows<T: DeserializeOwned>(body: &[u8], field: &str) -> anyhow::Result<Vec<Row<T>>> {
+    let JsonMembers(members) = serde_json::from_slice(body)?;
+    let array = members.iter().find(|(name, _)| name == field);
+    let (_, array) = array.with_context(|| format!("the response has no `{field}`"))?;
+    let row = |json: Box<RawValue>| {
+        let value = serde_json::from_str(json.get())?;
+        Ok(Row {
+            value,
+            zone: None,
+            json,
+        })
+    };
+    let items: Vec<Box<RawValue>> = serde_json::from_str(array.get())?;
+    items.into_iter().map(row).collect()
+}
+
+/// How values of one type are listed.
+pub(in crate::cli) struct Table<T: 'static> {
+    pub(in crate::cli) columns: &'static [Column<T>],
+    /// What `-o id` prints.
+    pub(in crate::cli) id: fn(&T) -> String,
+    /// Printed instead of a table without rows.
+    pub(in crate::cli) if_empty: &'static str,
+}
+
+/// A column of a [`Table`]. Control characters in its cells are escaped.
+pub(in crate::cli) struct Column<T> {
+    name: &'static str,
+    content: Content<T>,
+    is_wide: bool,
+    is_minor: bool,
+}
+
+enum Content<T> {
+    Id(fn(&T) -> String),
+    Text(fn(&T) -> String),
+    Time(fn(&T) -> String),
+    Lines(fn(&T, &Times) -> Vec<String>),
+}
+
+impl<T> Column<T> {
+    const fn new(name: &'static str, content: Content<T>) -> Self {
+        Self {
+            name,
+            content,
+            is_wide: false,
+            is_minor: false,
+        }
+    }
+
+    /// A value that users pass to other commands. It is never wrapped, cut or hidden.
+    pub(in crate::cli) const fn id(name: &'static str, cell: fn(&T) -> String) -> Self {
+        Self::new(name, Content::Id(cell))
+    }
+
+    pub(in crate::cli) const fn text(name: &'static str, cell: fn(&T) -> String) -> Self {
+        Self::new(name, Content::Text(cell))
+    }
+
+    /// An RFC 3339 timestamp. Any other string is printed unchanged.
+    pub(in crate::cli) const fn time(name: &'static str, cell: fn(&T) -> String) -> Self {
+        Self::new(name, Content::Time(cell))
+    }
+
+    /// Lines of text that may contain timestamps.
+    pub(in crate::cli) const fn lines(name: &'static str, cell: fn(&T, &Times) -> Vec<String>) -> Self {
+        Self::new(name, Content::Lines(cell))
+    }
+
+    /// Shows the column only with `-o wide`.
+    pub(in crate::cli) const fn wide(mut self) -> Self {
+        self.is_wide = true;
+        self
+    }
+
+    /// Hides the column before others on a narrow terminal. Otherwise the rightmost goes first.
+    pub(in crate::cli) const fn minor(mut self) -> Self {
+        self.is_minor = true;
+        self
+    }
+
+    fn cell(&self, value: &T, times: &Times) -> String {
+        let lines = match self.content {
+            Content::Id(cell) | Content::Text(cell) => vec![cell(value)],
+            Content::Time(cell) => vec![times.format(cell(value))],
+            Content::Lines(cell) => cell(value, times),
+        };
+        lines.iter().map(|line| escaped(line)).collect::<Vec<_>>().join("\n")
+    }
+}
+
+/// The cell of an optional value: empty for `None`.
+pub(in crate::cli) fn optional(value: Option<impl ToString>) -> String {
+    value.map(|value| value.to_string()).unwrap_or_default()
+}
+
+/// The cells of a table, ready to be laid out.
+pub(super) struct Grid<T: 'static> {
+    columns: Vec<&'static Column<T>>,
+    cells: Vec<Vec<String>>,
+    is_wide: bool,
+}
+
+impl<T> Grid<T> {
+    pub(super) fn new(table: &Table<T>, rows: &[Row<T>], is_wide: bool, times: impl Fn(Option<&str>) -> Times) -> Self {
+        let columns: Vec<_> = (table.columns.iter())
+            .filter(|column| is_wide || !column.is_wide)
+            .collect();
+        let cells = |row: &Row<T>| {
+            let times = times(row.zone.as_deref());
+            columns.iter().map(|column| column.cell(&row.value, &times)).collect()
+        };
+        let cells = rows.iter().map(cells).collect();
+        Self {
+            columns,
+            cells,
+            is_wide,
+        }
+    }
+
+    /// The layout for a pipe. Scripts depend on it.
+    pub(super) fn full(&self) -> String {
+        let mut table = comfy_table::Table::new();
+        table
+            .load_style(UTF8_FULL_CONDENSED)
+            .set_header(self.columns.iter().map(|column| column.name))
+            .add_rows(&self.cells);
+        format!("{table}\n")
+    }
+
+    /// The layout for a terminal of this width, and the names of the columns that it hides.
+    pub(super) fn fitted(&self, width: u16) -> (String, Vec<&'static str>) {
+        let mut table = comfy_table::Table::new();
+        table
+            .load_style(NOTHING)
+            .set_header(self.columns.iter().map(|column| column.name.to_uppercase()))
+            .add_rows(&self.cells);
+        let Some(widths) = self.widths(&table.column_max_content_widths(), width) else {
+            return (self.records(), Vec::new());
+        };
+        for (column, width) in table.column_iter_mut().zip(&widths) {
+            let fixed = |width| ColumnConstraint::Absolute(Width::Fixed(width + GAP));
+            column.set_padding((0, GAP));
+            column.set_constraint(width.map_or(ColumnConstraint::Hidden, fixed));
+        }
+        for row in table.row_iter_mut().filter(|_| !self.is_wide) {
+            row.max_height(ROW_LINES_MAX);
+        }
+        let hidden = self.columns.iter().zip(widths).filter(|(_, width)| width.is_none());
+        (table.trim_fmt() + "\n", hidden.map(|(column, _)| column.name).collect())
+    }
+
+    /// The width of each column, with `None` for a hidden one. `None` if the columns that cannot be hidden do not fit.
+    fn widths(&self, natural: &[u16], available: u16) -> Option<Vec<Option<u16>>> {
+        let least = |(column, natural): (&&Column<T>, &u16)| match column.content {
+            Content::Id(_) | Content::Time(_) => Some(*natural),
+            Content::Text(_) | Content::Lines(_) => Some(WRAP_WIDTH_MIN.min(*natural)),
+        };
+        let mut widths: Vec<_> = self.columns.iter().zip(natural).map(least).collect();
+        let spare = |widths: &[Option<u16>]| {
+            let mut used = widths.iter().flatten().map(|width| width.saturating_add(GAP));
+            used.try_fold(available.saturating_add(GAP), u16::checked_sub)
+        };
+        // `-o wide` promises every column.
+        let can_hide = |at: &usize| !self.is_wide && !matches!(self.columns[*at].content, Content::Id(_));
+        let mut hidden_last: Vec<usize> = (1..widths.len()).filter(can_hide).collect();
+        hidden_last.sort_by_key(|at| self.columns[*at].is_minor);
+        while spare(&widths).is_none() {
+            widths[hidden_last.pop()?] = None;
+        }
+        let mut spare = spare(&widths)?;
+        for (width, natural) in widths.iter_mut().zip(natural) {
+            let Some(width) = width else { continue };
+            let extra = spare.min(natural - *width);
+            *width += extra;
+            spare -= extra;
+        }
+        Some(widths)
+    }
+
+    /// Each row as a block with one line for each cell.
+    fn records(&self) -> String {
+        let record = |cells: &Vec<String>| {
+            let names = self.columns.iter().map(|column| column.name.to_owned());
+            let pairs: Vec<_> = names.zip(cells.clone()).filter(|(_, cell)| !cell.is_empty()).collect();
+            fields::aligned(&pairs)
+        };
+        self.cells.iter().map(record).collect::<Vec<_>>().join("\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type Item = (String, String);
+
+    const ITEMS: Table<Item> = Table {
+        columns: &[
+            Column::id("id", |item: &Item| item.0.clone()),
+            Column::text("runs", |_| "7".to_owned()).minor(),
+            Column::time("due", |_| "2027-01-01T00:00:00.000Z".to_owned()),
+            Column::text("note", |item: &Item| item.1.clone()),
+            Column::text("revision", |_| "1".to_owned()).wide(),
+        ],
+        id: |item| item.0.clone(),
+        if_empty: "nothing",
+    };
+
+    fn grid(id: &str, note: &str, is_wide: bool) -> Grid<Item> {
+        let body = serde_json::json!({ "items": [[id, note]] }).to_string();
+        let rows = rows(body.as_bytes(), "items").expect("a list");
+        Grid::new(&ITEMS, &rows, is_wide, |zone| Times::local(zone, false))
+    }
+
+    #[test]
+    fn a_table_fits_every_width_that_holds_its_ids() {
+        let grid = grid("invoice-7000", &"word ".repeat(40), false);
+        for width in 12..120 {
+            let (text, _) = grid.fitted(width);
+            let widest = text.lines().map(|line| line.chars().count()).max();
+            assert!(widest <= Some(width.into()), "{width}:\n{text}");
+            assert!(text.contains("invoice-7000"), "{width}:\n{text}");
+        }
+    }
+
+    #[test]
+    fn minor_columns_are_hidden_first_and_then_the_rightmost() {
+        let grid = grid("ab", "note", false);
+        assert!(grid.fitted(39).1.is_empty());
+        assert_eq!(grid.fitted(38).1, ["runs"]);
+        assert_eq!(grid.fitted(32).1, ["runs", "note"]);
+    }
+
+    #[test]
+    fn an_id_wider_than_the_terminal_stays_on_one_line() {
+        let id = "x".repeat(100);
+        assert!(grid(&id, "", false).fitted(40).0.contains(&id));
+    }
+
+    #[test]
+    fn wide_output_that_does_not_fit_becomes_records() {
+        let expected = "id        a\nruns      7\ndue       2027-01-01 00:00:00 UTC\nrevision  1\n";
+        assert_eq!(grid("a", "", true).fitted(40), (expected.to_owned(), Vec::new()));
+    }
+
+    #[test]
+    fn a_line_break_in_a_value_is_escaped() {
+        assert!(grid("a", "b\nc", false).full().contains(r"b\nc"));
+    }
+}
