@@ -1,4 +1,4 @@
-//! Runs the commands of README.md and doc/questions.md against fresh nodes, and compares the output.
+//! Runs the commands of README.md and doc/troubleshooting.md against fresh nodes, and compares the output.
 
 use std::path::Path;
 use std::process::Command;
@@ -31,11 +31,11 @@ async fn the_readme_shows_the_real_output() {
     }
 }
 
-/// The node's own answers come from three nodes. What a command reads may follow a moment later.
+/// Runs against three nodes. Lists can lag writes, so reads are repeated until they match.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_questions_have_the_real_answers() {
-    let steps = transcript(include_str!("../../doc/questions.md"));
-    assert!(steps.len() >= 9, "the page has a transcript: {steps:?}");
+async fn the_troubleshooting_page_shows_the_real_output() {
+    let steps = transcript(include_str!("../../doc/troubleshooting.md"));
+    assert!(steps.len() >= 10, "the page has a transcript: {steps:?}");
     let (place, cluster) = (Place::new(), Cluster::start(3).await);
     let program = Path::new(env!("CARGO_BIN_EXE_xcron")).parent().expect("a directory");
     let path = format!("{}:{}", program.display(), std::env::var("PATH").unwrap_or_default());

@@ -1,4 +1,4 @@
-//! Compares doc/api.md with the code: sends its requests, and checks its tables.
+//! Compares the guides in doc/api/ and doc/limits.md with the code: sends their requests, and checks their tables and numbers.
 
 use super::*;
 use crate::compat::envelope::{self, code};
@@ -10,7 +10,13 @@ use xcron_core::task::testing::{cron, task, view};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits;
 
-const DOC: &str = include_str!("../../../doc/api.md");
+const DOC: &str = concat!(
+    include_str!("../../../doc/api/tasks.md"),
+    include_str!("../../../doc/api/schedules.md"),
+    include_str!("../../../doc/api/callbacks.md"),
+    include_str!("../../../doc/api/original.md"),
+    include_str!("../../../doc/limits.md"),
+);
 
 /// The rows of the table whose head begins with `head`, as cells without code marks.
 fn table(head: &str) -> Vec<Vec<String>> {
@@ -53,8 +59,17 @@ fn curl(line: &str) -> (Method, &str, &str) {
     }
 }
 
+/// Whether `text` is `pattern`, in which `...` stands for any text.
+fn matches(pattern: &str, text: &str) -> bool {
+    let Some((literal, pattern)) = pattern.split_once("...") else {
+        return pattern == text;
+    };
+    text.strip_prefix(literal)
+        .is_some_and(|rest| rest.char_indices().any(|(at, _)| matches(pattern, &rest[at..])))
+}
+
 #[tokio::test]
-async fn the_requests_of_the_page_get_the_answers_of_the_page() {
+async fn the_example_requests_get_the_responses_shown() {
     let (app, _readiness) = app_with(FakeTasks {
         view: Some(clearing()),
         ..FakeTasks::default()
@@ -68,25 +83,20 @@ async fn the_requests_of_the_page_get_the_answers_of_the_page() {
         let (method, path, body) = curl(command);
         let request = request(method, path).body(body.to_owned().into()).expect("a request");
         let answer = send(&app, request).await;
-        // Answers outside /xcron/ have no uuid.
-        let uuid = answer.json()["uuid"].as_str().unwrap_or("a uuid").to_owned();
-        let shown = answer.text.replace(&uuid, "...");
-        let made = answer.json()["data"]["task_id"].as_str().unwrap_or("an id").to_owned();
-        let expected = lines.next().expect("an answer");
-        let expected = if expected.contains(r#""task_id":"...""#) {
-            expected.replace(r#""task_id":"...""#, &format!(r#""task_id":"{made}""#))
-        } else {
-            expected.to_owned()
-        };
-        assert_eq!(shown, expected, "{command}");
+        let expected = lines.next().expect("a response");
+        assert!(
+            matches(expected, &answer.text),
+            "{command}\nreturned: {}\npage:     {expected}",
+            answer.text
+        );
         sent += 1;
     }
     assert_eq!(sent, 10);
 }
 
 #[test]
-fn the_page_has_every_code() {
-    let rows = table("| code | when |");
+fn the_original_api_lists_every_code() {
+    let rows = table("| Code | Meaning |");
     let codes: Vec<u16> = rows.iter().map(|row| row[0].parse().expect("a code")).collect();
     let known = [
         0,
@@ -112,12 +122,12 @@ fn the_page_has_every_code() {
 }
 
 #[test]
-fn the_first_dues_of_the_page_are_those_of_the_schedule() {
+fn the_cron_examples_first_run_when_the_page_says() {
     let start_ms = 1_772_323_200_000;
-    let rows = table("| line | zone | first due |");
+    let rows = table("| Expression | Meaning | First run |");
     assert!(rows.len() > 10, "{rows:?}");
     for row in rows {
-        let cron = Cron::parse(&row[0], &row[1]).unwrap_or_else(|error| panic!("{row:?}: {error}"));
+        let cron = Cron::parse(&row[0], "UTC").unwrap_or_else(|error| panic!("{row:?}: {error}"));
         assert_eq!(
             cron.next_after(start_ms).map(rfc3339_ms).as_ref(),
             Some(&row[2]),
@@ -150,38 +160,43 @@ fn the_first_dues_of_the_page_are_those_of_the_schedule() {
 }
 
 #[test]
-fn the_numbers_of_the_page_are_those_of_the_code() {
+fn the_documented_limits_and_defaults_match_the_code() {
     let config = Config::default();
     for text in [
-        format!("larger than {} bytes", limits::REQUEST_BYTES_MAX),
-        format!("at most {} bytes: sent byte for byte", limits::BODY_BYTES_MAX),
-        format!("`https://`, at most {} bytes", limits::URL_BYTES_MAX),
-        format!("at most {} bytes. Type 2", limits::CRON_BYTES_MAX),
-        format!("at most {} bytes. Default `UTC`", limits::TIMEZONE_BYTES_MAX),
-        format!("1 to {} of `A-Z", limits::TASK_ID_BYTES_MAX),
-        format!("`connections_max` | {} |", config.connections_max),
-        format!("`header_timeout_ms` | {} s |", config.header_timeout_ms / 1_000),
-        format!("`keep_alive_ms` | {} s |", config.keep_alive_ms / 1_000),
-        format!("| {} MiB |", limits::REQUEST_BODIES_BYTES_MAX >> 20),
-        format!("An array has at most {} MiB", limits::BATCH_REQUEST_BYTES_MAX >> 20),
-        format!("of at most {} KiB,", limits::BATCH_ITEM_BYTES_MAX >> 10),
-        format!("`request_timeout_ms` | {} s |", config.request_timeout_ms / 1_000),
+        format!("| Request | {} KiB,", limits::REQUEST_BYTES_MAX >> 10),
+        format!("| Callback body | {} KiB |", limits::BODY_BYTES_MAX >> 10),
+        format!("| URL | {} bytes |", limits::URL_BYTES_MAX),
         format!(
-            "may take {} s in all, {} s",
+            "time zone | {} bytes; {} bytes |",
+            limits::CRON_BYTES_MAX,
+            limits::TIMEZONE_BYTES_MAX
+        ),
+        format!("token name | {} characters |", limits::TASK_ID_BYTES_MAX),
+        format!(
+            "batch item | {} MiB; {} KiB |",
+            limits::BATCH_REQUEST_BYTES_MAX >> 20,
+            limits::BATCH_ITEM_BYTES_MAX >> 10
+        ),
+        format!("Request bodies may use {} MiB", limits::REQUEST_BODIES_BYTES_MAX >> 20),
+        format!("`store_backlog` of {},", xcron_storage::store::BACKLOG_FULL),
+        format!("`connections_max` ({})", config.connections_max),
+        format!("`header_timeout_ms` ({} s)", config.header_timeout_ms / 1_000),
+        format!("`keep_alive_ms` ({} s)", config.keep_alive_ms / 1_000),
+        format!("`request_timeout_ms` ({} s)", config.request_timeout_ms / 1_000),
+        format!(
+            "times out after {} s, or {} s while connecting",
             config.fire.timeout_ms / 1_000,
             config.fire.connect_timeout_ms / 1_000
         ),
-        format!("A fire has {} attempts", config.retry.attempts_max),
+        format!("a run gets {} attempts", config.retry.attempts_max),
+        format!("The first delay is {} s", config.retry.first_delay_ms / 1_000),
         format!(
-            "about {} s after the first has failed",
-            config.retry.first_delay_ms / 1_000
-        ),
-        format!(
-            "up to {} minutes, less up to a fifth",
-            config.retry.delay_max_ms / 60_000
+            "up to {} minutes, minus up to {}% jitter",
+            config.retry.delay_max_ms / 60_000,
+            config.retry.jitter_percent
         ),
     ] {
-        assert!(DOC.contains(&text), "doc/api.md does not say: {text}");
+        assert!(DOC.contains(&text), "the manual does not say: {text}");
     }
-    assert_eq!((config.retention_secs, config.retry.jitter_percent), (24 * 60 * 60, 20));
+    assert_eq!(config.retention_secs, 24 * 60 * 60, "tasks.md says one day");
 }
