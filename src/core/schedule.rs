@@ -1,6 +1,6 @@
 //! Computes when a periodic task is due: a crontab line in a time zone, or an interval.
 //!
-//! Owns the dialect (Linux crontab by the rules of vixie cron; doc/api.md) and the behaviour when clocks change. It reads no
+//! Owns the dialect (Linux crontab by the rules of vixie cron; doc/api/schedules.md) and the behaviour when clocks change. It reads no
 //! clock: a result depends only on the line, the zone and the release. Called by the API (checks), `core/due.rs` (next and missed
 //! due times) and `cli/cron.rs`.
 

@@ -1,7 +1,7 @@
 //! Checks a request: from its bytes to a [`CreateRequest`] or a task id, or to the first error. The current time is an argument, so
 //! nothing here reads a clock. Called by `compat.rs`.
 //!
-//! The order of the checks (size, JSON and types, `type`, format, URL, task id) is part of the API: doc/api.md.
+//! The order of the checks (size, JSON and types, `type`, format, URL, task id) is part of the API: doc/api/original.md.
 
 use std::borrow::Cow;
 
