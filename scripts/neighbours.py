@@ -11,7 +11,7 @@ Usage: scripts/neighbours.py [CASE...]      (default: all)
   viewers   2,000 fires a second, alone and while 200 people have the overview open; twice
 
 Each case starts a node of its own in a network without a way out, so that nothing leaves this machine. The program is $XCRON, or
-target/optimized/xcron. Prints figures and no verdict: compare them with those in doc/testing.md.
+target/optimized/xcron. Prints figures and no verdict: compare them with those in doc/performance.md.
 """
 
 import asyncio
