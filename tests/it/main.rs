@@ -20,6 +20,7 @@ mod first_start;
 mod flows;
 mod front;
 mod fuzz;
+mod golden;
 mod harness;
 mod header_keys;
 mod kill;

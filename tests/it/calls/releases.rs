@@ -26,6 +26,11 @@ async fn what_0742030_has_answered_is_still_answered() {
     replay("0742030", include_str!("releases/0742030.ndjson")).await;
 }
 
+#[tokio::test]
+async fn the_golden_responses_of_this_version_are_given() {
+    replay("0.2.0", include_str!("releases/0.2.0.ndjson")).await;
+}
+
 async fn replay(release: &str, recording: &str) {
     let place = Place::new();
     let node = place.node().set("groups", 4).start().await;

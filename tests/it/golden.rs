@@ -1,0 +1,37 @@
+//! The help of every command is a golden file, so that a review sees each change. `calls/releases.rs` has the golden responses.
+
+use std::fs;
+
+use crate::harness::command::xcron;
+
+const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/golden/help.txt");
+
+/// The help of a command and of all commands below it.
+fn help(command: &str) -> String {
+    let (code, text, errors) = xcron(&format!("{command} --help"), &[("COLUMNS", "100")]);
+    assert_eq!(code, 0, "{command}: {errors}");
+    let listed = text
+        .lines()
+        .skip_while(|line| *line != "Commands:")
+        .take_while(|line| !line.is_empty());
+    let names = listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    let below: String = names
+        .filter(|name| !["", "help"].contains(name))
+        .map(|name| help(&format!("{command} {name}")))
+        .collect();
+    format!("$ xcron{command} --help\n{text}\n{below}")
+}
+
+#[test]
+fn the_help_is_as_in_its_golden_file() {
+    let help = help("");
+    if std::env::var_os("XCRON_RENEW_HELP").is_some() {
+        fs::write(FILE, &help).expect("the file is writable");
+    }
+    let golden = fs::read_to_string(FILE).expect("the golden file");
+    let changed = help.lines().zip(golden.lines()).find(|(now, golden)| now != golden);
+    assert!(
+        help == golden,
+        "{changed:?}\nto renew: XCRON_RENEW_HELP=1 cargo test --test it golden"
+    );
+}
