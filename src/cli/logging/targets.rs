@@ -1,0 +1,108 @@
+//! The targets of log events. Filters and log lines name a module by its path in the `xcron` library, such as `xcron::raft`,
+//! whichever crate has its code.
+
+/// The published path of each module that logs, after `xcron::`, and the path of its code, after `xcron_`.
+const TARGETS: &[(&str, &str)] = &[
+    ("api", "server::http"),
+    ("api::reference::routes", "server::http::routes"),
+    ("cluster", "cluster::admin"),
+    ("config", "server::config"),
+    ("fire", "fire"),
+    ("format1", "cluster::format1"),
+    ("identity", "storage::identity"),
+    ("membership", "cluster::gossip"),
+    ("membership::gossip", "cluster::gossip::driver"),
+    ("net", "cluster::net"),
+    ("node", "server::node"),
+    ("node::judge", "server::node::readiness"),
+    ("node::room", "server::node::disk_monitor"),
+    ("placement", "cluster::placement"),
+    ("raft", "cluster::raft"),
+    ("raft::promise", "cluster::raft::tombstone"),
+    ("router", "cluster::router"),
+    ("space", "runtime::disk"),
+    ("store", "storage::store"),
+    ("trust", "runtime::trust"),
+    ("trusted_clock", "runtime::trusted_clock"),
+    ("wal", "storage::wal"),
+];
+
+/// The setting `log.filter`, with a directive for the code of each module that it names.
+pub(super) fn filter(setting: &str) -> String {
+    let named = setting
+        .split(',')
+        .filter_map(|directive| directive.trim().strip_prefix("xcron::"));
+    let mut named: Vec<_> = named
+        .map(|rest| rest.split_at(rest.find(['=', '[']).unwrap_or(rest.len())))
+        .collect();
+    // Of two directives for one target the later one counts, and that must be the more specific one.
+    named.sort_by_key(|(target, _)| target.len());
+    let mut directives = vec![setting.to_owned()];
+    for (target, level) in named {
+        // A directive applies to every target that begins with its own.
+        let below = TARGETS.iter().filter(|(published, _)| published.starts_with(target));
+        let within = TARGETS
+            .iter()
+            .rev()
+            .find_map(|(published, code)| Some((code, target.strip_prefix(published)?)));
+        let code = below.map(|(_, code)| (code, "")).chain(within);
+        directives.extend(code.map(|(code, rest)| format!("xcron_{code}{rest}{level}")));
+    }
+    directives.join(",")
+}
+
+/// A formatted event, with the published path as its target.
+pub(super) fn published(event: &str) -> String {
+    const IN_JSON: &str = "\"target\":\"xcron_";
+    // In JSON the target follows the fields; in text it precedes them. Neither place can hold a client's text.
+    let at = if event.starts_with('{') {
+        event.rfind(IN_JSON).map(|at| at + IN_JSON.len() - "xcron_".len())
+    } else {
+        event.find("xcron")
+    };
+    let renamed = at.and_then(|at| {
+        let (before, target) = event.split_at(at);
+        let path = target.strip_prefix("xcron_")?;
+        let mut rows = TARGETS.iter().rev();
+        rows.find_map(|(published, code)| Some(format!("{before}xcron::{published}{}", path.strip_prefix(code)?)))
+    });
+    renamed.unwrap_or_else(|| event.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+    use tracing_subscriber::EnvFilter;
+    use tracing_subscriber::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn a_filter_with_published_paths_selects_their_code() {
+        let filter = EnvFilter::new(filter(
+            "warn,xcron::raft::promise=error,xcron::raft=debug,xcron::fire::deliver=debug",
+        ));
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(filter), || {
+            assert!(tracing::enabled!(target: "xcron_cluster::raft::engine", Level::DEBUG));
+            assert!(tracing::enabled!(target: "xcron_fire::deliver::race", Level::DEBUG));
+            assert!(!tracing::enabled!(target: "xcron_cluster::raft::tombstone", Level::WARN));
+            assert!(!tracing::enabled!(target: "xcron_fire::group", Level::INFO));
+        });
+    }
+
+    #[test]
+    fn a_line_has_the_published_path_and_keeps_its_fields() {
+        assert_eq!(
+            published("T  INFO xcron_runtime::disk: id=xcron_fire"),
+            "T  INFO xcron::space: id=xcron_fire"
+        );
+        assert_eq!(
+            published("T  INFO xcron::spans: id=xcron_fire"),
+            "T  INFO xcron::spans: id=xcron_fire"
+        );
+        assert_eq!(
+            published(r#"{"fields":{"target":"xcron_fire"},"target":"xcron_server::node::disk_monitor::trim"}"#),
+            r#"{"fields":{"target":"xcron_fire"},"target":"xcron::node::room::trim"}"#
+        );
+    }
+}
