@@ -172,6 +172,16 @@ fn files_have_no_circular_dependencies() {
 }
 
 #[test]
+fn the_modules_of_the_simulation_have_no_circular_dependencies() {
+    let texts = texts(&["sim/src"], "rs");
+    let sources = Sources::new(
+        "sim/src/",
+        texts.iter().map(|(path, text)| (path.as_str(), text.as_str())),
+    );
+    assert_eq!(sources.module_circles(), Vec::<Vec<String>>::new());
+}
+
+#[test]
 fn no_two_public_types_have_one_name() {
     // A type of the API may have the name of the type that the engine has for the same thing.
     let engine = [

@@ -11,7 +11,7 @@ use xcron::core::task::{MisfirePolicy, Overlap};
 use xcron::id::{Namespace, TaskId};
 use xcron_testkit::schedule::{Exclusion, Schedule};
 
-use crate::invariants::Voters;
+use crate::position::Voters;
 
 /// The wall time of a correct clock at the start of the run, in milliseconds since the Unix epoch.
 pub const START_WALL_MS: u64 = 1_772_323_200_000;

@@ -27,7 +27,6 @@ mod once_without_faults;
 mod one_after_the_other;
 mod one_owner;
 mod only_created_tasks;
-mod position;
 mod replays;
 mod replicas_agree;
 mod restored_data_refused;
@@ -40,7 +39,6 @@ mod view;
 
 pub use commits::Commits;
 pub use facts::Run;
-pub use position::{Position, Voters};
 pub use story::story;
 pub use view::{GroupView, NodeState, meta, read};
 

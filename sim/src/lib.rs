@@ -18,6 +18,7 @@ pub mod net;
 pub mod operator;
 pub mod options;
 pub mod os;
+pub mod position;
 pub mod restored_nodes;
 pub mod scenarios;
 pub mod stage;

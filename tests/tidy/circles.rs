@@ -36,11 +36,25 @@ impl Sources {
         )
     }
 
-    /// The circles: for each, the dependencies between its files.
+    /// The circles between files: for each, its dependencies.
     pub fn circles(&self) -> Vec<Vec<String>> {
-        let needs: BTreeMap<&Module, BTreeSet<&Module>> = self.0.keys().map(|from| (from, self.needs(from))).collect();
+        self.circles_in(&self.0.keys().map(|from| (from, self.needs(from))).collect())
+    }
+
+    /// The circles between top-level modules, each taken together with the files below it.
+    pub fn module_circles(&self) -> Vec<Vec<String>> {
+        let top = |module: &Module| Some(self.0.get_key_value(module.get(..1)?)?.0);
+        let mut needs: BTreeMap<&Module, BTreeSet<&Module>> = BTreeMap::new();
+        for (file, from) in self.0.keys().filter_map(|file| Some((file, top(file)?))) {
+            let others = self.needs(file).into_iter().filter_map(top).filter(|to| *to != from);
+            needs.entry(from).or_default().extend(others);
+        }
+        self.circles_in(&needs)
+    }
+
+    fn circles_in(&self, needs: &BTreeMap<&Module, BTreeSet<&Module>>) -> Vec<Vec<String>> {
         let reach: BTreeMap<&Module, BTreeSet<&Module>> =
-            needs.keys().map(|from| (*from, reached(from, &needs))).collect();
+            needs.keys().map(|from| (*from, reached(from, needs))).collect();
         let mut circles: BTreeSet<BTreeSet<&Module>> = BTreeSet::new();
         for (from, reached) in &reach {
             let back = reached.iter().filter(|to| reach[*to].contains(from));

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::history::Violation;
-use crate::invariants::position::Position;
+use crate::position::Position;
 
 /// The state after an entry, as the first node had it.
 #[derive(Clone, Copy, Debug)]

@@ -1,7 +1,7 @@
 //! I25: a membership change never lowers safety. A group never has fewer voters than before, unless a voter is drained or
 //! fewer replicas were requested. A dead voter is removed only when another node replaces it.
 //!
-//! Checks every membership that a node has committed, without the product's own rule (`core/walk/law.rs`).
+//! Checks every membership that a node has committed, without the product's own rule (`core/reconcile/safety.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -13,11 +13,11 @@ use xcron::core::task::{
 };
 use xcron::id::{TaskId, TaskKey};
 
-use super::position::Voters;
 use super::{GroupView, NodeState, judge};
 use crate::history::{
     Answered, Attempt, Call, CallResult, Fault, History, Membership, Op, Rules, START_WALL_MS, ShownTask, Task, When,
 };
+use crate::position::Voters;
 
 mod outside;
 mod state;

@@ -9,7 +9,7 @@ use xcron::store::GroupMeta;
 use xcron::store::key::{self, Fact, Table};
 use xcron::store::kv::{ReadKv, Row};
 
-use crate::invariants::position::Position;
+use crate::position::Position;
 
 /// The kind of the rows of ids, as stored.
 const IDS: u8 = 6;

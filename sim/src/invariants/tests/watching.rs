@@ -14,7 +14,8 @@ use xcron::store::key::{self, Fact, Table};
 use xcron::store::kv::{KvError, ReadKv, Row, Write};
 
 use super::{cron, good, spec, wall};
-use crate::invariants::{ALL, Commits, Position, low_water, read, story};
+use crate::invariants::{ALL, Commits, low_water, read, story};
+use crate::position::Position;
 
 /// A stored position: term, node and index as varints, and a membership.
 fn at(term: u8, index: u8) -> Vec<u8> {
