@@ -1,1 +1,97 @@
-//! Flows and their limits.
+//! Flows and their limits: the requests and responses of `/v1/flows`.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::limits::NOTE_CHARS_MAX;
+
+/// The highest concurrency limit of a flow.
+pub const CONCURRENCY_MAX: u32 = 1_000_000;
+
+/// The query string of `GET /v1/flows`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FlowListQuery {
+    /// Include each flow's `activity`, and also list flows that have recent callbacks but no limits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = true)]
+    pub activity: Option<bool>,
+}
+
+/// The query string of a request that limits or pauses a flow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FlowWriteQuery {
+    /// Allow a name over the length limit, which an export may contain. Requires a token for all namespaces.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = false)]
+    pub imported: Option<bool>,
+}
+
+/// The limits of a flow. An omitted limit is removed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FlowLimits {
+    /// The maximum number of callbacks per second, minute, hour or day, such as `100/s`. They are evenly spaced. Unlimited by
+    /// default.
+    #[schemars(pattern("^[1-9][0-9]{0,5}/[smhd]$"))]
+    pub rate: Option<String>,
+    /// The maximum number of concurrent callbacks. Defaults to the nodes' settings.
+    #[schemars(range(min = 1, max = CONCURRENCY_MAX))]
+    pub concurrency: Option<u32>,
+}
+
+/// A request to pause a flow.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PauseFlow {
+    /// The reason for the pause.
+    #[schemars(length(max = NOTE_CHARS_MAX))]
+    pub note: Option<String>,
+}
+
+/// The flows of a namespace.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct FlowList {
+    /// Sorted by name.
+    pub flows: Vec<Flow>,
+}
+
+/// A set of callbacks that share limits.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Flow {
+    /// The `flow` of its tasks, or the target of tasks that have none.
+    pub name: String,
+    /// Its rate limit, such as `100/s`.
+    pub rate: Option<String>,
+    /// Its limit on concurrent callbacks.
+    pub concurrency: Option<u32>,
+    /// Null unless the flow is paused.
+    pub paused: Option<FlowPause>,
+    /// Only in a list with `activity=true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub activity: Option<FlowActivity>,
+}
+
+/// When and why a flow was paused.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FlowPause {
+    /// When it was paused.
+    pub at: String,
+    /// The reason. Empty if none was given.
+    pub note: String,
+}
+
+/// The current activity of a flow, across the cluster.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct FlowActivity {
+    /// Attempts per second, averaged over the last ten seconds.
+    pub per_second: f64,
+    /// The number of callbacks in flight.
+    pub in_flight: u64,
+    /// The number of queued runs. From a few hundred on, this is a lower bound.
+    pub waiting: u64,
+    /// `closed`: healthy. `slowed`: concurrency is reduced after a 429, a 503 or no response. `open`: the target does not respond,
+    /// and gets only probes.
+    pub breaker: String,
+    /// Whether the latest attempt on any node failed.
+    pub failing: bool,
+}

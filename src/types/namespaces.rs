@@ -1,1 +1,105 @@
-//! Namespaces, their quotas and signing secrets.
+//! Namespaces and their quotas: the requests and responses of `/v1/namespaces` and `/v1/default-quota`.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The highest limit on pending tasks.
+pub const PENDING_MAX: u64 = 1 << 40;
+/// The highest limit on creates, attempts and callbacks.
+pub const COUNT_MAX: u32 = 1_000_000;
+/// The highest limit on the size of a task.
+pub const TASK_BYTES_MAX: u32 = 1 << 30;
+
+/// A request to replace a quota. An omitted limit is removed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetQuota {
+    /// The maximum number of pending tasks.
+    #[schemars(range(min = 1, max = PENDING_MAX))]
+    pub pending: Option<u64>,
+    /// The maximum number of tasks created per second.
+    #[schemars(range(min = 1, max = COUNT_MAX))]
+    pub creates_per_second: Option<u32>,
+    /// The maximum size of a task, including its URL, headers and body.
+    #[schemars(range(min = 1, max = TASK_BYTES_MAX))]
+    pub task_bytes: Option<u32>,
+    /// The maximum number of attempts started per second.
+    // Release 0.1.0 rejects this field and the next, even as null.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = COUNT_MAX))]
+    pub attempts_per_second: Option<u32>,
+    /// The maximum number of concurrent callbacks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = COUNT_MAX))]
+    pub callbacks_in_flight: Option<u32>,
+}
+
+/// The limits of a namespace, across the cluster. Null means that a limit is not set.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Quota {
+    /// The maximum number of pending tasks.
+    pub pending: Option<u64>,
+    /// The maximum number of tasks created per second.
+    pub creates_per_second: Option<u32>,
+    /// The maximum size of a task, including its URL, headers and body.
+    pub task_bytes: Option<u32>,
+    /// The maximum number of attempts started per second.
+    pub attempts_per_second: Option<u32>,
+    /// The maximum number of concurrent callbacks.
+    pub callbacks_in_flight: Option<u32>,
+}
+
+/// A namespace's quota and usage.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NamespaceStatus {
+    /// The namespace's name.
+    pub name: String,
+    /// Its own limits.
+    pub quota: Quota,
+    /// The limits in effect: its own, and the default quota for the rest. Release 0.1.0 omits it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub effective: Option<Quota>,
+    /// The number of pending tasks, about a second ago. Null unless a quota limits them.
+    pub pending: Option<u64>,
+}
+
+impl NamespaceStatus {
+    /// The limits in effect, on any release.
+    pub fn limits(&self) -> Quota {
+        self.effective.unwrap_or(self.quota)
+    }
+}
+
+/// The namespaces that have a quota.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NamespaceList {
+    /// Sorted by name.
+    pub namespaces: Vec<NamespaceStatus>,
+}
+
+/// The default quota.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DefaultQuota {
+    /// Each limit applies to every namespace that does not set it.
+    pub quota: Quota,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn on_release_0_1_0_the_own_quota_is_in_effect() {
+        let json = r#"{"name":"a","quota":{"pending":5,"creates_per_second":null,"task_bytes":null},"pending":1}"#;
+        let status: NamespaceStatus = serde_json::from_str(json).expect("valid");
+        assert_eq!(status.limits().pending, Some(5));
+    }
+
+    #[test]
+    fn a_request_without_callback_limits_has_only_fields_of_release_0_1_0() {
+        assert_eq!(
+            serde_json::to_string(&SetQuota::default()).expect("encodes"),
+            r#"{"pending":null,"creates_per_second":null,"task_bytes":null}"#
+        );
+    }
+}

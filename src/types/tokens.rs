@@ -1,1 +1,174 @@
-//! Access tokens.
+//! Credentials: the requests and responses of `/v1/tokens`, `/v1/whoami` and `/v1/secrets`.
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::id::Namespace;
+
+/// What a token may do. Each scope includes the ones before it.
+// Stored by index: append-only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Scope {
+    /// Read tasks, their history and the cluster's status.
+    Read,
+    /// Create, update, run and delete tasks.
+    Write,
+    /// Operate the cluster: flow limits, replicas and nodes.
+    Operate,
+    /// Manage tokens and quotas, and read secrets.
+    Admin,
+}
+
+impl Scope {
+    /// All scopes, narrowest first.
+    pub const ALL: [Self; 4] = [Self::Read, Self::Write, Self::Operate, Self::Admin];
+
+    /// The scope's name in the API.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::Operate => "operate",
+            Self::Admin => "admin",
+        }
+    }
+
+    /// The reverse of [`Self::name`].
+    pub fn parse(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|scope| scope.name() == name)
+    }
+}
+
+/// A request to create a token.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewToken {
+    /// A name that says who uses the token.
+    #[schemars(pattern("^[A-Za-z0-9._-]{1,64}$"))]
+    pub name: String,
+    /// What the token may do.
+    pub scope: Scope,
+    /// Restrict the token to this namespace. Defaults to the request's namespace; without one, the token covers all namespaces and
+    /// the cluster.
+    pub namespace: Option<Namespace>,
+    /// The token's lifetime, from 1 second to 10 years, such as `90d`. By default it never expires, unless a namespace's token
+    /// creates it: then it expires with that token.
+    pub expires_in: Option<String>,
+}
+
+/// A token, without its secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Token {
+    /// The token's name.
+    pub name: String,
+    /// `read`, `write`, `operate` or `admin`.
+    // A string, so that a scope of a newer server can be shown.
+    pub scope: String,
+    /// The namespace that it is restricted to. Null means all.
+    pub namespace: Option<String>,
+    /// When it was created.
+    pub created_at: String,
+    /// When it expires. Null means never.
+    pub expires_at: Option<String>,
+}
+
+/// A new token, with its secret.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CreatedToken {
+    /// The bearer token. It cannot be retrieved again.
+    pub token: String,
+    /// Its name, scope and lifetime.
+    #[serde(flatten)]
+    pub details: Token,
+}
+
+impl fmt::Debug for CreatedToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CreatedToken")
+            .field("details", &self.details)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The tokens of the cluster, or of one namespace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TokenList {
+    /// Sorted by name.
+    pub tokens: Vec<Token>,
+}
+
+/// A token was revoked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TokenRevoked {
+    /// Always true.
+    pub revoked: bool,
+}
+
+/// Who the caller is, and what it may do.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Identity {
+    /// The token's name, or `anybody` without a token.
+    pub name: String,
+    /// `read`, `write`, `operate` or `admin`.
+    pub scope: String,
+    /// The namespace that the caller is restricted to. Null means all.
+    pub namespace: Option<String>,
+}
+
+impl Identity {
+    /// Whether the caller has at least this scope. False for a scope that this release does not know.
+    pub fn has(&self, scope: Scope) -> bool {
+        Scope::parse(&self.scope) >= Some(scope)
+    }
+}
+
+/// The secrets with which receivers verify the signatures of callbacks.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SigningSecrets {
+    /// The name that tasks use in `callback.sign_with`.
+    pub name: String,
+    /// The namespace of those tasks.
+    pub namespace: String,
+    /// One secret, or two while the cluster secret is being rotated. Receivers should accept both.
+    pub secrets: Vec<String>,
+}
+
+impl fmt::Debug for SigningSecrets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SigningSecrets")
+            .field("name", &self.name)
+            .field("namespace", &self.namespace)
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_scope_grants_nothing() {
+        let identity = |scope: &str| Identity {
+            name: "a".into(),
+            scope: scope.into(),
+            namespace: None,
+        };
+        assert_eq!(
+            Scope::ALL.map(|scope| identity("write").has(scope)),
+            [true, true, false, false]
+        );
+        assert!(!identity("root").has(Scope::Read));
+    }
+
+    #[test]
+    fn debug_output_hides_secrets() {
+        let json =
+            r#"{"token":"xcron_s3","secrets":["whsec_s3"],"name":"a","namespace":"b","scope":"read","created_at":""}"#;
+        let token: CreatedToken = serde_json::from_str(json).expect("valid");
+        let secrets: SigningSecrets = serde_json::from_str(json).expect("valid");
+        assert!(!format!("{token:?} {secrets:?}").contains("_s3"));
+    }
+}

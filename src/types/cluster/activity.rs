@@ -1,0 +1,99 @@
+//! The response of `GET /v1/activity`.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The recent activity of the whole cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Activity {
+    /// When it was collected.
+    pub at: String,
+    /// The number of `problems` in `GET /v1/cluster`.
+    pub problems: usize,
+    /// The number of groups without a leader. Their tasks do not run, and are not counted here.
+    pub groups_without_leader: usize,
+    /// The number of tasks with a run or a retry ahead.
+    pub pending: u64,
+    /// The tasks that are due within 1, 10 and 60 seconds.
+    pub due: Vec<DueSoon>,
+    /// The number of callbacks in flight.
+    pub in_flight: u64,
+    /// The number of runs that are due and waiting to start. Counts only those in memory.
+    pub waiting: u64,
+    /// Totals for the last minute.
+    pub minute: Period,
+    /// The attempts of the last minute, by reason.
+    pub reasons: BTreeMap<String, u64>,
+    /// Each of the last 120 whole seconds, oldest first.
+    pub seconds: Vec<Period>,
+    /// Up to 50 namespaces with recent callbacks or flow limits, failing ones first.
+    pub namespaces: Vec<ActiveNamespace>,
+    /// The disks of the nodes that responded.
+    pub nodes: Vec<NodeDisk>,
+    /// Recent elections and replica moves, newest first. A node records them only while its activity is being polled.
+    pub changes: Vec<ClusterChange>,
+}
+
+/// The tasks that are due within some time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DueSoon {
+    /// The time, in seconds from now.
+    pub within_secs: u64,
+    /// The number of tasks.
+    pub tasks: u64,
+    /// Whether `tasks` is only a lower bound. A node counts a few thousand at most, and none in a group without a leader.
+    pub more: bool,
+}
+
+/// The first attempts that ended in a period, and how late they started.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Period {
+    /// The start of the period, in seconds since the Unix epoch.
+    pub from_secs: u64,
+    /// The number of runs.
+    pub fires: u64,
+    /// The median lateness, overestimated by up to an eighth. Null without runs.
+    pub p50_ms: Option<u64>,
+    /// The 99th percentile of lateness, overestimated by up to an eighth. Null without runs.
+    pub p99_ms: Option<u64>,
+    /// The highest lateness. Null without runs.
+    pub max_ms: Option<u64>,
+}
+
+/// The disk of one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NodeDisk {
+    /// The node's id.
+    pub id: String,
+    /// Free space.
+    pub disk_free_bytes: u64,
+    /// Used space.
+    pub disk_used_bytes: u64,
+    /// The duration of the latest log sync, in microseconds.
+    pub sync_us: u64,
+}
+
+/// A namespace with recent callbacks or flow limits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ActiveNamespace {
+    /// The namespace's name.
+    pub name: String,
+    /// Whether the latest attempt of any of its flows failed.
+    pub failing: bool,
+}
+
+/// A change in a node's liveness, leaderships or replicas.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ClusterChange {
+    /// When the change was noticed.
+    pub at: String,
+    /// The node's id.
+    pub node: String,
+    /// The node is `alive`, is `lost`, or has `left`. It now `leads` the groups, or led them and they have `no_leader`. It was
+    /// `added` to them, or `removed`.
+    pub change: String,
+    /// The affected groups.
+    pub groups: Vec<u16>,
+}

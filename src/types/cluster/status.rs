@@ -1,0 +1,187 @@
+//! The response of `GET /v1/cluster`, and what can be derived from it.
+
+use std::collections::BTreeSet;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The query string of `GET /v1/cluster`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StatusQuery {
+    /// Accept a status that is up to about a second old. Use it for polling: its cost does not grow with the number of clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = true)]
+    pub cached: Option<bool>,
+}
+
+/// The status of a cluster, as one node sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ClusterStatus {
+    /// The cluster's id, in hexadecimal.
+    pub cluster: String,
+    /// What is wrong, most severe first. Empty if the cluster is healthy.
+    #[serde(default)]
+    pub problems: Vec<String>,
+    /// The number of replicas that every group should have.
+    pub copies_wanted: usize,
+    /// The nodes that gossip knows.
+    pub nodes: Vec<NodeStatus>,
+    /// The groups that hold tasks.
+    pub groups: Vec<GroupStatus>,
+    /// The group that holds tokens, flows and quotas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory: Option<GroupStatus>,
+}
+
+/// The status of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a field of the JSON")]
+pub struct NodeStatus {
+    /// The node's id, in hexadecimal.
+    pub id: String,
+    /// Its address for clients.
+    pub api: String,
+    /// Its address for other nodes.
+    pub peer: String,
+    /// Its failure domain, such as a rack. Empty if not set.
+    pub zone: String,
+    /// Its xcron version.
+    pub version: String,
+    /// The commit that it was built from, if known.
+    #[serde(default)]
+    pub commit: Option<String>,
+    /// The release of its time zone database, such as `2026a`.
+    #[serde(default)]
+    pub tzdata: Option<String>,
+    /// Whether its gossip arrives.
+    pub alive: bool,
+    /// Whether it is moving its replicas to other nodes.
+    pub draining: bool,
+    /// Whether it has left the cluster cleanly. It is then not alive, which is no problem.
+    #[serde(default)]
+    pub left: bool,
+    /// A live node that now has its address. This node cannot come back there.
+    #[serde(default)]
+    pub successor: Option<String>,
+    /// How long the responding node has seen it alive or dead, in seconds.
+    #[serde(default)]
+    pub since_secs: u64,
+    /// The number of groups that it leads.
+    pub led: usize,
+    /// The number of groups with a replica on it, as their leaders report. Null while any group has no leader.
+    pub replicas: Option<usize>,
+    /// Whether its disk is too full to accept new tasks.
+    #[serde(default)]
+    pub disk_reserve: bool,
+    /// How fit it is to lead groups: `healthy`, `busy`, `recovering`, `store_behind`, `disk_reserve` or `stalled`.
+    #[serde(default)]
+    pub health: String,
+    /// Whether it has responded over TCP to the node that reports this status.
+    #[serde(default)]
+    pub responds: bool,
+    /// The live nodes that it cannot reach over TCP.
+    #[serde(default)]
+    pub unreachable: Vec<String>,
+    /// The offset of its wall clock from its peers' median, in milliseconds, as it reports it.
+    pub clock_offset_ms: i64,
+}
+
+/// The status of one Raft group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct GroupStatus {
+    /// The group's number.
+    pub group: u16,
+    /// The leader's id. Null during an election, or if the leader has not responded.
+    pub leader: Option<String>,
+    /// Set instead of `leader` if a live node claims the leadership in gossip but has not responded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gossiped_leader: Option<String>,
+    /// Increases with every new leadership.
+    pub generation: u64,
+    /// The members that vote.
+    pub voters: Vec<String>,
+    /// The members that receive the log but do not vote.
+    pub learners: Vec<String>,
+    /// The nodes that should hold the group, leader first.
+    pub planned: Vec<String>,
+    /// How many log entries the slowest replica is behind.
+    pub lag: u64,
+    /// The number of caught-up replicas on live nodes. Null if no leader has responded; the members are then unknown too.
+    pub copies: Option<usize>,
+}
+
+impl NodeStatus {
+    /// Whether the node is dead while groups still depend on it.
+    pub fn is_missing(&self) -> bool {
+        !self.alive && !self.responds && !self.left && self.replicas != Some(0)
+    }
+
+    /// Whether the node can hold replicas: it runs and is not draining.
+    pub fn is_eligible(&self) -> bool {
+        (self.alive || self.responds) && !self.draining
+    }
+}
+
+impl GroupStatus {
+    /// Whether neither a report nor gossip names a leader.
+    pub fn is_leaderless(&self) -> bool {
+        self.leader.is_none() && self.gossiped_leader.is_none()
+    }
+
+    /// Whether the node has a replica, as the leader reports.
+    pub fn holds(&self, node: &String) -> bool {
+        self.voters.contains(node) || self.learners.contains(node)
+    }
+}
+
+impl ClusterStatus {
+    /// Every group, including the directory.
+    pub fn all_groups(&self) -> impl Iterator<Item = &GroupStatus> {
+        self.groups.iter().chain(&self.directory)
+    }
+
+    /// The number of nodes that can hold replicas.
+    pub fn eligible_nodes(&self) -> usize {
+        self.nodes.iter().filter(|node| node.is_eligible()).count()
+    }
+
+    /// The number of groups that have no leader, or fewer replicas or voters than the live nodes allow.
+    pub fn unsettled(&self) -> usize {
+        let replicas = self.eligible_nodes().min(self.copies_wanted);
+        // The number of voters is odd.
+        let voters = replicas.saturating_sub(1) | 1;
+        let is_settled = |group: &&GroupStatus| {
+            group.leader.is_some() && group.copies.is_some_and(|held| held >= replicas) && group.voters.len() >= voters
+        };
+        self.all_groups().filter(|group| !is_settled(group)).count()
+    }
+
+    /// Whether a broken link or a slow store keeps a running node from working.
+    pub fn has_impaired_node(&self) -> bool {
+        let is_alive = |id: &String| self.nodes.iter().any(|node| node.alive && node.id == *id);
+        let is_impaired = |node: &NodeStatus| {
+            if node.alive {
+                matches!(&*node.health, "stalled" | "store_behind") || node.unreachable.iter().any(is_alive)
+            } else {
+                node.responds
+            }
+        };
+        self.nodes.iter().any(is_impaired) || self.all_groups().any(|group| group.gossiped_leader.is_some())
+    }
+
+    /// The ids of all nodes, including group members that gossip does not know.
+    pub fn node_ids(&self) -> BTreeSet<&String> {
+        let members = self
+            .all_groups()
+            .flat_map(|group| group.voters.iter().chain(&group.learners));
+        self.nodes.iter().map(|node| &node.id).chain(members).collect()
+    }
+
+    /// How many groups have the node as a member, including the directory. `None` unless all leaders have responded.
+    pub fn replicas_on(&self, node: &String) -> Option<usize> {
+        let holds = |group: &GroupStatus| group.holds(node) || group.leader.as_ref() == Some(node);
+        self.all_groups()
+            .map(|group| group.copies.map(|_| usize::from(holds(group))))
+            .sum()
+    }
+}
