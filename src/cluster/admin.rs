@@ -118,21 +118,21 @@ pub struct Cluster(Arc<ClusterParts>);
 /// Why a drain was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DrainError {
-    #[error("no node {0} is in this cluster; GET /v1/cluster lists them")]
+    #[error("node {0} not found; GET /v1/cluster lists the nodes")]
     NotFound(String),
     /// The node is the last one that could hold the tasks.
-    #[error("no other live node can take over its tasks: add a node first")]
+    #[error("no other live node can take over its tasks; add a node first")]
     Alone,
-    #[error("node {node} does not answer: {what}")]
+    #[error("node {node} is not responding: {what}")]
     NoAnswer { node: String, what: String },
 }
 
 /// Why a node cannot be removed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RemoveError {
-    #[error("no node {0} is in this cluster; GET /v1/cluster lists them")]
+    #[error("node {0} not found; GET /v1/cluster lists the nodes")]
     NotFound(String),
-    #[error("node {0} is alive, and only a dead node can be removed: drain it instead")]
+    #[error("node {0} is alive and cannot be removed; drain it instead")]
     Alive(String),
 }
 
@@ -192,7 +192,7 @@ impl ClusterCalls for Cluster {
                 _ => None,
             });
             let nodes = others.chain([self.0.groups.verify_on_demand(run)]);
-            verify::Verification::of(run, self.0.groups.count(), nodes.collect())
+            verify::combine(run, self.0.groups.count(), nodes.collect())
         })
     }
 
@@ -298,7 +298,7 @@ impl Cluster {
         let unled = parts.groups.iter().filter(|group| group.leader().is_none());
         let members = unled.flat_map(|group| group.members().members.into_keys());
         let members = members.filter(|node| !directory.removed_nodes.contains(node)).collect();
-        let mut status = status.with_unheard(&members, &(parts.remembered)());
+        let mut status = status::with_unheard(status, &members, &(parts.remembered)());
         let foreign = parts.foreign.as_ref().and_then(foreign::ForeignTraffic::problem);
         status.problems.splice(0..0, foreign);
         status
@@ -329,7 +329,7 @@ impl Cluster {
         if !status.node_ids().contains(&id) && !directory.removed_nodes.contains(&node) {
             return Err(RemoveError::NotFound(text));
         }
-        let warning = status.removal_warning(&id);
+        let warning = status::removal_warning(&status, &id);
         Ok(Removable { node, warning })
     }
 
@@ -414,7 +414,7 @@ impl Cluster {
             // There is no gossip, or it has ended: no drain can be asked for.
             std::future::pending::<()>().await;
         }
-        while !self.status().await.does_without(self.0.node) {
+        while !status::does_without(&self.status().await, self.0.node) {
             tokio::time::sleep(DRAINED_POLL_INTERVAL).await;
         }
     }
@@ -478,7 +478,7 @@ impl Cluster {
                 .call(node, Service::Cluster, request.clone(), deadline)
         });
         for error in join_all(told).await.into_iter().filter_map(Result::err) {
-            tracing::debug!(%error, "a node could not be told that this one stops");
+            tracing::debug!(%error, "failed to notify a peer of the shutdown");
         }
     }
 
@@ -505,7 +505,7 @@ impl Cluster {
     }
 
     fn begin_drain(&self) {
-        tracing::info!("this node drains: its groups move to other nodes");
+        tracing::info!("draining: moving all groups to other nodes");
         self.tell(|facts| facts.draining = true);
     }
 

@@ -1,4 +1,4 @@
-//! Adds up the activity of all nodes: the JSON of `GET /v1/activity`. Pure; `cluster.rs` asks the nodes.
+//! Adds up the activity of all nodes: the JSON of `GET /v1/activity`. Pure; `observe.rs` queries the nodes.
 //!
 //! It remembers the attempts that each node has told of, so the past of a chart does not change when a node dies.
 
@@ -6,16 +6,13 @@ mod changes;
 
 use std::collections::BTreeMap;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
 use crate::admin::status::{ClusterStatus, node_text};
 use xcron_core::activity::{ACTIVITY_SECS, AHEAD_SECS, Attempts, FlowActivity, NodeActivity};
 use xcron_core::flow::parts_of;
 use xcron_types::id::NodeId;
 use xcron_types::instant::rfc3339_ms;
 
-pub use changes::ClusterChange;
+pub use xcron_types::cluster::{ActiveNamespace, Activity, ClusterChange, DueSoon, NodeDisk, Period};
 
 const NAMESPACES_MAX: usize = 50;
 const CHANGES_MAX: usize = 30;
@@ -29,72 +26,6 @@ pub struct Observation {
     pub activity: Activity,
     /// By the keys of `core/flow.rs`.
     pub flows: BTreeMap<String, FlowActivity>,
-}
-
-/// What the whole cluster does.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Activity {
-    pub at: String,
-    /// The number of `problems` in `GET /v1/cluster`.
-    pub problems: usize,
-    /// The tasks of these groups do not fire, and are not counted here.
-    pub groups_without_leader: usize,
-    /// Tasks with a due time or a retry ahead.
-    pub pending: u64,
-    /// Those that are due within 1, 10 and 60 seconds.
-    pub due: Vec<DueSoon>,
-    /// Callback requests in progress.
-    pub in_flight: u64,
-    /// Fires whose time has come and that wait to start, as far as they are in memory.
-    pub waiting: u64,
-    /// The last minute as a whole.
-    pub minute: Period,
-    /// The attempts of the last minute, by reason.
-    pub reasons: BTreeMap<String, u64>,
-    /// Each of the last 120 whole seconds, the oldest first.
-    pub seconds: Vec<Period>,
-    /// Up to 50 namespaces with recent callbacks or with limits of flows, the failing ones first.
-    pub namespaces: Vec<ActiveNamespace>,
-    /// The nodes that have answered.
-    pub nodes: Vec<NodeDisk>,
-    /// The latest elections and moves, the newest first. A node notices them only while somebody asks it for the activity.
-    pub changes: Vec<ClusterChange>,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct DueSoon {
-    pub within_secs: u64,
-    pub tasks: u64,
-    /// There may be more: a node counts some thousand, and none of a group without a leader.
-    pub more: bool,
-}
-
-/// The first attempts that have ended in some time, and how late they began.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Period {
-    /// Its beginning, in seconds since the Unix epoch.
-    pub from_secs: u64,
-    pub fires: u64,
-    /// Up to an eighth too high, like `p99_ms`. Null without fires.
-    pub p50_ms: Option<u64>,
-    pub p99_ms: Option<u64>,
-    pub max_ms: Option<u64>,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct NodeDisk {
-    pub id: String,
-    pub disk_free_bytes: u64,
-    pub disk_used_bytes: u64,
-    /// How long the latest sync of its log has taken, in microseconds.
-    pub sync_us: u64,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ActiveNamespace {
-    pub name: String,
-    /// The latest attempt of one of its flows has failed.
-    pub failing: bool,
 }
 
 /// What is kept from one observation to the next.
@@ -145,7 +76,7 @@ impl Observer {
             disk_used_bytes: node.disk_used_bytes,
             sync_us: node.sync_us,
         };
-        let second = |second| Period::new(second, &self.sum(second, second + 1));
+        let second = |second| period(second, &self.sum(second, second + 1));
         let activity = Activity {
             at: rfc3339_ms(now_ms),
             problems: status.problems.len(),
@@ -154,7 +85,7 @@ impl Observer {
             due: AHEAD_SECS.into_iter().enumerate().map(due).collect(),
             in_flight: nodes.values().map(|node| node.in_flight).sum(),
             waiting: nodes.values().map(|node| node.waiting).sum(),
-            minute: Period::new(minute_secs, &minute),
+            minute: period(minute_secs, &minute),
             reasons: minute.reasons,
             seconds: (first_secs..now_secs).map(second).collect(),
             nodes: nodes.iter().map(disk).collect(),
@@ -192,15 +123,13 @@ fn namespaces(flows: &BTreeMap<String, FlowActivity>) -> Vec<ActiveNamespace> {
         .collect()
 }
 
-impl Period {
-    fn new(from_secs: u64, attempts: &Attempts) -> Self {
-        Self {
-            from_secs,
-            fires: attempts.fires(),
-            p50_ms: attempts.lateness_ms(50),
-            p99_ms: attempts.lateness_ms(99),
-            max_ms: attempts.lateness_ms(100),
-        }
+fn period(from_secs: u64, attempts: &Attempts) -> Period {
+    Period {
+        from_secs,
+        fires: attempts.fires(),
+        p50_ms: attempts.lateness_ms(50),
+        p99_ms: attempts.lateness_ms(99),
+        max_ms: attempts.lateness_ms(100),
     }
 }
 
@@ -211,15 +140,10 @@ mod tests {
 
     fn led_by(leader: Option<&str>) -> ClusterStatus {
         let group = |group| GroupStatus {
-            gossiped_leader: None,
             group,
             leader: leader.map(str::to_owned),
-            generation: 1,
             voters: leader.map(str::to_owned).into_iter().collect(),
-            learners: Vec::new(),
-            planned: Vec::new(),
-            lag: 0,
-            copies: None,
+            ..GroupStatus::default()
         };
         ClusterStatus {
             groups: vec![group(0), group(1)],

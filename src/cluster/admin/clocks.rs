@@ -87,8 +87,7 @@ impl Cluster {
             tracing::error!(
                 offset_ms,
                 unlogged,
-                "this node's clock differs too much from those of its peers: it fires nothing and gives up its leaderships \
-                 until the clock is corrected"
+                "clock is too far from the peers' clocks: pausing runs and giving up leaderships until it is corrected"
             );
         }
     }

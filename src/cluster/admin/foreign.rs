@@ -104,8 +104,8 @@ impl ForeignTraffic {
 
 fn describe(cluster: u128, from: SocketAddr) -> String {
     format!(
-        "another cluster, {cluster:032x}, calls this node from {from}. If this node was a member of it and has lost its disk, there are \
-         two clusters now: export this node's tasks, empty its data directory, and start it with --join and the other cluster's secret"
+        "Another cluster ({cluster:032x}) is contacting this node from {from}. If this node was a member and lost its disk, there are \
+         now two clusters: export this node's tasks, empty its data directory, and restart it with --join and the other cluster's secret"
     )
 }
 

@@ -82,13 +82,13 @@ pub(super) fn election_delay(own: Health, view: &ClusterView) -> Duration {
 pub(super) fn log_change(before: Health, now: Health) {
     match now {
         Health::Stalled => tracing::error!(
-            "this node's store is stalled: the node is not ready, and hands its leaderships to healthier voters. Check its disk"
+            "the store is stalled: not ready, transferring leaderships to healthier voters; check the disk"
         ),
         Health::StoreBehind if before.takes_leaderships() => tracing::warn!(
-            "this node's store is behind: it refuses creates, and hands its leaderships to healthier voters if there are any"
+            "the store is behind: rejecting new tasks, transferring leaderships to healthier voters if there are any"
         ),
         Health::Healthy if !before.takes_leaderships() => {
-            tracing::info!("this node has recovered, and takes leaderships again");
+            tracing::info!("recovered: accepting leaderships again");
         }
         _ => {}
     }

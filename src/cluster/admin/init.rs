@@ -24,23 +24,21 @@ pub enum InitError {
     #[error("this node already belongs to cluster {0:032x}")]
     Member(u128),
     /// Another node belongs to a cluster.
-    #[error(
-        "the node at {peer} belongs to cluster {cluster:032x}: this node joins it automatically and does not found another one"
-    )]
+    #[error("the node at {peer} belongs to cluster {cluster:032x}; this node will join it instead of creating another")]
     Exists { peer: SocketAddr, cluster: u128 },
     /// Another node is founding the cluster.
-    #[error("the node at {peer} is founding the cluster, and this node joins it: one init is enough")]
+    #[error("the node at {peer} is already initializing the cluster; this node will join it")]
     Elsewhere { peer: SocketAddr },
     /// A node has another secret, so it cannot be asked whether there is a cluster.
     #[error(
-        "the node at {peer} has another secret, and may belong to the cluster that this node should join: give both nodes the same \
-         --secret-file, or remove this address from --join"
+        "the node at {peer} has a different secret and may already be in a cluster; give both nodes the same --secret-file, or remove \
+         this address from --join"
     )]
     Secret { peer: SocketAddr },
     /// The identity could not be stored.
-    #[error("the cluster was not founded: {0}")]
+    #[error("failed to initialize the cluster: {0}")]
     Failed(String),
-    #[error("the node is stopping: start it again and check whether it has founded the cluster")]
+    #[error("the node is shutting down; restart it and check whether the cluster was initialized")]
     Stopping,
 }
 

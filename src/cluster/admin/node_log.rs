@@ -51,10 +51,10 @@ pub async fn log_nodes(mut view: watch::Receiver<Arc<ClusterView>>, events: Even
             });
             let node = NodeHex(node);
             match change {
-                Change::New => tracing::info!(%node, %peer, "a node is in this cluster"),
-                Change::Back => tracing::info!(%node, %peer, "a node is back"),
-                Change::Left => tracing::info!(%node, %peer, "a node has left in order"),
-                Change::Lost => tracing::warn!(%node, %peer, "a node is lost: it does not answer"),
+                Change::New => tracing::info!(%node, %peer, "node joined"),
+                Change::Back => tracing::info!(%node, %peer, "node is back"),
+                Change::Left => tracing::info!(%node, %peer, "node left"),
+                Change::Lost => tracing::warn!(%node, %peer, "node is down: not responding"),
             }
         }
         if view.changed().await.is_err() {

@@ -57,7 +57,7 @@ impl Cluster {
         if unreachable.iter().any(|node| !before.contains(node)) {
             tracing::warn!(
                 nodes = nodes_text(&unreachable),
-                "gossip (UDP) shows these nodes alive, but this node cannot reach their peer ports over TCP"
+                "cannot reach these nodes over TCP, although gossip (UDP) shows them alive"
             );
         }
         if unreachable != *before {

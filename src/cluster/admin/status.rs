@@ -1,7 +1,6 @@
 //! The status of a cluster: the report of each node about itself, and the combined status.
 //!
-//! Nodes send reports to each other (append-only). The combined status is the JSON of `GET /v1/cluster`, which `xcron cluster`
-//! reads.
+//! Nodes send reports to each other (append-only). The combined status is the response of `GET /v1/cluster`.
 
 mod causes;
 mod problems;
@@ -10,18 +9,19 @@ mod warnings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::gossip::{ClusterView, Member};
 use crate::raft::Groups;
 use xcron_core::activity::NodeActivity;
-use xcron_core::plan::{Plan, odd};
+use xcron_core::plan::Plan;
 use xcron_core::stored::{self, RecordError};
 use xcron_core::verify::{Integrity, Verified};
 use xcron_types::id::{GroupCount, GroupId, NodeHex, NodeId};
 
 pub use warnings::fewer_replicas;
+pub(super) use warnings::removal_warning;
+pub use xcron_types::cluster::{ClusterStatus, GroupStatus, NodeStatus};
 
 const MESSAGE_V1: u8 = 1;
 
@@ -139,174 +139,35 @@ impl Report {
     }
 }
 
-/// The status of a cluster, as one node sees it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ClusterStatus {
-    /// The id of the cluster, in hexadecimal digits.
-    pub cluster: String,
-    /// What is wrong, in words, the worst first; empty if all is well.
-    #[serde(default)]
-    pub problems: Vec<String>,
-    /// Replicas that every group should have.
-    pub copies_wanted: usize,
-    pub nodes: Vec<NodeStatus>,
-    pub groups: Vec<GroupStatus>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub directory: Option<GroupStatus>,
+/// Adds a problem for nodes that groups depend on but gossip does not know. `members` are those of groups without a leader.
+/// `addresses` are the last known ones.
+pub(super) fn with_unheard(
+    mut status: ClusterStatus,
+    members: &BTreeSet<NodeId>,
+    addresses: &BTreeMap<NodeId, SocketAddr>,
+) -> ClusterStatus {
+    let mut unheard: BTreeMap<String, Option<SocketAddr>> =
+        problems::hidden(&status).map(|node| (node, None)).collect();
+    unheard.extend(members.iter().map(|node| (node_text(*node), None)));
+    unheard.retain(|id, _| status.nodes.iter().all(|node| node.id != *id));
+    for (node, address) in addresses {
+        unheard
+            .entry(node_text(*node))
+            .and_modify(|known| *known = Some(*address));
+    }
+    if let Some(first) = status.problems.first_mut().filter(|_| !unheard.is_empty()) {
+        *first = first.replace(problems::NOT_FIRING, problems::MAYBE_FIRING);
+    }
+    // Comes after the groups without a leader, because it explains them.
+    let at = usize::from(status.groups.iter().any(GroupStatus::is_leaderless));
+    let at = at.min(status.problems.len());
+    status.problems.splice(at..at, problems::unheard(&unheard));
+    status
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a field of the JSON")]
-pub struct NodeStatus {
-    /// The id, in hexadecimal digits.
-    pub id: String,
-    pub api: String,
-    /// The address for other nodes.
-    pub peer: String,
-    /// What fails together with it, such as a rack; empty if not set.
-    pub zone: String,
-    pub version: String,
-    /// The commit that its program was built from, if that is known.
-    #[serde(default)]
-    pub commit: Option<String>,
-    /// The release of its time zone rules, such as `2026a`.
-    #[serde(default)]
-    pub tzdata: Option<String>,
-    /// Whether gossip receives messages from it.
-    pub alive: bool,
-    pub draining: bool,
-    /// Whether it has left in order. Then it is not alive, and that is no problem.
-    #[serde(default)]
-    pub left: bool,
-    /// Another live node that now has its address. This node cannot come back there.
-    #[serde(default)]
-    pub successor: Option<String>,
-    /// How long it has been alive or dead, in seconds, as seen by the node that was asked.
-    #[serde(default)]
-    pub since_secs: u64,
-    /// Number of groups that it leads.
-    pub led: usize,
-    /// Number of groups of which it has a replica, as their leaders report: a removed replica may not know of its removal. `null`
-    /// while a group has no leader.
-    pub replicas: Option<usize>,
-    /// Whether its disk is so full that it takes no new tasks.
-    #[serde(default)]
-    pub disk_reserve: bool,
-    /// How fit it is to lead groups: `healthy`, `busy`, `recovering`, `store_behind`, `disk_reserve` or `stalled`.
-    #[serde(default)]
-    pub health: String,
-    /// Whether it has answered the node that was asked, over TCP.
-    #[serde(default)]
-    pub responds: bool,
-    /// The live nodes to which it cannot connect over TCP.
-    #[serde(default)]
-    pub unreachable: Vec<String>,
-    /// How far its wall clock is from its peers' median, in milliseconds, as it says itself.
-    pub clock_offset_ms: i64,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct GroupStatus {
-    pub group: u16,
-    /// `None` during an election, and if the leader has not answered.
-    pub leader: Option<String>,
-    /// Instead of `leader`: a live node that has not answered, and leads the group by its gossip.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub gossiped_leader: Option<String>,
-    pub generation: u64,
-    pub voters: Vec<String>,
-    pub learners: Vec<String>,
-    /// The planned nodes, the leader first.
-    pub planned: Vec<String>,
-    /// Log entries that the slowest replica lacks.
-    pub lag: u64,
-    /// Replicas that are caught up and on live nodes, as the leader reports; `null` if no leader has answered. Then the members
-    /// are not known either.
-    pub copies: Option<usize>,
-}
-
-impl NodeStatus {
-    /// Whether it is dead while groups count on it.
-    pub fn is_missing(&self) -> bool {
-        !self.alive && !self.responds && !self.left && self.replicas != Some(0)
-    }
-}
-
-impl GroupStatus {
-    /// Whether neither a report nor gossip names a leader.
-    pub fn is_leaderless(&self) -> bool {
-        self.leader.is_none() && self.gossiped_leader.is_none()
-    }
-
-    /// Whether the node has a replica, as the leader reports.
-    pub fn holds(&self, node: &String) -> bool {
-        self.voters.contains(node) || self.learners.contains(node)
-    }
-}
-
-impl ClusterStatus {
-    /// Adds the problem that some nodes are not seen by gossip although groups count on them. `members` are those of groups
-    /// without a leader. `addresses` are the last known ones.
-    pub(super) fn with_unheard(mut self, members: &BTreeSet<NodeId>, addresses: &BTreeMap<NodeId, SocketAddr>) -> Self {
-        let mut unheard: BTreeMap<String, Option<SocketAddr>> =
-            problems::hidden(&self).map(|node| (node, None)).collect();
-        unheard.extend(members.iter().map(|node| (node_text(*node), None)));
-        unheard.retain(|id, _| self.nodes.iter().all(|node| node.id != *id));
-        for (node, address) in addresses {
-            unheard
-                .entry(node_text(*node))
-                .and_modify(|known| *known = Some(*address));
-        }
-        if let Some(first) = self.problems.first_mut().filter(|_| !unheard.is_empty()) {
-            *first = first.replace(problems::NOT_FIRING, problems::MAYBE_FIRING);
-        }
-        // Comes after the groups without a leader, because it explains them.
-        let at = usize::from(self.groups.iter().any(GroupStatus::is_leaderless));
-        let at = at.min(self.problems.len());
-        self.problems.splice(at..at, problems::unheard(&unheard));
-        self
-    }
-
-    /// Number of groups that are not as safe yet as the live nodes allow: without a leader, or with fewer copies or voters.
-    pub fn unsettled(&self) -> usize {
-        let copies = problems::able(self).min(self.copies_wanted);
-        let is_settled = |group: &&GroupStatus| {
-            group.leader.is_some()
-                && group.copies.is_some_and(|held| held >= copies)
-                && group.voters.len() >= odd(copies)
-        };
-        self.all_groups().filter(|group| !is_settled(group)).count()
-    }
-
-    fn all_groups(&self) -> impl Iterator<Item = &GroupStatus> {
-        self.groups.iter().chain(&self.directory)
-    }
-
-    /// Whether a link or a store keeps a running node from working.
-    pub fn has_impaired_node(&self) -> bool {
-        !causes::of_links(self).is_empty() || causes::of_stores(self).next().is_some()
-    }
-
-    /// The ids of all nodes, including members of groups that gossip does not show.
-    pub fn node_ids(&self) -> BTreeSet<&String> {
-        let members = self
-            .all_groups()
-            .flat_map(|group| group.voters.iter().chain(&group.learners));
-        self.nodes.iter().map(|node| &node.id).chain(members).collect()
-    }
-
-    /// How many groups have the node as a member, the directory included. `None` unless all leaders have answered.
-    pub fn replicas_on(&self, node: &String) -> Option<usize> {
-        let holds = |group: &GroupStatus| group.holds(node) || group.leader.as_ref() == Some(node);
-        self.all_groups()
-            .map(|group| group.copies.map(|_| usize::from(holds(group))))
-            .sum()
-    }
-
-    /// Whether every group has a leader and none of them has the node as a member.
-    pub(super) fn does_without(&self, node: NodeId) -> bool {
-        self.replicas_on(&node_text(node)) == Some(0)
-    }
+/// Whether every group has a leader and none of them has the node as a member.
+pub(super) fn does_without(status: &ClusterStatus, node: NodeId) -> bool {
+    status.replicas_on(&node_text(node)) == Some(0)
 }
 
 /// A node id as text.

@@ -2,74 +2,35 @@
 
 use std::collections::BTreeMap;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
 use xcron_core::verify::{Integrity, Verified};
 use xcron_types::id::{GroupCount, GroupId, NodeHex, NodeId};
 
-/// The results of one verification of all groups, as far as it has come.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Verification {
-    /// Send it as `run` to get the further results.
-    pub run: String,
-    /// Groups that are waiting or being checked. 0: the verification is finished.
-    pub pending: usize,
-    /// Groups of the cluster, with its directory.
-    pub groups: usize,
-    /// Groups whose replicas are all intact and equal.
-    pub intact: usize,
-    /// Groups without a result: they are pending, or have no leader that can verify them.
-    pub unverified: Vec<u16>,
-    /// The replicas of the other groups that are not known to be intact.
-    pub findings: Vec<ReplicaFinding>,
-}
+pub use xcron_types::cluster::{ReplicaFinding, ReplicaResult, Verification};
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ReplicaFinding {
-    pub group: u16,
-    pub node: String,
-    pub result: ReplicaResult,
-    pub cause: String,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum ReplicaResult {
-    /// It is out of service, and gets a snapshot from the leader.
-    Damaged,
-    /// Something is wrong, but no replica is known to be right. Nothing is changed.
-    Disputed,
-    /// It could not be checked or compared.
-    Unknown,
-}
-
-impl Verification {
-    /// Combines what the nodes have verified, each with the number of its pending groups.
-    pub(super) fn of(run: u64, count: GroupCount, nodes: Vec<(Vec<Verified>, usize)>) -> Self {
-        let pending = nodes.iter().map(|(_, pending)| pending).sum();
-        // A group whose leadership has moved has two results. The worse one counts, although the replica may be repaired by now.
-        let mut found: BTreeMap<GroupId, Vec<ReplicaFinding>> = BTreeMap::new();
-        let weight = |findings: &[ReplicaFinding]| {
-            let is_fault = findings.iter().any(|found| found.result != ReplicaResult::Unknown);
-            (is_fault, findings.is_empty())
-        };
-        for Verified { group, replicas } in nodes.into_iter().flat_map(|(results, _)| results) {
-            let replicas = replicas.into_iter();
-            let new: Vec<_> = replicas.filter_map(|(node, is)| finding(group, node, is)).collect();
-            if found.get(&group).is_none_or(|old| weight(old) < weight(&new)) {
-                found.insert(group, new);
-            }
+/// Combines what the nodes have verified, each with the number of its pending groups.
+pub(super) fn combine(run: u64, count: GroupCount, nodes: Vec<(Vec<Verified>, usize)>) -> Verification {
+    let pending = nodes.iter().map(|(_, pending)| pending).sum();
+    // A group whose leadership has moved has two results. The worse one counts, although the replica may be repaired by now.
+    let mut found: BTreeMap<GroupId, Vec<ReplicaFinding>> = BTreeMap::new();
+    let weight = |findings: &[ReplicaFinding]| {
+        let is_fault = findings.iter().any(|found| found.result != ReplicaResult::Unknown);
+        (is_fault, findings.is_empty())
+    };
+    for Verified { group, replicas } in nodes.into_iter().flat_map(|(results, _)| results) {
+        let replicas = replicas.into_iter();
+        let new: Vec<_> = replicas.filter_map(|(node, is)| finding(group, node, is)).collect();
+        if found.get(&group).is_none_or(|old| weight(old) < weight(&new)) {
+            found.insert(group, new);
         }
-        let unverified = count.with_directory().filter(|group| !found.contains_key(group));
-        Self {
-            run: format!("{run:016x}"),
-            pending,
-            groups: count.with_directory().count(),
-            intact: found.values().filter(|findings| findings.is_empty()).count(),
-            unverified: unverified.map(|group| group.0).collect(),
-            findings: found.into_values().flatten().collect(),
-        }
+    }
+    let unverified = count.with_directory().filter(|group| !found.contains_key(group));
+    Verification {
+        run: format!("{run:016x}"),
+        pending,
+        groups: count.with_directory().count(),
+        intact: found.values().filter(|findings| findings.is_empty()).count(),
+        unverified: unverified.map(|group| group.0).collect(),
+        findings: found.into_values().flatten().collect(),
     }
 }
 
@@ -80,7 +41,7 @@ fn finding(group: GroupId, node: NodeId, integrity: Option<Integrity>) -> Option
         Some(Integrity::Disputed(cause)) => (ReplicaResult::Disputed, cause),
         None => (
             ReplicaResult::Unknown,
-            "it was not compared: its node or another is down, too far behind, or runs an older release".to_owned(),
+            "not compared: a node of the group is down, too far behind, or on an older release".to_owned(),
         ),
     };
     Some(ReplicaFinding {
@@ -106,14 +67,17 @@ pub(super) fn problems(node: NodeId, faults: &[(GroupId, Integrity)]) -> Vec<Str
         };
         let node = NodeHex(node);
         Some(format!(
-            "the replica of group {group}{more} on node {node} has failed verification: {cause}. {next}"
+            "The replica of group {group}{more} on node {node} has failed verification: {cause}. {next}"
         ))
     };
     let disputed = line(
         false,
         "It cannot be repaired automatically: see doc/runbooks/replica-damaged.md",
     );
-    let damaged = line(true, "It is out of service until it has a snapshot from the leader");
+    let damaged = line(
+        true,
+        "It is out of service until it receives a snapshot from the leader",
+    );
     disputed.into_iter().chain(damaged).collect()
 }
 
@@ -135,7 +99,7 @@ mod tests {
         let second = vec![verified(0, intact.clone()), verified(1, intact)];
         for nodes in [[&first, &second], [&second, &first]] {
             let nodes = nodes.map(|results| (results.clone(), 0)).to_vec();
-            let all = Verification::of(7, GroupCount::new(2).expect("a divisor"), nodes);
+            let all = combine(7, GroupCount::new(2).expect("a divisor"), nodes);
             assert_eq!((all.groups, all.intact), (3, 1));
             assert_eq!(all.unverified, [GroupId::DIRECTORY.0]);
             let found: Vec<_> = all.findings.iter().map(|found| (found.group, found.result)).collect();

@@ -1,23 +1,9 @@
-//! What has changed between two statuses of the cluster. Called by `activity.rs`.
+//! What has changed between two statuses of the cluster.
 
 use std::collections::BTreeMap;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
-use crate::admin::status::ClusterStatus;
+use xcron_types::cluster::{ClusterChange, ClusterStatus};
 use xcron_types::instant::rfc3339_ms;
-
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ClusterChange {
-    /// When it was noticed.
-    pub at: String,
-    pub node: String,
-    /// The node is `alive`, is `lost`, or has `left`. It `leads` the groups now, or has led them and they have `no_leader`. It was
-    /// `added` to them, or `removed`.
-    pub change: String,
-    pub groups: Vec<u16>,
-}
 
 /// One change for all groups to which the same has happened.
 pub(super) fn between(before: &ClusterStatus, after: &ClusterStatus, now_ms: u64) -> Vec<ClusterChange> {

@@ -1,18 +1,22 @@
-//! The problems of a cluster, in words for its operator.
+//! Describes the problems of a cluster for its operator.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use crate::admin::status::{ClusterStatus, GroupStatus, NodeStatus, causes};
+use crate::admin::status::causes;
 use xcron_core::plan::odd;
+use xcron_types::cluster::{ClusterStatus, GroupStatus, NodeStatus};
 use xcron_types::limits::CLOCK_OFFSET_MS_MAX;
 
-/// What it means that no leader has answered: if all nodes have answered, and if not.
-pub(super) const NOT_FIRING: &str = ": their tasks do not fire";
+/// What a missing leader means if every node has responded.
+pub(super) const NOT_FIRING: &str = ": their tasks do not run";
+/// What it means otherwise.
 pub(super) const MAYBE_FIRING: &str =
-    " among the nodes that respond: their tasks fire only if the other nodes still run and have a majority";
+    " among the responding nodes: their tasks run only if the other nodes are up and have a majority";
+/// Digits of a node id in advice. Commands accept such a prefix.
+const ID_DIGITS: usize = 8;
 
-/// All problems, the worst first.
+/// All problems, most severe first.
 pub(super) fn of(status: &ClusterStatus) -> Vec<String> {
     let mut problems = Vec::new();
     problems.extend(without_leader(status));
@@ -20,10 +24,9 @@ pub(super) fn of(status: &ClusterStatus) -> Vec<String> {
     problems.extend(causes::of_stores(status));
     let dead = || status.nodes.iter().filter(|node| node.is_missing());
     problems.extend(dead().map(|node| match &node.successor {
-        None => format!("node {} has been dead for {}", node.id, time(node.since_secs)),
+        None => format!("Node {} has been dead for {}", node.id, time(node.since_secs)),
         Some(successor) => format!(
-            "node {} is dead, and node {successor} has its address: some groups still count on the old node until their replicas are \
-             replaced",
+            "Node {} is dead, and node {successor} has its address. Some groups depend on the old node until its replicas are replaced",
             node.id
         ),
     }));
@@ -31,62 +34,63 @@ pub(super) fn of(status: &ClusterStatus) -> Vec<String> {
         let leaves = |node: &&NodeStatus| node.alive && node.draining && node.replicas != Some(0);
         problems.extend(status.nodes.iter().filter(leaves).map(|node| {
             format!(
-                "node {} drains, and may have to wait: its groups keep their number of voters until the dead node is back or is \
-                 replaced",
+                "Node {} is draining, and may have to wait until the dead node is back or replaced",
                 node.id
             )
         }));
     }
-    if let Some((groups_have, least)) = below(status, status.copies_wanted, |group| group.copies) {
-        let few = if able(status) < status.copies_wanted {
-            let advice = if status.nodes.iter().any(may_return) || hidden(status).next().is_some() {
-                "start the missing nodes again, and add nodes only for those that are lost for good"
-            } else {
-                "add nodes"
-            };
-            match able(status) {
-                1 => format!("; one node can hold them: {advice}"),
-                able => format!("; {able} nodes can hold them: {advice}"),
-            }
-        } else {
-            String::new()
-        };
+    let wanted = status.copies_wanted;
+    if let Some((fewest, place)) = below(status, wanted, |group| group.copies) {
         problems.push(format!(
-            "{groups_have} fewer than {} replicas, the least {least}{few}",
-            status.copies_wanted
+            "Degraded: {fewest} of {wanted} replicas{place}{}",
+            advice(status)
         ));
     }
-    let wanted = odd(able(status).min(status.copies_wanted));
+    let wanted = odd(status.eligible_nodes().min(wanted));
     let voters = |group: &GroupStatus| {
         let is_whole = group.copies.is_some_and(|copies| copies >= wanted);
         is_whole.then_some(group.voters.len())
     };
-    if let Some((groups_have, least)) = below(status, wanted, voters) {
+    if let Some((fewest, place)) = below(status, wanted, voters) {
         problems.push(format!(
-            "{groups_have} fewer than {wanted} voters, the least {least}: their other replicas become voters when they have \
-             caught up. Stop no node before that"
+            "Degraded: {fewest} of {wanted} voters{place}. Do not stop a node until the other replicas have caught up"
         ));
     }
     problems.extend(of_machines(status));
     problems
 }
 
-/// Which groups have less than `wanted` of something, as the beginning of a sentence, and the least of them. The directory is named
-/// only if no group with tasks is meant.
+/// The smallest `size` below `wanted`, and which groups fall short unless all do. The directory counts only if no other group does.
 fn below(
     status: &ClusterStatus,
     wanted: usize,
     size: impl Fn(&GroupStatus) -> Option<usize>,
-) -> Option<(String, usize)> {
+) -> Option<(usize, String)> {
     let size = |group| size(group).filter(|size| *size < wanted);
     let sizes: Vec<usize> = status.groups.iter().filter_map(size).collect();
-    match (&sizes[..], sizes.iter().min()) {
-        ([one], _) => Some(("1 group has".to_owned(), *one)),
-        (all, Some(least)) => Some((format!("{} groups have", all.len()), *least)),
-        (_, None) => {
-            let least = status.directory.as_ref().and_then(size)?;
-            Some(("the cluster's directory has".to_owned(), least))
-        }
+    let (short, all) = (sizes.len(), status.groups.len());
+    match sizes.into_iter().min() {
+        Some(fewest) if short == all => Some((fewest, String::new())),
+        Some(fewest) => Some((fewest, format!(" in {short} of {all} groups"))),
+        None => Some((
+            status.directory.as_ref().and_then(size)?,
+            " in the cluster directory".to_owned(),
+        )),
+    }
+}
+
+/// What to do about missing replicas. Empty if there are enough nodes to replace them.
+fn advice(status: &ClusterStatus) -> String {
+    let lacking = status.copies_wanted.saturating_sub(status.eligible_nodes());
+    let stopped = status.nodes.iter().filter(|node| may_return(node));
+    let stopped = stopped.map(|node| node.id.clone()).chain(hidden(status));
+    let stopped: BTreeSet<String> = stopped.map(|id| id.chars().take(ID_DIGITS).collect()).collect();
+    match (lacking, &Vec::from_iter(stopped)[..]) {
+        (0, _) => String::new(),
+        (1, []) => ". Add a node".to_owned(),
+        (_, []) => format!(". Add {lacking} nodes"),
+        (_, [node]) => format!(". Restart node {node}"),
+        (_, nodes) => format!(". Restart nodes {}", nodes.join(", ")),
     }
 }
 
@@ -96,40 +100,40 @@ fn of_machines(status: &ClusterStatus) -> Vec<String> {
     let full = status.nodes.iter().filter(|node| node.alive && node.disk_reserve);
     problems.extend(full.map(|node| {
         format!(
-            "the disk of node {} is nearly full: creates in the groups that it leads are refused until there is room, and other \
-             voters take these groups over if they have room",
+            "The disk of node {} is nearly full, so the groups it leads reject new tasks. Voters with free space take them over",
             node.id
         )
     }));
     let off = |node: &&NodeStatus| node.alive && node.clock_offset_ms.unsigned_abs() > CLOCK_OFFSET_MS_MAX;
     problems.extend(status.nodes.iter().filter(off).map(|node| {
         format!(
-            "the clock of node {} is off by {} ms: it leads nothing until its clock is corrected",
+            "The clock of node {} is off by {} ms. It leads no groups until the clock is corrected",
             node.id, node.clock_offset_ms
         )
     }));
     problems
 }
 
-/// That nobody leads some groups, or the directory.
+/// That some groups, or the directory, have no leader.
 fn without_leader(status: &ClusterStatus) -> Option<String> {
     let groups = status.groups.len();
     let unled = status.groups.iter().filter(|group| group.is_leaderless()).count();
     if unled > 0 {
-        // A node that has not answered may only be cut off from this one, and may lead.
+        // A node that has not responded may only be cut off from this one, and may lead.
         let has_all = status.nodes.iter().all(|node| node.responds || node.left);
         return Some(format!(
-            "no leader for {unled} of {groups} groups{}",
+            "No leader for {unled} of {groups} groups{}",
             if has_all { NOT_FIRING } else { MAYBE_FIRING }
         ));
     }
     let directory = status.directory.as_ref().filter(|group| group.is_leaderless());
     directory.map(|_| {
-        "no leader for the cluster's directory: all tasks fire, but the number of replicas cannot be changed".to_owned()
+        "No leader for the cluster directory: tasks run, but tokens, flows, quotas and replicas cannot be changed"
+            .to_owned()
     })
 }
 
-/// That nothing is heard of these nodes, each with its last address.
+/// That nothing is heard from these nodes, each with its last address.
 pub(super) fn unheard(nodes: &BTreeMap<String, Option<SocketAddr>>) -> Option<String> {
     let nodes = nodes.iter().map(|(node, address)| match address {
         Some(address) => format!("{node} at {address}"),
@@ -138,8 +142,8 @@ pub(super) fn unheard(nodes: &BTreeMap<String, Option<SocketAddr>>) -> Option<St
     let nodes = nodes.collect::<Vec<_>>().join(", ");
     (!nodes.is_empty()).then(|| {
         format!(
-            "this node receives nothing from other nodes that have replicas of its groups: {nodes}. Check that they run, that --join has \
-             their addresses, that these can be reached (TCP and UDP), and that all nodes have the same secret and the same time"
+            "No contact with nodes that hold replicas: {nodes}. Check that they are running, listed in --join and reachable over TCP \
+             and UDP, and that all nodes have the same secret and time"
         )
     })
 }
@@ -160,15 +164,6 @@ fn may_return(node: &NodeStatus) -> bool {
     !node.alive && !node.draining && node.successor.is_none() && node.replicas != Some(0)
 }
 
-/// Number of nodes that may hold replicas.
-pub(super) fn able(status: &ClusterStatus) -> usize {
-    status
-        .nodes
-        .iter()
-        .filter(|node| (node.alive || node.responds) && !node.draining)
-        .count()
-}
-
 fn time(secs: u64) -> String {
     match secs {
         0..120 => format!("{secs} s"),
@@ -179,42 +174,24 @@ fn time(secs: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
+    use crate::admin::status::{does_without, with_unheard};
 
     fn status(copies: &[Option<usize>]) -> ClusterStatus {
         let node = |id: &str| NodeStatus {
             id: id.repeat(16),
-            api: String::new(),
-            peer: String::new(),
-            zone: String::new(),
-            version: String::new(),
-            commit: None,
-            tzdata: None,
             alive: true,
-            draining: false,
-            left: false,
-            successor: None,
             since_secs: 600,
-            led: 0,
-            replicas: None,
-            disk_reserve: false,
             health: "healthy".into(),
             responds: true,
-            unreachable: Vec::new(),
-            clock_offset_ms: 0,
+            ..NodeStatus::default()
         };
         let groups = copies.iter().enumerate().map(|(number, copies)| GroupStatus {
-            gossiped_leader: None,
             group: u16::try_from(number).expect("few"),
             leader: copies.map(|_| "a".repeat(16)),
-            generation: 1,
             voters: ["a", "b", "c"].map(|id| id.repeat(16)).into(),
-            learners: Vec::new(),
-            planned: Vec::new(),
-            lag: 0,
             copies: *copies,
+            ..GroupStatus::default()
         });
         ClusterStatus {
             cluster: String::new(),
@@ -237,6 +214,7 @@ mod tests {
         };
         status.nodes.push(gone);
         assert_eq!(of(&status), Vec::<String>::new());
+        assert!(!status.has_impaired_node());
     }
 
     #[test]
@@ -246,12 +224,11 @@ mod tests {
         status.nodes[2].clock_offset_ms = -900;
         let found = of(&status);
         assert_eq!(found.len(), 4, "{found:?}");
-        assert_eq!(found[0], format!("no leader for 1 of 4 groups{MAYBE_FIRING}"));
-        assert_eq!(found[1], "node bbbbbbbbbbbbbbbb has been dead for 10 min");
+        assert_eq!(found[0], format!("No leader for 1 of 4 groups{MAYBE_FIRING}"));
+        assert_eq!(found[1], "Node bbbbbbbbbbbbbbbb has been dead for 10 min");
         assert_eq!(
             found[2],
-            "2 groups have fewer than 3 replicas, the least 1; 2 nodes can hold them: start the missing nodes again, and add nodes only for \
-             those that are lost for good"
+            "Degraded: 1 of 3 replicas in 2 of 4 groups. Restart node bbbbbbbb"
         );
         assert!(found[3].contains("cccccccccccccccc is off by -900 ms"), "{found:?}");
     }
@@ -260,14 +237,9 @@ mod tests {
     fn the_advice_is_to_add_nodes_only_if_none_is_missing() {
         let mut status = status(&[Some(2)]);
         status.nodes.pop();
-        let found = of(&status);
-        assert!(found[0].contains("start the missing nodes again"), "{found:?}");
+        assert_eq!(of(&status), ["Degraded: 2 of 3 replicas. Restart node cccccccc"]);
         status.groups[0].voters.pop();
-        assert!(
-            of(&status)[0].ends_with("; 2 nodes can hold them: add nodes"),
-            "{:?}",
-            of(&status)
-        );
+        assert_eq!(of(&status), ["Degraded: 2 of 3 replicas. Add a node"]);
     }
 
     #[test]
@@ -278,12 +250,12 @@ mod tests {
         status.problems = of(&status);
         let known = BTreeMap::from([(0xab, SocketAddr::from(([10, 0, 0, 2], 8_100)))]);
         assert_eq!(
-            status.clone().with_unheard(&BTreeSet::new(), &known),
+            with_unheard(status.clone(), &BTreeSet::new(), &known),
             status,
             "no group counts on it"
         );
-        let found = status.with_unheard(&BTreeSet::from([0xab, 0xcd]), &known).problems;
-        assert_eq!(found[0], format!("no leader for 1 of 1 groups{MAYBE_FIRING}"));
+        let found = with_unheard(status, &BTreeSet::from([0xab, 0xcd]), &known).problems;
+        assert_eq!(found[0], format!("No leader for 1 of 1 groups{MAYBE_FIRING}"));
         for part in [
             "00000000000000ab at 10.0.0.2:8100, 00000000000000cd.",
             "--join",
@@ -323,7 +295,7 @@ mod tests {
         status.groups[1].voters.truncate(1);
         let found = of(&status);
         assert!(
-            found.len() == 1 && found[0].starts_with("1 group has fewer than 3 voters, the least 1"),
+            found.len() == 1 && found[0].starts_with("Degraded: 1 of 3 voters in 1 of 2 groups."),
             "{found:?}"
         );
     }
@@ -332,23 +304,23 @@ mod tests {
     fn a_drain_that_waits_for_a_dead_node_is_a_problem() {
         let mut status = status(&[Some(2)]);
         status.nodes[0].draining = true;
-        assert!(!of(&status).iter().any(|problem| problem.contains("drains")));
+        assert!(!of(&status).iter().any(|problem| problem.contains("draining")));
         (status.nodes[1].alive, status.nodes[1].responds) = (false, false);
         let found = of(&status);
         assert!(
-            found[1].starts_with("node aaaaaaaaaaaaaaaa drains, and may have to wait"),
+            found[1].starts_with("Node aaaaaaaaaaaaaaaa is draining, and may have to wait"),
             "{found:?}"
         );
         status.nodes[0].replicas = Some(0);
-        assert!(!of(&status).iter().any(|problem| problem.contains("drains")));
+        assert!(!of(&status).iter().any(|problem| problem.contains("draining")));
     }
 
     #[test]
     fn tasks_are_said_not_to_fire_only_if_every_node_has_answered() {
         let mut status = status(&[None]);
-        assert_eq!(of(&status), ["no leader for 1 of 1 groups: their tasks do not fire"]);
+        assert_eq!(of(&status), ["No leader for 1 of 1 groups: their tasks do not run"]);
         status.nodes[1].responds = false;
-        assert!(!of(&status).concat().contains("do not fire"), "{:?}", of(&status));
+        assert!(!of(&status).concat().contains("do not run"), "{:?}", of(&status));
     }
 
     #[test]
@@ -357,12 +329,12 @@ mod tests {
             let mut status = status(&[Some(3)]);
             change(&mut status.nodes[0]);
             let found = of(&status);
-            assert_eq!(found.len(), 1, "{found:?}");
+            assert!(found.len() == 1 && status.has_impaired_node(), "{found:?}");
             found.concat()
         };
         let cut = only(&|node| node.unreachable = vec!["c".repeat(16)]);
         assert!(
-            cut.starts_with("node aaaaaaaaaaaaaaaa cannot connect over TCP to node cccccccccccccccc"),
+            cut.starts_with("Node aaaaaaaaaaaaaaaa cannot connect over TCP to node cccccccccccccccc"),
             "{cut}"
         );
         assert!(only(&|node| node.alive = false).contains("its gossip (UDP) does not reach"));
@@ -375,8 +347,9 @@ mod tests {
         let mut status = status(&[None]);
         status.groups[0].gossiped_leader = Some(status.nodes[0].id.clone());
         let found = of(&status);
+        assert!(status.has_impaired_node());
         assert!(
-            matches!(&found[..], [only] if only.contains("has not responded over TCP")),
+            matches!(&found[..], [only] if only.contains("is not responding over TCP")),
             "{found:?}"
         );
     }
@@ -384,8 +357,8 @@ mod tests {
     #[test]
     fn a_leader_that_has_not_answered_does_not_end_a_drain() {
         let mut status = status(&[Some(3), Some(3)]);
-        assert!(status.does_without(0xd));
+        assert!(does_without(&status, 0xd));
         (status.groups[1].copies, status.groups[1].voters) = (None, Vec::new());
-        assert!(!status.does_without(0xd));
+        assert!(!does_without(&status, 0xd));
     }
 }
