@@ -8,39 +8,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+pub use xcron_types::tokens::Scope;
+
 /// Every token begins with this, so that tools which search for leaked secrets can know one.
 pub const TOKEN_PREFIX: &str = "xcron_";
-
-/// What a request may do. Each scope includes those before it. Stored: append-only.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Scope {
-    /// Reads tasks, their history, and the state of the cluster.
-    Read,
-    /// Creates, changes, fires and deletes tasks.
-    Write,
-    /// Operates the cluster: limits of flows, replicas, nodes.
-    Operate,
-    /// Decides who may do what, and reads secrets of callbacks.
-    Admin,
-}
-
-impl Scope {
-    pub const ALL: [Self; 4] = [Self::Read, Self::Write, Self::Operate, Self::Admin];
-
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Read => "read",
-            Self::Write => "write",
-            Self::Operate => "operate",
-            Self::Admin => "admin",
-        }
-    }
-
-    /// The reverse of [`Self::name`].
-    pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|scope| scope.name() == name)
-    }
-}
 
 /// The SHA-256 of a token.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

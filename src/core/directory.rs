@@ -143,7 +143,7 @@ impl Directory {
     pub fn hold_problem(&self) -> Option<String> {
         let since = rfc3339_ms(self.firing_held_ms?);
         Some(format!(
-            "firing has been held since {since}: no task fires until you run 'xcron cluster resume-firing'"
+            "Runs are on hold since {since}. To resume them, run 'xcron cluster resume-firing'"
         ))
     }
 

@@ -100,10 +100,10 @@ fn a_killed_node_loses_no_task() {
     dev.type_line("k 2");
     dev.wait_for("node 2 does not run; 'r 2' starts it");
     let log_of_one = directory.path().join("node-1.log");
-    wait_for_line(&log_of_one, "a node is lost");
+    wait_for_line(&log_of_one, "node is down");
     dev.type_line("r 2");
     dev.wait_for("node 2 is back");
-    wait_for_line(&log_of_one, "a node is back");
+    wait_for_line(&log_of_one, "node is back");
     let summary = loop {
         dev.type_line("s");
         let summary = dev.wait_for("tasks created: ");
@@ -148,7 +148,7 @@ fn wait_for_line(log: &Path, text: &str) {
 /// The log of a new cluster and of a killed node is short, and has the important events.
 fn expect_short_log(log: &str) {
     assert!(log.lines().count() < 40, "{log}");
-    for event in ["xcron starts version=", "a node is lost", "a node is back"] {
+    for event in ["xcron starts version=", "node is down", "node is back"] {
         assert!(log.lines().any(|line| line.contains(event)), "{event}:\n{log}");
     }
     // Only decimal node ids would have so many digits in this log.

@@ -21,15 +21,23 @@ pub(super) async fn play(stage: Stage) {
         let left = stage.leader_of(&id).await;
         for lost in stage.others(left) {
             stage.breaks(Some(lost), "Kill");
-            stage.act([Act::Kill(lost), Act::LosePower(lost)][round % 2].clone()).await;
+            stage
+                .act([Act::Kill(lost), Act::LosePower(lost)][round % 2].clone())
+                .await;
         }
         stage.sleep_ms(TOLD_MS).await;
         let reason = stage.not_ready(left).await;
         let is_told = reason.as_ref().is_some_and(|reason| reason.contains("no leader for"));
-        stage.demand(is_told, &format!("the remaining node reports why it is not ready: {reason:?}"));
+        stage.demand(
+            is_told,
+            &format!("the remaining node reports why it is not ready: {reason:?}"),
+        );
         let picture = stage.picture(left).await.unwrap_or_default();
         let problems = picture["problems"].to_string();
-        stage.demand(problems.contains("no leader for"), &format!("so does the cluster: {problems}"));
+        stage.demand(
+            problems.contains("No leader for"),
+            &format!("so does the cluster: {problems}"),
+        );
         for lost in stage.others(left) {
             stage.restart(lost).await;
         }
@@ -38,7 +46,10 @@ pub(super) async fn play(stage: Stage) {
         }
         stage.fixed(3_000);
         stage.sleep_ms(8_000).await;
-        stage.demand(stage.attempts(&id).len() == 1, "a task that was due in between fires afterwards");
+        stage.demand(
+            stage.attempts(&id).len() == 1,
+            "a task that was due in between fires afterwards",
+        );
     }
     stage.recover(20_000).await;
 }

@@ -81,7 +81,7 @@ async fn a_hold_lasts_through_joins_and_restarts_until_firing_is_resumed() {
         ends(
             &format!("cluster status --api {}", cluster.apis()[index]),
             0,
-            "firing has been held",
+            "Runs are on hold",
         );
     }
     let explained = get(&mut client, "/v1/tasks/t0/explain").await.to_string();

@@ -208,8 +208,8 @@ async fn a_first_node_that_lost_its_disk_founds_nothing_by_itself_and_reports_a_
         let log = wiped.stderr();
         let is_logged = log
             .lines()
-            .any(|line| line.contains("ERROR") && line.contains("another cluster"));
-        (is_logged && status.text().contains("another cluster")).then_some(())
+            .any(|line| line.contains("ERROR") && line.contains("Another cluster"));
+        (is_logged && status.text().contains("Another cluster")).then_some(())
     })
     .await;
 }

@@ -49,7 +49,7 @@ async fn check_warns(cluster: &Cluster, index: usize, cause: &str) {
         (code == 1 && line.contains(cause)).then_some(line)
     })
     .await;
-    assert!(!line.contains("do not fire") && !line.contains("dead"), "{line}");
+    assert!(!line.contains("do not run") && !line.contains("dead"), "{line}");
 }
 
 async fn is_not_ready(cluster: &Cluster, index: usize, reason: &str) {
@@ -100,7 +100,7 @@ async fn calls_go_around_a_cut_link_and_a_node_without_any_link_is_not_ready() {
     is_not_ready(&cluster, 0, "no TCP connection to the leaders of 16 of 16 groups").await;
     let (_, status, _) = crate::harness::command::xcron(&format!("cluster status --api {}", cluster.apis()[0]), &[]);
     assert!(
-        status.contains("16 of 16 groups have a leader") && !status.contains("do not fire"),
+        status.contains("16 of 16 groups have a leader") && !status.contains("do not run"),
         "{status}"
     );
 }
