@@ -3,9 +3,7 @@
 
 pub mod fields;
 pub mod headers;
-pub mod invalid;
 pub mod json;
-pub mod merge;
 mod outcome;
 pub mod read;
 pub mod schedule;
@@ -17,6 +15,7 @@ mod url;
 
 pub use outcome::{OutcomeForm, result_body};
 pub use show::{DefinitionForm, ScheduleForm};
+pub use xcron_types::json::{invalid, merge};
 
 #[cfg(test)]
 mod tests;

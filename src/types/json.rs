@@ -1,1 +1,77 @@
-//! Strict parsing of JSON requests, with errors that name the field.
+//! The strict parser of request bodies, and the scalar types that requests and responses share.
+//!
+//! Strictness belongs to [`parse`], not to the types. So one type serves both directions: a node rejects an unknown field in a request,
+//! and a client that uses `serde_json` ignores one in the response of a newer node.
+//!
+//! A request type must not use serde's `flatten`, `untagged` or `tag`. They buffer the input, which bypasses these checks and breaks
+//! [`RawJson`].
+
+mod error;
+pub mod invalid;
+pub mod merge;
+mod named;
+mod object;
+mod scalars;
+mod strict;
+#[cfg(test)]
+mod tests;
+
+use serde::Deserialize;
+
+pub use invalid::{Fault, Invalid, malformed, must_be};
+pub use named::one_of;
+pub use object::{JsonMembers, type_of};
+pub use scalars::{Bounded, Duration, Patch, RawJson, Timestamp};
+pub(crate) use strict::{NAME_OR_OBJECT, last_key_wins, schedule_time};
+
+/// Parses a request body, which must be a JSON object.
+///
+/// Rejects unknown fields, duplicate fields and map keys, and arrays in place of objects. A field that is `null` counts as absent: it
+/// is `None`, or an empty string, list, map or struct, or `false`. Only [`Patch`] tells the two apart. Each message begins with the
+/// path of its field.
+pub fn parse<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Invalid> {
+    from_members(JsonMembers::parse(bytes)?)
+}
+
+/// Like [`parse`], but an empty body counts as `{}`.
+pub fn parse_optional<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Invalid> {
+    parse(if bytes.is_empty() { b"{}" } else { bytes })
+}
+
+/// Like [`parse`], but ignores unknown fields of the outermost object.
+pub fn parse_lenient<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Invalid> {
+    Ok(T::deserialize(strict::Object::lenient(JsonMembers::parse(bytes)?))?)
+}
+
+/// Like [`parse`], for a body that is already split.
+pub fn from_members<'a, T: Deserialize<'a>>(members: JsonMembers<'a>) -> Result<T, Invalid> {
+    Ok(T::deserialize(strict::Object::new(members))?)
+}
+
+/// For `skip_serializing_if`.
+pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// Implements `Deserialize` for a response with a flattened field that contains [`RawJson`], by reading the object twice.
+///
+/// The struct derives both traits with `#[serde(remote = "Self")]`, and marks the field `#[serde(flatten, skip_deserializing)]`.
+#[macro_export]
+macro_rules! flattened {
+    ($type:ty, $field:ident) => {
+        impl serde::Serialize for $type {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                Self::serialize(self, serializer)
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $type {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                let json = <Box<serde_json::value::RawValue> as serde::Deserialize>::deserialize(deserializer)?;
+                let mut whole = Self::deserialize(&*json).map_err(serde::de::Error::custom)?;
+                whole.$field = serde::Deserialize::deserialize(&*json).map_err(serde::de::Error::custom)?;
+                Ok(whole)
+            }
+        }
+    };
+}

@@ -1,1 +1,21 @@
-//! The definition of a task.
+//! The definition of a task, as requests and responses have it, and the outcome of a run.
+//!
+//! A field is declared once, and appears in [`Definition`], [`NewTask`] and [`DefinitionPatch`]. Its doc comment is its description in
+//! the OpenAPI document. The node checks ranges, and rules that involve several fields.
+
+mod callback;
+mod declare;
+mod definition;
+mod outcome;
+mod retry;
+mod schedule;
+
+pub use callback::{Callback, CallbackPatch, Method, OnResult, OnResultPatch, StatusPattern};
+pub use declare::{ID_PATTERN, NAMESPACE_PATTERN};
+pub use definition::{
+    BatchItem, Definition, DefinitionPatch, DeleteTask, Delivery, History, HistoryPatch, Misfire, MisfirePatch,
+    MisfirePolicy, NewTask, Overlap,
+};
+pub use outcome::{Outcome, ResultNotification, Trigger, Verdict};
+pub use retry::{Retry, RetryPatch, RetryPreset, RetryRule};
+pub use schedule::{Exclusion, Schedule, ScheduleEntry};

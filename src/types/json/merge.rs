@@ -1,12 +1,12 @@
 //! Applies a JSON merge patch (RFC 7396), and compares JSON by its meaning. In a patched object, everything that the patch does
-//! not name keeps the client's text: the order of members, blanks inside values, long numbers.
+//! not name keeps the client's text: the order of members, spaces inside values, long numbers.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
-use crate::form::json::JsonMembers;
+use crate::json::object::JsonMembers;
 
 /// Applies `patch` to `target`. Both are JSON with bounded nesting. `null` removes a member.
 pub fn merge(target: &str, patch: &str) -> String {
@@ -34,13 +34,13 @@ pub fn merge(target: &str, patch: &str) -> String {
         .filter_map(|(name, value)| Some((name, value?)))
         .collect();
     let member = |(name, value): &(Cow<'_, str>, Cow<'_, str>)| {
-        let name = serde_json::to_string(name).expect("a text encodes");
+        let name = serde_json::to_string(name).expect("a string encodes");
         format!("{name}:{value}")
     };
     format!("{{{}}}", merged.iter().map(member).collect::<Vec<_>>().join(","))
 }
 
-/// The same JSON with its members sorted and without blanks. Numbers keep their text. Two values mean the same if their
+/// The same JSON with its members sorted and without spaces. Numbers keep their text. Two values mean the same if their
 /// canonical texts are equal.
 pub fn canonical(text: &str) -> String {
     if let Ok(JsonMembers(members)) = serde_json::from_str::<JsonMembers<'_>>(text) {
@@ -50,7 +50,7 @@ pub fn canonical(text: &str) -> String {
             .collect();
         members.sort();
         let member = |(name, value): &(&Cow<'_, str>, String)| {
-            let name = serde_json::to_string(name).expect("a text encodes");
+            let name = serde_json::to_string(name).expect("a string encodes");
             format!("{name}:{value}")
         };
         return format!("{{{}}}", members.iter().map(member).collect::<Vec<_>>().join(","));
@@ -60,7 +60,7 @@ pub fn canonical(text: &str) -> String {
         return format!("[{}]", values.join(","));
     }
     match serde_json::from_str::<String>(text) {
-        Ok(string) => serde_json::to_string(&string).expect("a text encodes"),
+        Ok(string) => serde_json::to_string(&string).expect("a string encodes"),
         Err(_) => text.trim().to_owned(),
     }
 }
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn order_and_blanks_do_not_matter() {
+    fn order_and_spaces_do_not_matter() {
         let one = r#"{"b": [1.0, {"y":null,"x":"\u00e9"}], "a":12345678901234567890}"#;
         let other = r#"{"a":12345678901234567890,"b":[1.0,{"x":"é", "y":null}]}"#;
         assert_eq!(canonical(one), canonical(other));

@@ -1,0 +1,147 @@
+//! Turns serde's errors into messages that begin with the path of a field and name no Rust type.
+
+use std::fmt::Display;
+
+use serde::de::{self, Expected, Unexpected};
+
+use crate::json::invalid::{Fault, Invalid, misspelt};
+use crate::json::named::one_of;
+
+/// From this similarity on, a known name is suggested for an unknown one.
+const SIMILAR: f64 = 0.75;
+
+/// The path grows while the error travels outwards, so a valid request pays nothing for it.
+#[derive(Debug, thiserror::Error)]
+#[error("{path} {complaint}")]
+pub struct Error {
+    fault: Fault,
+    /// Such as `.schedule.any[0]`.
+    path: String,
+    complaint: String,
+    /// An unknown field of the object at `path`, and the known one that it resembles.
+    misspelt: Option<Box<(String, &'static str)>>,
+}
+
+impl Error {
+    /// The same error, seen from the object that has this member.
+    pub fn in_member(mut self, name: &str) -> Self {
+        let step = if is_plain(name) {
+            format!(".{name}")
+        } else {
+            format!("[{}]", quoted(name))
+        };
+        self.path.insert_str(0, &step);
+        self
+    }
+
+    /// The same error, seen from the array that has this item.
+    pub fn in_item(mut self, index: usize) -> Self {
+        self.path.insert_str(0, &format!("[{index}]"));
+        self
+    }
+
+    pub fn with_fault(self, fault: Fault) -> Self {
+        Self { fault, ..self }
+    }
+
+    pub fn duplicate(name: &str) -> Self {
+        <Self as de::Error>::custom("is given twice").in_member(name)
+    }
+}
+
+/// Whether a name cannot be mistaken for a path.
+fn is_plain(name: &str) -> bool {
+    !name.is_empty()
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
+}
+
+/// A backtick would end the path in a message.
+fn quoted(name: &str) -> String {
+    format!("{name:?}").replace('`', r"\u{60}")
+}
+
+/// What a visitor expects. serde describes numbers by their Rust types.
+fn wanted(expected: &dyn Expected) -> String {
+    let expected = expected.to_string();
+    match expected.as_str() {
+        "u8" => "an integer from 0 to 255",
+        "u16" => "an integer from 0 to 65535",
+        "u32" => "an integer from 0 to 4294967295",
+        "u64" | "usize" => "a non-negative integer",
+        "i8" | "i16" | "i32" | "i64" | "isize" => "an integer",
+        "f32" | "f64" => "a number",
+        "a borrowed string" => "a string",
+        "unit" => "null",
+        other => other,
+    }
+    .to_owned()
+}
+
+impl de::Error for Error {
+    fn custom<T: Display>(complaint: T) -> Self {
+        Self {
+            fault: Fault::Malformed,
+            path: String::new(),
+            complaint: complaint.to_string(),
+            misspelt: None,
+        }
+    }
+
+    fn invalid_type(_: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        Self::custom(format_args!("must be {}", wanted(expected)))
+    }
+
+    fn invalid_value(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        Self::invalid_type(found, expected)
+    }
+
+    fn unknown_variant(_: &str, names: &'static [&'static str]) -> Self {
+        Self::custom(format_args!("must be {}", one_of(names)))
+    }
+
+    fn unknown_field(name: &str, known: &'static [&'static str]) -> Self {
+        if !is_plain(name) {
+            return Self::custom(format_args!("has an unknown field {name:?}"));
+        }
+        let nearest = known
+            .iter()
+            .map(|known| (strsim::jaro_winkler(name, known), *known))
+            .filter(|(similarity, _)| *similarity >= SIMILAR)
+            .max_by(|a, b| a.0.total_cmp(&b.0));
+        match nearest {
+            Some((_, meant)) => Self {
+                misspelt: Some(Box::new((name.to_owned(), meant))),
+                ..Self::custom("")
+            },
+            None if known.is_empty() => Self::custom("is an unknown field; this request has no fields").in_member(name),
+            None => Self::custom(format_args!(
+                "is an unknown field; expected one of: {}",
+                known.join(", ")
+            ))
+            .in_member(name),
+        }
+    }
+
+    fn missing_field(name: &'static str) -> Self {
+        Self::custom("is required").in_member(name)
+    }
+
+    fn duplicate_field(name: &'static str) -> Self {
+        Self::duplicate(name)
+    }
+}
+
+impl From<Error> for Invalid {
+    fn from(error: Error) -> Self {
+        let path = error.path.strip_prefix('.').unwrap_or(&error.path);
+        let message = match (error.misspelt.as_deref(), path) {
+            (Some((name, meant)), "") => return misspelt(name, meant),
+            (Some((name, meant)), _) => return misspelt(&format!("{path}.{name}"), &format!("{path}.{meant}")),
+            (None, "") => format!("the request body {}", error.complaint),
+            (None, _) => format!("`{path}` {}", error.complaint),
+        };
+        Self::new(error.fault, message)
+    }
+}

@@ -1,0 +1,65 @@
+//! Enums that are written as one name.
+
+/// Lists names for a message: `"a", "b" or "c"`.
+pub fn one_of(names: &[&str]) -> String {
+    let quoted: Vec<_> = names.iter().map(|name| format!("\"{name}\"")).collect();
+    match quoted.split_last() {
+        Some((last, others @ [_, ..])) => format!("{} or {last}", others.join(", ")),
+        _ => quoted.concat(),
+    }
+}
+
+/// Declares an enum with a name for each variant: `Variant = "name"`. It gets `ALL`, `name`, `Display`, `FromStr`, serde's traits, and
+/// a schema that is a plain `enum`. The derived schema would be a union of constants, from which generators make poor types.
+#[macro_export]
+macro_rules! named_enum {
+    (
+        $(#[doc = $doc:literal])*
+        $(#[derive($($derive:path),*)])?
+        pub enum $type:ident { $($(#[$meta:meta])* $variant:ident = $name:literal,)* }
+    ) => {
+        $(#[doc = $doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize $($(, $derive)*)?)]
+        pub enum $type {
+            $($(#[$meta])* #[serde(rename = $name)] $variant,)*
+        }
+
+        impl $type {
+            /// Each variant with its name, in the order of declaration.
+            pub const ALL: [(&'static str, Self); [$($name),*].len()] = [$(($name, Self::$variant)),*];
+
+            /// Its name in the API.
+            pub fn name(self) -> &'static str {
+                Self::ALL[self as usize].0
+            }
+        }
+
+        impl std::fmt::Display for $type {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.pad(self.name())
+            }
+        }
+
+        impl std::str::FromStr for $type {
+            type Err = String;
+
+            fn from_str(name: &str) -> Result<Self, String> {
+                match name {
+                    $($name => Ok(Self::$variant),)*
+                    _ => Err(format!("must be {}", $crate::json::one_of(&[$($name),*]))),
+                }
+            }
+        }
+
+        impl schemars::JsonSchema for $type {
+            fn schema_name() -> std::borrow::Cow<'static, str> {
+                stringify!($type).into()
+            }
+
+            fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+                let description = concat!($($doc),*).trim();
+                schemars::json_schema!({"type": "string", "enum": [$($name),*], "description": description})
+            }
+        }
+    };
+}

@@ -1,0 +1,292 @@
+//! Durations, timestamps, raw JSON, bounded integers, and the fields of a patch.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::str::FromStr;
+
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::de::{self, Unexpected, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
+use serde_json::value::RawValue;
+
+use crate::instant;
+use crate::json::strict::{RAW_JSON, last_key_wins};
+
+/// The methods of a `JsonSchema` that is written in place, without a name of its own.
+macro_rules! inline_schema {
+    ($name:expr, $generator:pat => $schema:expr) => {
+        fn inline_schema() -> bool {
+            true
+        }
+
+        fn schema_name() -> Cow<'static, str> {
+            $name.into()
+        }
+
+        fn json_schema($generator: &mut SchemaGenerator) -> Schema {
+            $schema
+        }
+    };
+}
+
+/// A duration with a precision of milliseconds, written as `"90s"`, `"1h30m"` or `"7d"`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Duration(u64);
+
+impl Duration {
+    pub const fn from_millis(ms: u64) -> Self {
+        Self(ms)
+    }
+
+    pub const fn from_secs(secs: u64) -> Self {
+        Self(secs.saturating_mul(1_000))
+    }
+
+    pub const fn as_millis(self) -> u64 {
+        self.0
+    }
+}
+
+impl From<std::time::Duration> for Duration {
+    fn from(duration: std::time::Duration) -> Self {
+        Self(duration.as_millis().try_into().unwrap_or(u64::MAX))
+    }
+}
+
+impl From<Duration> for std::time::Duration {
+    fn from(duration: Duration) -> Self {
+        Self::from_millis(duration.0)
+    }
+}
+
+impl fmt::Display for Duration {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&instant::duration(self.0))
+    }
+}
+
+impl FromStr for Duration {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let ms = instant::duration_ms(text);
+        ms.map(Self).ok_or(r#"must be a duration, such as "90s" or "1h30m""#)
+    }
+}
+
+crate::as_text!(Duration);
+
+impl JsonSchema for Duration {
+    inline_schema!("Duration", _ => json_schema!({"type": "string", "examples": ["90s", "1h30m"]}));
+}
+
+/// A point in time from 1970 to 9999. Read from RFC 3339 with any offset, and written in UTC with milliseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Timestamp(u64);
+
+impl Timestamp {
+    /// From milliseconds since the Unix epoch.
+    pub const fn from_millis(ms: u64) -> Self {
+        Self(ms)
+    }
+
+    /// Milliseconds since the Unix epoch.
+    pub const fn as_millis(self) -> u64 {
+        self.0
+    }
+}
+
+impl fmt::Display for Timestamp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&instant::rfc3339_ms(self.0))
+    }
+}
+
+impl FromStr for Timestamp {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let ms = instant::instant_ms(text);
+        ms.map(Self)
+            .ok_or("must be an RFC 3339 timestamp from 1970 to 9999, such as 2027-01-01T08:00:00Z")
+    }
+}
+
+crate::as_text!(Timestamp);
+
+impl JsonSchema for Timestamp {
+    inline_schema!("Timestamp", _ => json_schema!({"type": "string", "format": "date-time"}));
+}
+
+/// Any JSON value, kept byte for byte. Two are equal if their bytes are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RawJson(String);
+
+impl RawJson {
+    /// Serializes a value.
+    pub fn of(value: &impl Serialize) -> Result<Self, serde_json::Error> {
+        serde_json::to_string(value).map(Self)
+    }
+
+    /// Checks that the bytes are JSON. Whitespace around the value is dropped.
+    pub fn from_slice(bytes: &[u8]) -> Result<Self, serde_json::Error> {
+        serde_json::from_slice::<&RawValue>(bytes).map(Self::from)
+    }
+
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    pub fn into_string(self) -> String {
+        self.0
+    }
+}
+
+impl From<&RawValue> for RawJson {
+    fn from(value: &RawValue) -> Self {
+        Self(value.get().to_owned())
+    }
+}
+
+impl From<serde_json::Value> for RawJson {
+    fn from(value: serde_json::Value) -> Self {
+        Self(value.to_string())
+    }
+}
+
+impl FromStr for RawJson {
+    type Err = serde_json::Error;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::from_slice(text.as_bytes())
+    }
+}
+
+impl fmt::Display for RawJson {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl Serialize for RawJson {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let value: &RawValue = serde_json::from_str(&self.0).map_err(ser::Error::custom)?;
+        value.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for RawJson {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Raw;
+        impl<'de> Visitor<'de> for Raw {
+            type Value = RawJson;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("JSON")
+            }
+
+            fn visit_str<E>(self, json: &str) -> Result<RawJson, E> {
+                Ok(RawJson(json.to_owned()))
+            }
+
+            fn visit_newtype_struct<D: Deserializer<'de>>(self, deserializer: D) -> Result<RawJson, D::Error> {
+                Box::<RawValue>::deserialize(deserializer).map(|value| RawJson(Box::<str>::from(value).into()))
+            }
+        }
+        deserializer.deserialize_newtype_struct(RAW_JSON, Raw)
+    }
+}
+
+impl JsonSchema for RawJson {
+    inline_schema!("RawJson", _ => json_schema!({}));
+}
+
+/// An integer that a node accepts from `MIN` to `MAX`. The range is checked when it is deserialized, and shows in the schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(transparent)]
+pub struct Bounded<const MIN: u64, const MAX: u64>(pub u64);
+
+impl<const MIN: u64, const MAX: u64> From<u64> for Bounded<MIN, MAX> {
+    fn from(number: u64) -> Self {
+        Self(number)
+    }
+}
+
+impl<'de, const MIN: u64, const MAX: u64> Deserialize<'de> for Bounded<MIN, MAX> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Within(u64, u64);
+        impl Visitor<'_> for Within {
+            type Value = u64;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                write!(f, "an integer from {} to {}", self.0, self.1)
+            }
+
+            fn visit_u64<E: de::Error>(self, number: u64) -> Result<u64, E> {
+                if (self.0..=self.1).contains(&number) {
+                    return Ok(number);
+                }
+                Err(E::invalid_value(Unexpected::Unsigned(number), &self))
+            }
+        }
+        deserializer.deserialize_u64(Within(MIN, MAX)).map(Self)
+    }
+}
+
+impl<const MIN: u64, const MAX: u64> JsonSchema for Bounded<MIN, MAX> {
+    inline_schema!(format!("Bounded{MIN}To{MAX}"), _ => json_schema!({"type": "integer", "minimum": MIN, "maximum": MAX}));
+}
+
+/// A field of a merge patch. Declare it with `#[serde(default, skip_serializing_if = "Patch::is_keep")]`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Patch<T> {
+    /// Absent: the field keeps its value.
+    #[default]
+    Keep,
+    /// `null`: the field is reset to its default.
+    Reset,
+    /// The new value. An object is merged into the old one.
+    Set(T),
+}
+
+impl<T> Patch<T> {
+    pub fn is_keep(&self) -> bool {
+        matches!(self, Self::Keep)
+    }
+
+    /// The new value, if there is one.
+    pub fn value(&self) -> Option<&T> {
+        match self {
+            Self::Set(value) => Some(value),
+            Self::Keep | Self::Reset => None,
+        }
+    }
+
+    /// Sets a value that is given, and otherwise keeps the old one.
+    pub fn or_keep(value: Option<T>) -> Self {
+        value.map_or(Self::Keep, Self::Set)
+    }
+}
+
+impl<T> From<T> for Patch<T> {
+    fn from(value: T) -> Self {
+        Self::Set(value)
+    }
+}
+
+impl<T: Serialize> Serialize for Patch<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.value().serialize(serializer)
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Patch<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let value: Option<T> = last_key_wins(deserializer)?;
+        Ok(value.map_or(Self::Reset, Self::Set))
+    }
+}
+
+impl<T: JsonSchema> JsonSchema for Patch<T> {
+    inline_schema!(format!("PatchOf{}", T::schema_name()), generator => generator.subschema_for::<Option<T>>());
+}

@@ -1,0 +1,287 @@
+//! The deserializer behind `parse`. It checks the names in an object before any value, so that a misspelt field is reported as such,
+//! and not as a missing one.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::marker::PhantomData;
+
+use serde::de::value::CowStrDeserializer;
+use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, forward_to_deserialize_any};
+use serde_json::value::RawValue;
+
+use crate::json::error::Error;
+use crate::json::invalid::Fault;
+use crate::json::object::{JsonMembers, type_of};
+
+// serde has no way to ask a deserializer for a service but the name of a newtype. Other deserializers call `visit_newtype_struct`.
+/// `visit_str` gets the JSON text of the value.
+pub const RAW_JSON: &str = "$xcron::RawJson";
+/// `visit_some` gets an object, so that its fields are still checked.
+pub const NAME_OR_OBJECT: &str = "$xcron::NameOrObject";
+/// An invalid string is a [`Fault::BadSchedule`].
+const SCHEDULE_TIME: &str = "$xcron::ScheduleTime";
+/// A map may repeat a key.
+const LAST_KEY_WINS: &str = "$xcron::LastKeyWins";
+
+/// For `deserialize_with`: a malformed time has the problem code of an invalid schedule, not that of a malformed request.
+pub fn schedule_time<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
+    deserializer.deserialize_newtype_struct(SCHEDULE_TIME, Inner(PhantomData))
+}
+
+/// For `deserialize_with`: a map that may repeat a key.
+pub fn last_key_wins<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
+    deserializer.deserialize_newtype_struct(LAST_KEY_WINS, Inner(PhantomData))
+}
+
+struct Inner<T>(PhantomData<T>);
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for Inner<T> {
+    type Value = T;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("JSON")
+    }
+
+    fn visit_newtype_struct<D: Deserializer<'de>>(self, deserializer: D) -> Result<T, D::Error> {
+        T::deserialize(deserializer)
+    }
+}
+
+pub struct Object<'de> {
+    members: std::vec::IntoIter<(Cow<'de, str>, &'de RawValue)>,
+    /// The member whose name was read last.
+    current: Option<(Cow<'de, str>, &'de RawValue)>,
+    is_struct: bool,
+    is_lenient: bool,
+}
+
+impl<'de> Object<'de> {
+    pub fn new(members: JsonMembers<'de>) -> Self {
+        Self {
+            members: members.0.into_iter(),
+            current: None,
+            is_struct: false,
+            is_lenient: false,
+        }
+    }
+
+    pub fn lenient(members: JsonMembers<'de>) -> Self {
+        Self {
+            is_lenient: true,
+            ..Self::new(members)
+        }
+    }
+}
+
+impl<'de> Deserializer<'de> for Object<'de> {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let mut seen = BTreeSet::new();
+        if let [_, _, ..] = self.members.as_slice()
+            && let Some((name, _)) = self.members.as_slice().iter().find(|(name, _)| !seen.insert(name))
+        {
+            return Err(Error::duplicate(name));
+        }
+        visitor.visit_map(self)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        mut self,
+        _: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        // The visitor rejects duplicate fields itself.
+        let mut names = self.members.as_slice().iter().map(|(name, _)| &**name);
+        if let Some(name) = names.find(|name| !self.is_lenient && !fields.contains(name)) {
+            return Err(Error::unknown_field(name, fields));
+        }
+        self.is_struct = true;
+        visitor.visit_map(self)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct seq tuple tuple_struct map
+        enum identifier ignored_any
+    }
+}
+
+impl<'de> MapAccess<'de> for Object<'de> {
+    type Error = Error;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Error> {
+        self.current = self.members.next();
+        let key = self.current.as_ref().map(|(name, _)| Cow::Borrowed(&**name));
+        key.map(|name| seed.deserialize(CowStrDeserializer::new(name)))
+            .transpose()
+    }
+
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
+        let (name, value) = self.current.take().expect("serde reads a key before its value");
+        let value = Value {
+            json: value.get(),
+            is_field: self.is_struct,
+            may_repeat_keys: false,
+        };
+        seed.deserialize(value).map_err(|error| error.in_member(&name))
+    }
+}
+
+struct Items<'de>(std::iter::Enumerate<std::vec::IntoIter<&'de RawValue>>);
+
+impl<'de> SeqAccess<'de> for Items<'de> {
+    type Error = Error;
+
+    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
+        let read = |(index, item): (usize, &'de RawValue)| {
+            let item = Value {
+                json: item.get(),
+                is_field: false,
+                may_repeat_keys: false,
+            };
+            seed.deserialize(item).map_err(|error| error.in_item(index))
+        };
+        self.0.next().map(read).transpose()
+    }
+}
+
+/// One value, whose syntax has been checked.
+#[derive(Clone, Copy)]
+struct Value<'de> {
+    json: &'de str,
+    /// It belongs to a struct, where `null` counts as absent.
+    is_field: bool,
+    may_repeat_keys: bool,
+}
+
+impl<'de> Value<'de> {
+    /// The JSON text if it has the type of `empty`, which also stands in for a field that is `null`.
+    fn like(self, empty: &'static str) -> Result<&'de str, Error> {
+        match self.json {
+            "null" if self.is_field => Ok(empty),
+            json if json.as_bytes().first() == empty.as_bytes().first() => Ok(json),
+            json => Err(Error::custom(format_args!(
+                "must be {}, not {}",
+                type_of(empty),
+                type_of(json)
+            ))),
+        }
+    }
+
+    fn object(self) -> Result<Object<'de>, Error> {
+        decode(self.like("{}")?).map(Object::new)
+    }
+
+    fn string(self) -> Result<Cow<'de, str>, Error> {
+        let json = self.like(r#""""#)?;
+        if json.contains('\\') {
+            return decode(json).map(Cow::Owned);
+        }
+        Ok(Cow::Borrowed(&json[1..json.len() - 1]))
+    }
+}
+
+/// The check of the syntax leaves only one error to find: half a surrogate pair in a string.
+fn decode<'de, T: Deserialize<'de>>(json: &'de str) -> Result<T, Error> {
+    serde_json::from_str(json).map_err(|_| Error::custom("contains an invalid Unicode escape"))
+}
+
+impl<'de> Deserializer<'de> for Value<'de> {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.json.as_bytes() {
+            [b'{', ..] => self.deserialize_map(visitor),
+            [b'[', ..] => self.deserialize_seq(visitor),
+            [b'"', ..] => self.deserialize_str(visitor),
+            b"null" => visitor.visit_unit(),
+            b"true" | b"false" => visitor.visit_bool(self.json == "true"),
+            _ => match (self.json.parse(), self.json.parse()) {
+                (Ok(unsigned), _) => visitor.visit_u64(unsigned),
+                (_, Ok(signed)) => visitor.visit_i64(signed),
+                _ => visitor.visit_f64(self.json.parse().map_err(|_| Error::custom("must be a number"))?),
+            },
+        }
+    }
+
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_bool(self.json == "true" || self.like("false")? != "false")
+    }
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        CowStrDeserializer::new(self.string()?).deserialize_str(visitor)
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.deserialize_str(visitor)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        match self.json {
+            "null" => visitor.visit_none(),
+            _ => visitor.visit_some(self),
+        }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Error> {
+        match name {
+            RAW_JSON => visitor.visit_str(self.json),
+            NAME_OR_OBJECT if self.json.starts_with('{') => visitor.visit_some(self),
+            SCHEDULE_TIME if self.json.starts_with('"') => {
+                let time = visitor.visit_newtype_struct(self);
+                time.map_err(|error| error.with_fault(Fault::BadSchedule))
+            }
+            LAST_KEY_WINS => visitor.visit_newtype_struct(Self {
+                may_repeat_keys: true,
+                ..self
+            }),
+            _ => visitor.visit_newtype_struct(self),
+        }
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let items: Vec<_> = decode(self.like("[]")?)?;
+        visitor.visit_seq(Items(items.into_iter().enumerate()))
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        if self.may_repeat_keys {
+            return visitor.visit_map(self.object()?);
+        }
+        self.object()?.deserialize_map(visitor)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.object()?.deserialize_struct(name, fields, visitor)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        names: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        let name = self.string().map_err(|_| Error::unknown_variant("", names))?;
+        visitor.visit_enum(CowStrDeserializer::new(name))
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_unit()
+    }
+
+    forward_to_deserialize_any! {
+        i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char bytes byte_buf unit unit_struct tuple tuple_struct identifier
+    }
+}

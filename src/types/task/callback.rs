@@ -1,0 +1,177 @@
+//! The HTTP request that a task sends.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt;
+
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::de::Visitor;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::json::{Duration, RawJson};
+use crate::limits::{BODY_BYTES_MAX, HEADERS_MAX, URL_BYTES_MAX};
+use crate::named_enum;
+use crate::task::declare::{ID_PATTERN, object};
+use crate::task::outcome::Verdict;
+
+object! {
+    /// The HTTP request that each run sends.
+    #[schemars(extend("required" = ["url"]))]
+    pub struct Callback {
+        /// An `http://` or `https://` URL without a user name or password. A token with the scope `read` sees secrets in its query
+        /// as `***`.
+        #[schemars(length(max = URL_BYTES_MAX))]
+        url: String => String,
+        /// The HTTP method. Default: `POST`.
+        method: Option<Method> => Method,
+        /// Up to 32 extra headers, 8 KiB in total. Responses show secret values as `***`; send `***` back to keep a stored value.
+        #[schemars(extend("maxProperties" = HEADERS_MAX))]
+        headers: BTreeMap<String, String> => BTreeMap<String, Option<String>>,
+        /// Names in `headers` whose values are secret, in addition to those that are recognized by name, such as `authorization`.
+        secret_headers: Vec<String> => Vec<String>,
+        /// Any JSON value up to 64 KiB, sent byte for byte. Default: `{}` for `POST`, `PUT` and `PATCH`, otherwise no body. A patch
+        /// merges an object into the stored one.
+        body: Option<RawJson> => RawJson,
+        /// A text body, instead of `body`.
+        #[schemars(length(max = BODY_BYTES_MAX))]
+        body_text: Option<String> => String,
+        /// A binary body in base64, instead of `body`.
+        #[schemars(pattern("^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$"))]
+        body_base64: Option<String> => String,
+        /// The `content-type` header, up to 1,024 bytes. Default: `application/json` for `body`, `text/plain; charset=utf-8` for
+        /// `body_text`, `application/octet-stream` for `body_base64`.
+        #[schemars(pattern("^[ -~]+$"))]
+        content_type: Option<String> => String,
+        /// The timeout of one attempt, up to `10m`. Default: the setting `fire.timeout_ms`.
+        timeout: Option<Duration> => Duration,
+        /// The response statuses that count as delivered, such as `["2xx", 409]`. Default: `["2xx"]`.
+        #[schemars(length(min = 1))]
+        success: Option<Vec<StatusPattern>> => Vec<StatusPattern>,
+        /// The name of the secret that signs each request, following Standard Webhooks. `xcron secret` prints it. Default: unsigned.
+        #[schemars(pattern(ID_PATTERN))]
+        sign_with: Option<String> => String,
+        /// A second request that notifies you of each run's outcome.
+        on_result: Option<OnResult> => OnResultPatch,
+    }
+
+    /// A merge patch of `callback`. Setting one kind of body removes the others.
+    pub struct CallbackPatch {}
+}
+
+impl Callback {
+    /// A `POST` of `{}` to this URL.
+    pub fn new(url: impl Into<String>) -> Self {
+        Self {
+            url: url.into(),
+            ..Self::default()
+        }
+    }
+
+    /// Sets a JSON body.
+    #[must_use]
+    pub fn with_body(mut self, body: impl Into<RawJson>) -> Self {
+        self.body = Some(body.into());
+        self
+    }
+
+    /// Adds a header.
+    #[must_use]
+    pub fn with_header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.headers.insert(name.into(), value.into());
+        self
+    }
+}
+
+object! {
+    /// Where to send the outcome of each run.
+    #[schemars(extend("required" = ["url"]))]
+    pub struct OnResult {
+        /// The URL that receives the outcome in a `POST`.
+        #[schemars(length(max = URL_BYTES_MAX))]
+        url: String => String,
+        /// The verdicts to notify of, among `delivered`, `failed` and `skipped`. Default: all three.
+        #[schemars(length(min = 1))]
+        when: Option<Vec<Verdict>> => Vec<Verdict>,
+    }
+
+    /// A merge patch of `callback.on_result`.
+    pub struct OnResultPatch {}
+}
+
+// The ordinals are stored: append only.
+named_enum! {
+    /// The HTTP method of a callback.
+    #[derive(Default)]
+    pub enum Method {
+        #[default]
+        Post = "POST",
+        Put = "PUT",
+        Patch = "PATCH",
+        Delete = "DELETE",
+        Get = "GET",
+        Head = "HEAD",
+    }
+}
+
+impl Method {
+    /// Whether a callback without a body of its own gets the body `{}`.
+    pub fn has_body(self) -> bool {
+        matches!(self, Self::Post | Self::Put | Self::Patch)
+    }
+}
+
+/// An HTTP status from 200 to 599, or one of the classes `2xx`, `4xx` and `5xx`. Read from a string or a number, and written as a string.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(transparent)]
+pub struct StatusPattern(pub String);
+
+impl From<u16> for StatusPattern {
+    fn from(status: u16) -> Self {
+        Self(status.to_string())
+    }
+}
+
+impl From<&str> for StatusPattern {
+    fn from(pattern: &str) -> Self {
+        Self(pattern.to_owned())
+    }
+}
+
+impl<'de> Deserialize<'de> for StatusPattern {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Status;
+        impl Visitor<'_> for Status {
+            type Value = StatusPattern;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(r#"a status such as 200 or "2xx""#)
+            }
+
+            fn visit_u64<E>(self, status: u64) -> Result<StatusPattern, E> {
+                Ok(StatusPattern(status.to_string()))
+            }
+
+            fn visit_str<E>(self, pattern: &str) -> Result<StatusPattern, E> {
+                Ok(pattern.into())
+            }
+        }
+        deserializer.deserialize_any(Status)
+    }
+}
+
+impl JsonSchema for StatusPattern {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        "StatusPattern".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({"anyOf": [
+            {"type": "integer", "minimum": 200, "maximum": 599},
+            {"type": "string", "pattern": "^([245]xx|[2-5][0-9][0-9])$"},
+        ]})
+    }
+}

@@ -1,0 +1,192 @@
+//! Everything that a client sets for a task.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::json::{Duration, Patch, RawJson, last_key_wins};
+use crate::limits::{HISTORY_FIRES_MAX, LABELS_MAX, NAME_CHARS_MAX};
+use crate::named_enum;
+use crate::task::callback::{Callback, CallbackPatch};
+use crate::task::declare::{ID_PATTERN, NAMESPACE_PATTERN, object};
+use crate::task::retry::{RetryPatch, RetryRule, flatten_union};
+use crate::task::schedule::Schedule;
+
+object! {
+    /// When a task runs, which request it sends, and what happens if that fails. Responses omit most fields that have their defaults.
+    #[schemars(extend("required" = ["schedule", "callback"]))]
+    pub struct Definition {
+        /// A display name of up to 128 characters. It need not be unique.
+        #[schemars(length(max = NAME_CHARS_MAX))]
+        name: Option<String> => String,
+        /// Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no `=`.
+        #[schemars(extend("maxProperties" = LABELS_MAX))]
+        #[serde(deserialize_with = "last_key_wins")]
+        labels: BTreeMap<String, String> => BTreeMap<String, Option<String>>,
+        /// When the task runs. A patch replaces the schedule as a whole.
+        schedule: Schedule => Schedule,
+        /// What happens to runs that were missed, for example while the cluster was down.
+        misfire: Option<Misfire> => MisfirePatch,
+        /// What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest
+        /// one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot.
+        overlap: Option<Overlap> => Overlap,
+        /// The HTTP request that each run sends.
+        callback: Callback => CallbackPatch,
+        /// How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy
+        /// of your own. Default: the node's `retry` settings.
+        #[schemars(transform = flatten_union)]
+        retry: Option<RetryRule> => RetryRule<RetryPatch>,
+        /// `at_least_once` (default) sends a callback again if its result is unknown. `at_most_once` never sends it again once a byte
+        /// may have been sent, so a run can be lost.
+        delivery: Option<Delivery> => Delivery,
+        /// The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the callback's target.
+        #[schemars(pattern(ID_PATTERN))]
+        flow: Option<String> => String,
+        /// How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`.
+        retention: Option<Duration> => Duration,
+        /// How much run history the task keeps.
+        history: Option<History> => HistoryPatch,
+    }
+
+    /// A JSON merge patch (RFC 7396) of a definition. An absent field keeps its value, and `null` resets it to its default.
+    pub struct DefinitionPatch {
+        /// If given, it must match the `namespace` query parameter.
+        #[schemars(pattern(NAMESPACE_PATTERN))]
+        namespace: Option<String>,
+    }
+
+    /// A task to create.
+    #[schemars(deny_unknown_fields, extend("required" = ["schedule", "callback"]))]
+    pub struct NewTask {
+        /// Your id for the task, unique in its namespace: 1 to 64 letters, digits and `._:-`, but not `.` or `..`. Default: a
+        /// generated UUID.
+        #[schemars(pattern(ID_PATTERN))]
+        id: Option<String>,
+        /// Must be absent or `null`. Pause the task after creating it, or set `schedule.start_at`.
+        #[schemars(with = "()")]
+        paused: Patch<RawJson>,
+        /// If given, it must match the `namespace` query parameter.
+        #[schemars(pattern(NAMESPACE_PATTERN))]
+        namespace: Option<String>,
+    }
+}
+
+impl Definition {
+    /// A definition with the defaults for everything else.
+    pub fn new(schedule: Schedule, callback: Callback) -> Self {
+        Self {
+            schedule,
+            callback,
+            ..Self::default()
+        }
+    }
+}
+
+impl NewTask {
+    /// A task with a generated id, and the defaults for everything else.
+    pub fn new(schedule: Schedule, callback: Callback) -> Self {
+        Definition::new(schedule, callback).into()
+    }
+
+    /// Sets the id, which makes the create safe to repeat.
+    #[must_use]
+    pub fn with_id(mut self, id: impl Into<String>) -> Self {
+        self.id = Some(id.into());
+        self
+    }
+}
+
+/// An item of a batch: a task to create, or one to delete.
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
+#[serde(untagged)]
+#[expect(clippy::large_enum_variant, reason = "most items are new tasks")]
+pub enum BatchItem {
+    Create(NewTask),
+    Delete(DeleteTask),
+}
+
+/// An item of a batch that deletes a task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub struct DeleteTask {
+    /// The id of the task.
+    #[schemars(pattern(ID_PATTERN))]
+    pub delete: String,
+}
+
+object! {
+    /// What happens to runs that could not start on time.
+    pub struct Misfire {
+        /// Which missed runs of a recurring task still start: `latest` (default), `skip` for none, or `all`.
+        policy: Option<MisfirePolicy> => MisfirePolicy,
+        /// Skip a run that would start more than this after its due time, up to `365d`. Default: no limit.
+        grace: Option<Duration> => Duration,
+    }
+
+    /// A merge patch of `misfire`.
+    pub struct MisfirePatch {}
+}
+
+object! {
+    /// How much run history a task keeps.
+    pub struct History {
+        /// How far back it reaches, up to `365d`. Default: `7d`.
+        #[serde(rename = "for")]
+        max_age: Option<Duration> => Duration,
+        /// Roughly how many outcomes it keeps, up to 10,000. Default: 1,000.
+        #[schemars(range(min = 1, max = HISTORY_FIRES_MAX))]
+        max_fires: Option<u32> => u32,
+    }
+
+    /// A merge patch of `history`.
+    pub struct HistoryPatch {}
+}
+
+// The ordinals of these enums are stored: append only.
+named_enum! {
+    /// Which missed runs of a recurring task still start.
+    #[derive(Default)]
+    pub enum MisfirePolicy {
+        /// The latest starts, and the others are skipped.
+        #[default]
+        Latest = "latest",
+        /// All are skipped, except one that is only a few seconds late.
+        Skip = "skip",
+        /// All start, the oldest first.
+        All = "all",
+    }
+}
+
+named_enum! {
+    /// What happens to a run while the previous one has no outcome.
+    #[derive(Default)]
+    pub enum Overlap {
+        /// It starts, alongside the retries of the previous one. Two attempts are never made at the same time.
+        #[default]
+        Allow = "allow",
+        /// It is skipped.
+        Skip = "skip",
+        /// It waits for the outcome. Of several, only the latest starts.
+        QueueOne = "queue_one",
+    }
+}
+
+impl Overlap {
+    /// The default under `/v1`: the runs of a recurring task come one after the other.
+    pub fn standard(is_recurring: bool) -> Self {
+        if is_recurring { Self::QueueOne } else { Self::Allow }
+    }
+}
+
+named_enum! {
+    /// How often one run may reach its target.
+    #[derive(Default)]
+    pub enum Delivery {
+        /// The callback is sent again if its result is unknown, within the retry policy.
+        #[default]
+        AtLeastOnce = "at_least_once",
+        /// A callback that may have been sent is never sent again, under any fault.
+        AtMostOnce = "at_most_once",
+    }
+}

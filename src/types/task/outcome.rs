@@ -1,0 +1,79 @@
+//! How a run ended.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::json::Timestamp;
+use crate::named_enum;
+
+// The ordinals are stored: append only.
+named_enum! {
+    /// The final result of a run.
+    pub enum Verdict {
+        /// The target responded with a success status.
+        Delivered = "delivered",
+        /// Every attempt failed, or the target refused further runs.
+        Failed = "failed",
+        /// There was no attempt, or its result is unknown. The reason says which.
+        Skipped = "skipped",
+        /// The task was deleted, replaced or ended by its target before the run had another result.
+        Cancelled = "cancelled",
+    }
+}
+
+named_enum! {
+    /// What started a run.
+    pub enum Trigger {
+        /// The task's schedule.
+        Schedule = "schedule",
+        /// A request to run the task now.
+        Manual = "manual",
+        /// A request to repeat due times of the past.
+        Backfill = "backfill",
+        /// A request to send a failed run again.
+        Redrive = "redrive",
+        /// The outcome of another run, which `on_result` is notified of.
+        Result = "result",
+    }
+}
+
+/// How a run ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Outcome {
+    /// The `webhook-id` of its callbacks, or `null` if there was no attempt.
+    pub fire_id: Option<String>,
+    /// When the run was due.
+    pub due_at: Timestamp,
+    /// What started the run. `result` is an `on_result` notification.
+    pub trigger: Trigger,
+    /// How many consecutive due times this outcome covers. More than 1 only for skipped runs.
+    pub dues: u64,
+    /// The final result.
+    pub verdict: Verdict,
+    /// Why, such as `http_200`, `timeout` or `misfire`.
+    pub reason: String,
+    /// What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    /// The number of attempts.
+    pub attempts: u16,
+    /// The status of the last response, or `null` if there was none.
+    pub http_status: Option<u16>,
+    /// Whether any byte of the last attempt may have left the node.
+    pub sent: bool,
+    /// When the outcome became final.
+    pub at: Timestamp,
+    /// The revision of the task that ran.
+    pub revision: u32,
+}
+
+/// The body of the request to `callback.on_result.url`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ResultNotification {
+    /// The id of the task.
+    pub task: String,
+    /// The namespace of the task.
+    pub namespace: String,
+    #[serde(flatten)]
+    pub outcome: Outcome,
+}

@@ -1,0 +1,142 @@
+//! When a task runs.
+
+use crate::json::{Duration, Timestamp, schedule_time};
+use crate::limits::{CRON_BYTES_MAX, EXCLUSIONS_MAX, SCHEDULES_MAX, TIMEZONE_BYTES_MAX};
+use crate::task::declare::object;
+
+object! {
+    /// When a task runs. Set exactly one of `cron`, `at`, `after`, `every` and `any`.
+    pub struct Schedule {
+        /// A cron expression, such as `30 1 * * MON-FRI`.
+        #[schemars(length(max = CRON_BYTES_MAX))]
+        cron: Option<String>,
+        /// The IANA time zone of `cron`, such as `Europe/Berlin`. Default: `UTC`.
+        #[schemars(length(max = TIMEZONE_BYTES_MAX))]
+        timezone: Option<String>,
+        /// Run once, at this time.
+        #[serde(deserialize_with = "schedule_time")]
+        at: Option<Timestamp>,
+        /// Run once, this long after the task is accepted.
+        after: Option<Duration>,
+        /// The interval between runs, at least `1s`.
+        every: Option<Duration>,
+        /// A time that the runs of `every` are aligned to. Default: when the task was created.
+        anchor: Option<Timestamp>,
+        /// Run whenever one of these schedules is due, up to 8. Their times and intervals must be whole seconds.
+        #[schemars(length(min = 1, max = SCHEDULES_MAX))]
+        any: Option<Vec<ScheduleEntry>>,
+        /// No runs before this time. Recurring schedules only.
+        start_at: Option<Timestamp>,
+        /// No runs at or after this time. Recurring schedules only.
+        end_at: Option<Timestamp>,
+        /// Finish after this many runs. Only runs with an attempt count. Recurring schedules only.
+        #[schemars(range(min = 1, max = u32::MAX))]
+        max_runs: Option<u32>,
+        /// Times at which the task does not run, up to 32 entries. Recurring schedules only.
+        #[schemars(length(min = 1, max = EXCLUSIONS_MAX))]
+        exclude: Option<Vec<Exclusion>>,
+        /// Delay each run by up to this long, at most `1d` and less than the time between two runs. The task's id decides the delay.
+        jitter: Option<Duration>,
+    }
+}
+
+impl Schedule {
+    /// Runs by a cron expression, in UTC unless a time zone is set.
+    pub fn cron(expression: impl Into<String>) -> Self {
+        Self {
+            cron: Some(expression.into()),
+            ..Self::default()
+        }
+    }
+
+    /// Runs once, at this time.
+    pub fn at(time: Timestamp) -> Self {
+        Self {
+            at: Some(time),
+            ..Self::default()
+        }
+    }
+
+    /// Runs once, this long after the task is accepted.
+    pub fn after(delay: impl Into<Duration>) -> Self {
+        Self {
+            after: Some(delay.into()),
+            ..Self::default()
+        }
+    }
+
+    /// Runs at a fixed interval.
+    pub fn every(interval: impl Into<Duration>) -> Self {
+        Self {
+            every: Some(interval.into()),
+            ..Self::default()
+        }
+    }
+
+    /// Sets the time zone of the cron expression.
+    #[must_use]
+    pub fn with_timezone(mut self, timezone: impl Into<String>) -> Self {
+        self.timezone = Some(timezone.into());
+        self
+    }
+
+    /// Whether it can be due more than once.
+    pub fn is_recurring(&self) -> bool {
+        self.at.is_none() && self.after.is_none()
+    }
+}
+
+object! {
+    /// One of the schedules in `any`. Set exactly one of `cron`, `at` and `every`.
+    pub struct ScheduleEntry {
+        /// A cron expression.
+        #[schemars(length(max = CRON_BYTES_MAX))]
+        cron: Option<String>,
+        /// The IANA time zone of `cron`. Default: `UTC`.
+        #[schemars(length(max = TIMEZONE_BYTES_MAX))]
+        timezone: Option<String>,
+        /// A single time.
+        #[serde(deserialize_with = "schedule_time")]
+        at: Option<Timestamp>,
+        /// The interval between runs.
+        every: Option<Duration>,
+        /// A time that the runs of `every` are aligned to. Default: when the task was created.
+        anchor: Option<Timestamp>,
+    }
+}
+
+impl From<ScheduleEntry> for Schedule {
+    fn from(entry: ScheduleEntry) -> Self {
+        let ScheduleEntry {
+            cron,
+            timezone,
+            at,
+            every,
+            anchor,
+        } = entry;
+        Self {
+            cron,
+            timezone,
+            at,
+            every,
+            anchor,
+            ..Self::default()
+        }
+    }
+}
+
+object! {
+    /// Times at which a task does not run. Set either `cron`, or both `from` and `to`.
+    pub struct Exclusion {
+        /// A cron expression. It excludes the whole minutes that it matches, or the seconds if it has six fields.
+        #[schemars(length(max = CRON_BYTES_MAX))]
+        cron: Option<String>,
+        /// The IANA time zone of `cron`. Default: that of the schedule's first cron expression, or `UTC`.
+        #[schemars(length(max = TIMEZONE_BYTES_MAX))]
+        timezone: Option<String>,
+        /// The start of an excluded period, inclusive.
+        from: Option<Timestamp>,
+        /// The end of that period, exclusive.
+        to: Option<Timestamp>,
+    }
+}
