@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::json::Timestamp;
+
 /// The most recent entries of a node's audit log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditLog {
@@ -17,7 +19,7 @@ pub struct AuditLog {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEntry {
     /// When it was recorded.
-    pub at: String,
+    pub at: Timestamp,
     /// The token's name: `anybody` without a token, and null for an invalid one.
     pub who: Option<String>,
     /// The client's address and port. Behind a trusted proxy, the forwarded address, usually without a port.
@@ -69,7 +71,7 @@ mod tests {
 
     #[test]
     fn the_log_of_release_0_1_0_can_be_read() {
-        let entry = r#"{"at":"t","who":null,"from":null,"method":"PUT","path":"/","status":401,"request":"r"}"#;
+        let entry = r#"{"at":"2027-01-01T00:00:00Z","who":null,"from":null,"method":"PUT","path":"/","status":401,"request":"r"}"#;
         let log: AuditLog = serde_json::from_str(&format!(r#"{{"entries":[{entry}]}}"#)).expect("valid");
         assert_eq!((log.entries[0].status, log.omitted), (401, 0));
     }

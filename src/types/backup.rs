@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::json::Timestamp;
+
 /// The query string of `GET /v1/backup`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupQuery {
@@ -20,7 +22,7 @@ pub struct BackupQuery {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupCompleted {
     /// The recorded time.
-    pub completed_at: String,
+    pub completed_at: Timestamp,
 }
 
 /// The query string of `GET /v1/export`.

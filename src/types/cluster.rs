@@ -32,7 +32,7 @@ pub struct ClusterFounded {
 
 /// A request to change the number of replicas of every group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[schemars(deny_unknown_fields)]
 pub struct SetReplicas {
     /// 1, 3, 5 or 7. Null means the highest `replicas` setting of any node.
     // Without `deserialize_with`, serde would read a missing field as null.
@@ -121,17 +121,15 @@ pub struct ReplicaFinding {
     pub cause: String,
 }
 
-/// What a verification found in a replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum ReplicaResult {
-    /// The replica is out of service until it has received a snapshot from the leader.
-    Damaged,
-    /// Something is wrong, but no replica is known to be correct. Nothing is changed.
-    Disputed,
-    /// The replica could not be checked or compared.
-    #[serde(other)]
-    Unknown,
+crate::named_enum! {
+    /// What a verification found. A `damaged` replica is out of service until the leader has repaired it. If it is `disputed`, no
+    /// replica is known to be correct, and nothing is changed. `unknown` means that it could not be checked or compared.
+    pub enum ReplicaResult {
+        Damaged = "damaged",
+        Disputed = "disputed",
+        #[serde(other)]
+        Unknown = "unknown",
+    }
 }
 
 /// The limits on requests to one node.

@@ -3,10 +3,11 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::json::{Bounded, Timestamp};
 use crate::limits::NOTE_CHARS_MAX;
 
 /// The highest concurrency limit of a flow.
-pub const CONCURRENCY_MAX: u32 = 1_000_000;
+pub const CONCURRENCY_MAX: u64 = 1_000_000;
 
 /// The query string of `GET /v1/flows`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -28,20 +29,19 @@ pub struct FlowWriteQuery {
 
 /// The limits of a flow. An omitted limit is removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[schemars(deny_unknown_fields)]
 pub struct FlowLimits {
     /// The maximum number of callbacks per second, minute, hour or day, such as `100/s`. They are evenly spaced. Unlimited by
     /// default.
     #[schemars(pattern("^[1-9][0-9]{0,5}/[smhd]$"))]
     pub rate: Option<String>,
     /// The maximum number of concurrent callbacks. Defaults to the nodes' settings.
-    #[schemars(range(min = 1, max = CONCURRENCY_MAX))]
-    pub concurrency: Option<u32>,
+    pub concurrency: Option<Bounded<1, CONCURRENCY_MAX>>,
 }
 
 /// A request to pause a flow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[schemars(deny_unknown_fields)]
 pub struct PauseFlow {
     /// The reason for the pause.
     #[schemars(length(max = NOTE_CHARS_MAX))]
@@ -75,7 +75,7 @@ pub struct Flow {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FlowPause {
     /// When it was paused.
-    pub at: String,
+    pub at: Timestamp,
     /// The reason. Empty if none was given.
     pub note: String,
 }

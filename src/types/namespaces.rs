@@ -3,35 +3,32 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::json::Bounded;
+
 /// The highest limit on pending tasks.
 pub const PENDING_MAX: u64 = 1 << 40;
 /// The highest limit on creates, attempts and callbacks.
-pub const COUNT_MAX: u32 = 1_000_000;
+pub const COUNT_MAX: u64 = 1_000_000;
 /// The highest limit on the size of a task.
-pub const TASK_BYTES_MAX: u32 = 1 << 30;
+pub const TASK_BYTES_MAX: u64 = 1 << 30;
 
 /// A request to replace a quota. An omitted limit is removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[schemars(deny_unknown_fields)]
 pub struct SetQuota {
     /// The maximum number of pending tasks.
-    #[schemars(range(min = 1, max = PENDING_MAX))]
-    pub pending: Option<u64>,
+    pub pending: Option<Bounded<1, PENDING_MAX>>,
     /// The maximum number of tasks created per second.
-    #[schemars(range(min = 1, max = COUNT_MAX))]
-    pub creates_per_second: Option<u32>,
+    pub creates_per_second: Option<Bounded<1, COUNT_MAX>>,
     /// The maximum size of a task, including its URL, headers and body.
-    #[schemars(range(min = 1, max = TASK_BYTES_MAX))]
-    pub task_bytes: Option<u32>,
+    pub task_bytes: Option<Bounded<1, TASK_BYTES_MAX>>,
     /// The maximum number of attempts started per second.
     // Release 0.1.0 rejects this field and the next, even as null.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = COUNT_MAX))]
-    pub attempts_per_second: Option<u32>,
+    pub attempts_per_second: Option<Bounded<1, COUNT_MAX>>,
     /// The maximum number of concurrent callbacks.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = COUNT_MAX))]
-    pub callbacks_in_flight: Option<u32>,
+    pub callbacks_in_flight: Option<Bounded<1, COUNT_MAX>>,
 }
 
 /// The limits of a namespace, across the cluster. Null means that a limit is not set.

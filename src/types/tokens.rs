@@ -1,15 +1,17 @@
 //! Credentials: the requests and responses of `/v1/tokens`, `/v1/whoami` and `/v1/secrets`.
 
+use std::borrow::Cow;
 use std::fmt;
 
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Namespace;
+use crate::json::{Duration, Timestamp};
 
 /// What a token may do. Each scope includes the ones before it.
 // Stored by index: append-only.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scope {
     /// Read tasks, their history and the cluster's status.
@@ -42,9 +44,24 @@ impl Scope {
     }
 }
 
+// The derived schema would be a union of constants, from which generators make poor types.
+impl JsonSchema for Scope {
+    fn schema_name() -> Cow<'static, str> {
+        "Scope".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({
+            "type": "string",
+            "enum": Self::ALL.map(Self::name),
+            "description": "`read` views tasks and the cluster, `write` also changes tasks, `operate` also the cluster, `admin` also tokens.",
+        })
+    }
+}
+
 /// A request to create a token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[schemars(deny_unknown_fields)]
 pub struct NewToken {
     /// A name that says who uses the token.
     #[schemars(pattern("^[A-Za-z0-9._-]{1,64}$"))]
@@ -56,7 +73,7 @@ pub struct NewToken {
     pub namespace: Option<Namespace>,
     /// The token's lifetime, from 1 second to 10 years, such as `90d`. By default it never expires, unless a namespace's token
     /// creates it: then it expires with that token.
-    pub expires_in: Option<String>,
+    pub expires_in: Option<Duration>,
 }
 
 /// A token, without its secret.
@@ -70,9 +87,9 @@ pub struct Token {
     /// The namespace that it is restricted to. Null means all.
     pub namespace: Option<String>,
     /// When it was created.
-    pub created_at: String,
+    pub created_at: Timestamp,
     /// When it expires. Null means never.
-    pub expires_at: Option<String>,
+    pub expires_at: Option<Timestamp>,
 }
 
 /// A new token, with its secret.
@@ -165,8 +182,7 @@ mod tests {
 
     #[test]
     fn debug_output_hides_secrets() {
-        let json =
-            r#"{"token":"xcron_s3","secrets":["whsec_s3"],"name":"a","namespace":"b","scope":"read","created_at":""}"#;
+        let json = r#"{"token":"xcron_s3","secrets":["whsec_s3"],"name":"a","namespace":"b","scope":"read","created_at":"2027-01-01T00:00:00Z"}"#;
         let token: CreatedToken = serde_json::from_str(json).expect("valid");
         let secrets: SigningSecrets = serde_json::from_str(json).expect("valid");
         assert!(!format!("{token:?} {secrets:?}").contains("_s3"));

@@ -10,7 +10,7 @@ use crate::admin::status::{ClusterStatus, node_text};
 use xcron_core::activity::{ACTIVITY_SECS, AHEAD_SECS, Attempts, FlowActivity, NodeActivity};
 use xcron_core::flow::parts_of;
 use xcron_types::id::NodeId;
-use xcron_types::instant::rfc3339_ms;
+use xcron_types::json::Timestamp;
 
 pub use xcron_types::cluster::{ActiveNamespace, Activity, ClusterChange, DueSoon, NodeDisk, Period};
 
@@ -78,7 +78,7 @@ impl Observer {
         };
         let second = |second| period(second, &self.sum(second, second + 1));
         let activity = Activity {
-            at: rfc3339_ms(now_ms),
+            at: Timestamp::from_millis(now_ms),
             problems: status.problems.len(),
             groups_without_leader,
             pending: nodes.values().map(|node| node.pending).sum(),

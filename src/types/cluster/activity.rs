@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::json::Timestamp;
+
 /// The recent activity of the whole cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Activity {
     /// When it was collected.
-    pub at: String,
+    pub at: Timestamp,
     /// The number of `problems` in `GET /v1/cluster`.
     pub problems: usize,
     /// The number of groups without a leader. Their tasks do not run, and are not counted here.
@@ -88,7 +90,7 @@ pub struct ActiveNamespace {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterChange {
     /// When the change was noticed.
-    pub at: String,
+    pub at: Timestamp,
     /// The node's id.
     pub node: String,
     /// The node is `alive`, is `lost`, or has `left`. It now `leads` the groups, or led them and they have `no_leader`. It was

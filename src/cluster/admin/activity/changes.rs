@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use xcron_types::cluster::{ClusterChange, ClusterStatus};
-use xcron_types::instant::rfc3339_ms;
+use xcron_types::json::Timestamp;
 
 /// One change for all groups to which the same has happened.
 pub(super) fn between(before: &ClusterStatus, after: &ClusterStatus, now_ms: u64) -> Vec<ClusterChange> {
@@ -36,7 +36,7 @@ pub(super) fn between(before: &ClusterStatus, after: &ClusterStatus, now_ms: u64
         }
     }
     let change = |((change, node), groups): ((&str, &String), _)| ClusterChange {
-        at: rfc3339_ms(now_ms),
+        at: Timestamp::from_millis(now_ms),
         node: node.clone(),
         change: change.to_owned(),
         groups,
