@@ -18,7 +18,7 @@ mkdir -p target/dist
 
 pages() {
     mkdir -p "$1"
-    cp -r --parents README.md LICENSE doc scripts/deploy "$1"
+    cp -r --parents README.md LICENSE doc scripts/deploy src/client/README.md src/client/examples "$1"
 }
 
 # The package neither starts nor restarts the node. A first start without settings would found a cluster of its own, and nodes must be
