@@ -1,0 +1,120 @@
+//! The request headers that handlers take as arguments: preconditions, and the idempotency key.
+
+use hyper::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
+use sha2::{Digest, Sha256};
+
+use crate::http::error::ApiError;
+use crate::http::input::{Incoming, Input};
+use crate::http::signature::Signature;
+use xcron_core::intent::Condition;
+
+const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+const KEY_BYTES_MAX: usize = 255;
+
+/// A digest of the header `Idempotency-Key`.
+pub(crate) struct IdempotencyKey(pub(crate) Option<u128>);
+
+impl Input for IdempotencyKey {
+    fn describe(signature: &mut Signature) {
+        signature.header(
+            "Idempotency-Key",
+            "^[!-~]([ -~]{0,253}[!-~])?$",
+            "A unique string for this request. A retry with the same key is applied only once.",
+            "order-4711",
+        );
+    }
+
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        let mut all = request.parts.headers.get_all(IDEMPOTENCY_KEY).iter();
+        let Some(value) = all.next() else { return Ok(Self(None)) };
+        if all.next().is_some() || value.is_empty() || value.len() > KEY_BYTES_MAX {
+            return Err(ApiError::malformed(format!(
+                "the Idempotency-Key header must be sent once, with 1 to {KEY_BYTES_MAX} bytes"
+            )));
+        }
+        Ok(Self(Some(key_of(&Sha256::digest(value)))))
+    }
+}
+
+/// The first half of a SHA-256 digest, but never 0, which stands for "no key".
+pub(crate) fn key_of(digest: &[u8]) -> u128 {
+    let half: [u8; 16] = digest[..16].try_into().expect("a digest has 32 bytes");
+    u128::from_be_bytes(half).max(1)
+}
+
+/// The precondition of a write to a task that exists.
+pub(crate) struct IfMatch(pub(crate) Condition);
+
+impl Input for IfMatch {
+    fn describe(signature: &mut Signature) {
+        signature.header(
+            "If-Match",
+            "^(\\*|\"[1-9][0-9]{0,8}\")$",
+            "Apply the request only if the task still has this `ETag`.",
+            "*",
+        );
+    }
+
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        condition(&request.parts.headers).map(Self)
+    }
+}
+
+/// The precondition of a write that may create the task.
+pub(crate) struct Conditions(pub(crate) Condition);
+
+impl Input for Conditions {
+    fn describe(signature: &mut Signature) {
+        IfMatch::describe(signature);
+        let description = "With `*`, apply the request only if the task does not exist.";
+        signature.header("If-None-Match", "^\\*$", description, "");
+    }
+
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        condition(&request.parts.headers).map(Self)
+    }
+}
+
+/// Refuses a precondition, which the client would otherwise believe to be checked.
+pub(crate) struct NoConditions;
+
+impl Input for NoConditions {
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        let headers = &request.parts.headers;
+        match condition(headers)? {
+            Condition::None if !headers.contains_key(IF_MATCH) => Ok(Self),
+            _ => Err(ApiError::malformed(
+                "this endpoint does not support If-Match or If-None-Match",
+            )),
+        }
+    }
+}
+
+fn condition(headers: &HeaderMap) -> Result<Condition, ApiError> {
+    let revision = if_match(headers)?;
+    let mut absent = headers.get_all(IF_NONE_MATCH).iter();
+    match (absent.next(), absent.next(), revision) {
+        (None, _, None) => Ok(Condition::None),
+        (None, _, Some(revision)) => Ok(Condition::Revision(revision)),
+        (Some(value), None, None) if value.as_bytes().trim_ascii() == b"*" => Ok(Condition::Absent),
+        _ => Err(ApiError::malformed(
+            "the If-None-Match header must be *, and cannot be combined with If-Match",
+        )),
+    }
+}
+
+/// The revision in `If-Match`. `None` accepts any revision.
+fn if_match(headers: &HeaderMap) -> Result<Option<u32>, ApiError> {
+    let mut all = headers.get_all(IF_MATCH).iter();
+    let (first, second) = (all.next(), all.next());
+    let Some(value) = first else { return Ok(None) };
+    let text = value.to_str().unwrap_or_default().trim();
+    if text == "*" && second.is_none() {
+        return Ok(None);
+    }
+    let inner = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    let revision = inner.and_then(|digits| digits.parse().ok().filter(|number: &u32| number.to_string() == digits));
+    revision.filter(|_| second.is_none()).map(Some).ok_or_else(|| {
+        ApiError::malformed("the If-Match header must be * or one ETag, such as \"3\" including the quotes")
+    })
+}

@@ -1,0 +1,112 @@
+//! What a handler's signature cannot say about its route.
+
+use xcron_core::access::Scope;
+use xcron_types::problem::Code;
+
+/// One operation of the API. Its parameters, body and responses come from the signature of its handler.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Operation {
+    pub(crate) method: &'static str,
+    /// With at most one name in braces.
+    pub(crate) path: &'static str,
+    /// Stable: it is a metric label, and a method name in generated clients.
+    pub(crate) id: &'static str,
+    pub(crate) summary: &'static str,
+    /// Markdown.
+    pub(crate) description: &'static str,
+    /// The scope that a token needs. `None`: no token is needed.
+    pub(crate) scope: Option<Scope>,
+    /// Its problems, besides [`COMMON`] and those of reading a body.
+    pub(crate) problems: &'static [&'static [Code]],
+    /// Valid request bodies. A test sends them.
+    pub(crate) examples: &'static [&'static str],
+    /// Unknown parameters are named in a header, not refused. Only for reads that the first release accepted with them.
+    pub(crate) is_lenient: bool,
+}
+
+impl Operation {
+    pub(crate) const fn get(path: &'static str) -> Self {
+        Self::new("GET", path, Some(Scope::Read))
+    }
+
+    /// A `GET` that needs no token.
+    pub(crate) const fn public(path: &'static str) -> Self {
+        Self::new("GET", path, None)
+    }
+
+    pub(crate) const fn post(path: &'static str) -> Self {
+        Self::new("POST", path, Some(Scope::Write))
+    }
+
+    pub(crate) const fn put(path: &'static str) -> Self {
+        Self::new("PUT", path, Some(Scope::Write))
+    }
+
+    pub(crate) const fn patch(path: &'static str) -> Self {
+        Self::new("PATCH", path, Some(Scope::Write))
+    }
+
+    pub(crate) const fn delete(path: &'static str) -> Self {
+        Self::new("DELETE", path, Some(Scope::Write))
+    }
+
+    const fn new(method: &'static str, path: &'static str, scope: Option<Scope>) -> Self {
+        Self {
+            method,
+            path,
+            id: "",
+            summary: "",
+            description: "",
+            scope,
+            problems: &[],
+            examples: &[],
+            is_lenient: false,
+        }
+    }
+
+    /// Whether its errors are problem documents. The others have the envelope of the original API.
+    pub(crate) fn is_v1(&self) -> bool {
+        self.path.starts_with("/v1/")
+    }
+
+    /// Whether it is in the request metrics. Administration and monitoring are not: their polling would dilute the error rate.
+    pub(crate) fn is_measured(&self) -> bool {
+        const MEASURED: [&str; 9] = [
+            "/xcron/",
+            "/v1/tasks",
+            "/v1/fires",
+            "/v1/schedules",
+            "/v1/events",
+            "/v1/operations",
+            "/v1/forecast",
+            "/v1/export",
+            "/v1/backup",
+        ];
+        MEASURED.iter().any(|start| self.path.starts_with(start))
+    }
+}
+
+/// The problems of every operation under `/v1/`.
+pub(crate) const COMMON: &[Code] = &[
+    // An unknown parameter.
+    Code::Malformed,
+    Code::TooManyRequests,
+    Code::Unauthorised,
+    Code::NotAllowed,
+    Code::BadHost,
+    Code::ForeignOrigin,
+    Code::ForeignHost,
+    // A path parameter that is empty or has a slash.
+    Code::NotFound,
+    Code::MethodNotAllowed,
+    Code::NotImplemented,
+    Code::Unavailable,
+];
+/// The problems of reading a request body.
+pub(crate) const BODIES: &[Code] = &[Code::RequestTimeout, Code::TooLarge];
+/// The problems of reading from a group.
+pub(crate) const READS: &[Code] = &[Code::Unknown];
+/// The problems of writing to a group.
+pub(crate) const WRITES: &[Code] = &[Code::Unknown, Code::QuotaExceeded, Code::DiskReserve];
+/// The problems of a task definition.
+pub(crate) const DEFINITIONS: &[Code] = &[Code::BadSchedule, Code::Past, Code::BadUrl, Code::OtherNamespace];

@@ -1,0 +1,296 @@
+//! Query strings, to and from flat structs. A `Vec` is a repeated parameter.
+//!
+//! Several structs can share one query string: each reads the parameters that it has fields for.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use serde::de::value::{MapDeserializer, SeqDeserializer};
+use serde::de::{self, DeserializeOwned, Deserializer, Expected, IntoDeserializer, Unexpected, Visitor};
+use serde::{Serialize, forward_to_deserialize_any};
+use serde_json::Value;
+use url::form_urlencoded;
+
+/// An invalid query string. The message names the parameter.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct QueryError(String);
+
+/// The query string of a struct, or of a tuple of structs, without the `?`. `None` and an empty `Vec` are left out.
+pub fn encode(parameters: &impl Serialize) -> String {
+    fn append(query: &mut form_urlencoded::Serializer<'_, String>, name: &str, value: &Value) {
+        match value {
+            Value::Null => {}
+            Value::Object(fields) => fields.iter().for_each(|(name, value)| append(query, name, value)),
+            Value::Array(values) => values.iter().for_each(|value| append(query, name, value)),
+            Value::String(text) => _ = query.append_pair(name, text),
+            Value::Bool(_) | Value::Number(_) => _ = query.append_pair(name, &value.to_string()),
+        }
+    }
+    let mut query = form_urlencoded::Serializer::new(String::new());
+    let value = serde_json::to_value(parameters).expect("a flat struct encodes");
+    append(&mut query, "", &value);
+    query.finish()
+}
+
+/// Reads the fields of `T`, and ignores other parameters. Only a `Vec` may be given more than once.
+pub fn parse<T: DeserializeOwned>(query: &str) -> Result<T, QueryError> {
+    T::deserialize(Parameters {
+        query,
+        takes_first: false,
+        names: &mut &[][..],
+    })
+}
+
+/// Like [`parse`], but takes the first value of a repeated parameter.
+pub fn parse_first<T: DeserializeOwned>(query: &str) -> Result<T, QueryError> {
+    T::deserialize(Parameters {
+        query,
+        takes_first: true,
+        names: &mut &[][..],
+    })
+}
+
+/// The names of the parameters that `T` reads.
+pub fn names<T: DeserializeOwned>() -> &'static [&'static str] {
+    let mut names = &[][..];
+    // A required parameter is missing, but serde has passed the names by then.
+    let _ = T::deserialize(Parameters {
+        query: "",
+        takes_first: false,
+        names: &mut names,
+    });
+    names
+}
+
+impl de::Error for QueryError {
+    fn custom<T: fmt::Display>(message: T) -> Self {
+        Self(message.to_string())
+    }
+
+    fn invalid_type(_: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        Self(format!("must be {expected}"))
+    }
+
+    fn invalid_value(_: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        Self(format!("must be {expected}"))
+    }
+
+    fn unknown_variant(_: &str, expected: &'static [&'static str]) -> Self {
+        Self(format!("must be one of {}", expected.join(", ")))
+    }
+
+    fn missing_field(name: &'static str) -> Self {
+        Self(format!("the parameter `{name}` is required"))
+    }
+}
+
+/// A whole query string.
+struct Parameters<'q> {
+    query: &'q str,
+    takes_first: bool,
+    /// Receives the names of the struct's fields.
+    names: &'q mut &'static [&'static str],
+}
+
+impl<'de> Deserializer<'de> for Parameters<'_> {
+    type Error = QueryError;
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        names: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, QueryError> {
+        *self.names = names;
+        let mut given: Vec<Parameter<'_>> = Vec::new();
+        for (name, value) in form_urlencoded::parse(self.query.as_bytes()) {
+            if let Some(parameter) = given.iter_mut().find(|parameter| parameter.name == name) {
+                parameter.further.push(value);
+            } else if let Some(name) = names.iter().find(|known| **known == name) {
+                given.push(Parameter::new(name, value, self.takes_first));
+            }
+        }
+        let fields = given.into_iter().map(|parameter| (parameter.name, parameter));
+        visitor.visit_map(MapDeserializer::new(fields))
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, QueryError> {
+        Err(QueryError("a query string must be read into a flat struct".to_owned()))
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct newtype_struct seq tuple
+        tuple_struct map enum identifier ignored_any
+    }
+}
+
+/// All values of one parameter.
+struct Parameter<'q> {
+    name: &'static str,
+    first: Cow<'q, str>,
+    further: Vec<Cow<'q, str>>,
+    takes_first: bool,
+}
+
+impl<'q> Parameter<'q> {
+    fn new(name: &'static str, first: Cow<'q, str>, takes_first: bool) -> Self {
+        Self {
+            name,
+            first,
+            further: Vec::new(),
+            takes_first,
+        }
+    }
+
+    /// Reads the only value, and names the parameter in an error.
+    fn read<T>(self, read: impl FnOnce(&str) -> Result<T, QueryError>) -> Result<T, QueryError> {
+        let Self { name, first, .. } = &self;
+        if !self.further.is_empty() && !self.takes_first {
+            return Err(QueryError(format!("`{name}` must be given only once")));
+        }
+        read(first).map_err(|error| QueryError(format!("invalid `{name}` {first:?}: {error}")))
+    }
+}
+
+impl IntoDeserializer<'_, QueryError> for Parameter<'_> {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}
+
+/// Methods that parse the value.
+macro_rules! parsed {
+    ($($method:ident $visit:ident $expected:literal;)*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, QueryError> {
+            self.read(|text| visitor.$visit(text.parse().map_err(|_| QueryError(concat!("must be ", $expected).to_owned()))?))
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for Parameter<'_> {
+    type Error = QueryError;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, QueryError> {
+        self.read(|text| visitor.visit_str(text))
+    }
+
+    parsed! {
+        deserialize_bool visit_bool "true or false";
+        deserialize_u8 visit_u8 "an integer from 0 to 255";
+        deserialize_u16 visit_u16 "an integer from 0 to 65535";
+        deserialize_u32 visit_u32 "an integer from 0 to 4294967295";
+        deserialize_u64 visit_u64 "a non-negative integer";
+        deserialize_i64 visit_i64 "an integer";
+        deserialize_f64 visit_f64 "a number";
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, QueryError> {
+        visitor.visit_some(self)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, QueryError> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, QueryError> {
+        let values = std::iter::once(self.first).chain(self.further);
+        visitor.visit_seq(SeqDeserializer::new(values.map(|value| Self::new(self.name, value, false))))
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, QueryError> {
+        self.read(|text| visitor.visit_enum(text.into_deserializer()))
+    }
+
+    forward_to_deserialize_any! {
+        i8 i16 i32 f32 char str string bytes byte_buf unit unit_struct tuple tuple_struct map struct identifier ignored_any
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize;
+
+    use super::*;
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    enum Order {
+        DueFirst,
+        Newest,
+    }
+
+    #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+    struct Search {
+        name: Option<String>,
+        #[serde(default)]
+        label: Vec<String>,
+        size: Option<u32>,
+        paused: Option<bool>,
+        order: Option<Order>,
+    }
+
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Cursor {
+        token: String,
+    }
+
+    fn error(query: &str) -> String {
+        parse::<Search>(query).expect_err(query).to_string()
+    }
+
+    #[test]
+    fn what_is_encoded_is_parsed_back() {
+        let search = Search {
+            name: Some("a b&c=d+é%".to_owned()),
+            label: vec!["x=1".to_owned(), String::new()],
+            size: Some(7),
+            paused: Some(false),
+            order: Some(Order::DueFirst),
+        };
+        assert_eq!(parse(&encode(&search)), Ok(search));
+    }
+
+    #[test]
+    fn a_tuple_is_one_query_string_without_absent_values() {
+        let cursor = Cursor { token: "t".to_owned() };
+        assert_eq!(encode(&(Search::default(), cursor)), "token=t");
+    }
+
+    #[test]
+    fn parameters_of_other_structs_are_ignored() {
+        assert_eq!(parse("token=a&token=b"), Ok(Search::default()));
+    }
+
+    #[test]
+    fn an_error_names_the_parameter_and_its_value() {
+        assert_eq!(error("paused=yes"), r#"invalid `paused` "yes": must be true or false"#);
+        assert_eq!(error("order=x"), r#"invalid `order` "x": must be one of due_first, newest"#);
+        assert!(error("size=-1").starts_with(r#"invalid `size` "-1": must be an integer"#));
+    }
+
+    #[test]
+    fn a_missing_parameter_is_named() {
+        let error = parse::<Cursor>("").expect_err("no token");
+        assert_eq!(error.to_string(), "the parameter `token` is required");
+    }
+
+    #[test]
+    fn a_repeated_parameter_is_refused_unless_the_first_is_wanted() {
+        assert_eq!(error("size=1&size=1"), "`size` must be given only once");
+        assert_eq!(parse_first::<Search>("size=1&size=x").map(|search| search.size), Ok(Some(1)));
+    }
+
+    #[test]
+    fn the_names_are_those_of_the_fields() {
+        assert_eq!(names::<Search>(), ["name", "label", "size", "paused", "order"]);
+        assert_eq!(names::<Cursor>(), ["token"]);
+    }
+}
