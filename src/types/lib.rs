@@ -19,6 +19,7 @@ pub mod limits;
 pub mod namespaces;
 pub mod operations;
 pub mod problem;
+pub mod query;
 pub mod signature;
 pub mod task;
 pub mod tasks;
