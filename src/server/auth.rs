@@ -2,5 +2,6 @@
 
 pub(crate) mod access;
 pub(crate) mod audit;
+pub(crate) mod gate;
 pub(crate) mod team;
 pub(crate) mod url_visibility;

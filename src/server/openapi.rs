@@ -14,6 +14,8 @@ use xcron_types::limits::{LIST_TASKS_MAX, URL_BYTES_MAX};
 pub(crate) mod document;
 mod html;
 pub(crate) mod ignored;
+mod legacy;
+mod normalize;
 mod operations;
 pub(crate) mod pages;
 pub(crate) mod schema;

@@ -149,7 +149,8 @@ mod tests {
 
     #[test]
     fn an_unknown_code_keeps_its_name() {
-        let problem: Problem = serde_json::from_str(r#"{"status":409,"code":"brand_new","more":1}"#).expect("a problem");
+        let problem: Problem =
+            serde_json::from_str(r#"{"status":409,"code":"brand_new","more":1}"#).expect("a problem");
         assert_eq!(problem.code, Code::Other("brand_new".to_owned()));
         assert_eq!(serde_json::to_value(&problem).expect("it encodes")["code"], "brand_new");
     }
@@ -157,6 +158,9 @@ mod tests {
     #[test]
     fn missing_advice_follows_from_the_status() {
         let problem: Problem = serde_json::from_str(r#"{"status":504,"code":"unknown"}"#).expect("a problem");
-        assert_eq!((problem.certainty, problem.retry), (Certainty::Unknown, Retry::SameRequest));
+        assert_eq!(
+            (problem.certainty, problem.retry),
+            (Certainty::Unknown, Retry::SameRequest)
+        );
     }
 }

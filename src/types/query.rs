@@ -197,7 +197,9 @@ impl<'de> Deserializer<'de> for Parameter<'_> {
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, QueryError> {
         let values = std::iter::once(self.first).chain(self.further);
-        visitor.visit_seq(SeqDeserializer::new(values.map(|value| Self::new(self.name, value, false))))
+        visitor.visit_seq(SeqDeserializer::new(
+            values.map(|value| Self::new(self.name, value, false)),
+        ))
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -272,7 +274,10 @@ mod tests {
     #[test]
     fn an_error_names_the_parameter_and_its_value() {
         assert_eq!(error("paused=yes"), r#"invalid `paused` "yes": must be true or false"#);
-        assert_eq!(error("order=x"), r#"invalid `order` "x": must be one of due_first, newest"#);
+        assert_eq!(
+            error("order=x"),
+            r#"invalid `order` "x": must be one of due_first, newest"#
+        );
         assert!(error("size=-1").starts_with(r#"invalid `size` "-1": must be an integer"#));
     }
 
@@ -285,7 +290,10 @@ mod tests {
     #[test]
     fn a_repeated_parameter_is_refused_unless_the_first_is_wanted() {
         assert_eq!(error("size=1&size=1"), "`size` must be given only once");
-        assert_eq!(parse_first::<Search>("size=1&size=x").map(|search| search.size), Ok(Some(1)));
+        assert_eq!(
+            parse_first::<Search>("size=1&size=x").map(|search| search.size),
+            Ok(Some(1))
+        );
     }
 
     #[test]

@@ -14,13 +14,15 @@ use std::time::Duration;
 use axum::extract::Request;
 use hyper::Uri;
 use hyper::header::{AUTHORIZATION, COOKIE, HeaderMap};
+use hyper::http::Extensions;
 use hyper::http::uri::PathAndQuery;
 use parking_lot::Mutex;
 
 use crate::http::error::{ApiError, Kind};
-use crate::http::health;
+use crate::http::input::{Incoming, Input};
+use crate::http::operation::is_monitoring;
 use crate::http::rate::{RequestClient, RequestRate};
-use crate::openapi::Call;
+use crate::http::signature::Endpoint;
 use xcron_cluster::router::DirectoryCalls;
 use xcron_core::access::{Scope, TOKEN_PREFIX, TokenDigest};
 use xcron_runtime::clock::Clock;
@@ -169,7 +171,7 @@ impl Access {
             None if bearer(headers).is_some() => self.without_token(path, client).or(Err(Unidentified::Unknown)),
             None => self.without_token(path, client),
         };
-        if health::is_monitoring(path) {
+        if is_monitoring(path) {
             // Whoever watches the node must see it when it has too much to do.
             return Identified(caller);
         }
@@ -281,7 +283,19 @@ impl Access {
     }
 }
 
+impl Input for Caller {
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        Ok(Self::of(&request.parts.extensions)?.clone())
+    }
+}
+
 impl Caller {
+    /// The caller that the server has put into the extensions of a request.
+    pub(crate) fn of(extensions: &Extensions) -> Result<&Self, Unidentified> {
+        let Identified(caller) = extensions.get().ok_or(Unidentified::NoToken)?;
+        caller.as_ref().map_err(Clone::clone)
+    }
+
     /// Whose rate its requests use. The tokens that a team makes itself share one, or the team could raise its rate at will.
     fn as_client(&self) -> RequestClient {
         let of_team = self.name.find(':').map(|colon| self.name[..=colon].into());
@@ -318,13 +332,11 @@ pub(crate) fn cookie<'h>(headers: &'h HeaderMap, wanted: &str) -> Option<&'h str
 }
 
 /// Refuses a request whose caller may not make the call. Confines a caller of one namespace to it.
-pub(crate) fn admit(call: &Call, request: &mut Request) -> Result<(), ApiError> {
-    let Some(needed) = call.needs else { return Ok(()) };
-    let caller = match request.extensions().get::<Identified>() {
-        Some(Identified(Ok(caller))) => caller.clone(),
-        Some(Identified(Err(why))) => return Err(why.clone().into()),
-        None => return Err(Unidentified::NoToken.into()),
+pub(crate) fn admit(endpoint: &Endpoint, request: &mut Request) -> Result<(), ApiError> {
+    let Some(needed) = endpoint.operation.scope else {
+        return Ok(());
     };
+    let caller = Caller::of(request.extensions())?.clone();
     if caller.scope < needed {
         let (has, needed) = (caller.scope.name(), needed.name());
         let message = format!(
@@ -334,7 +346,7 @@ pub(crate) fn admit(call: &Call, request: &mut Request) -> Result<(), ApiError> 
         return Err(ApiError::new(Kind::NotAllowed, message));
     }
     let Some(own) = caller.namespace else { return Ok(()) };
-    if !call.has_namespace() {
+    if !endpoint.signature.has_namespace() {
         let message = format!(
             "the token {:?} is for the namespace {own} alone, and this call is about the whole cluster",
             caller.name

@@ -1,12 +1,16 @@
 //! Reads a request's body. The size of one body is bounded, and so is the memory of all bodies together (`bodies.rs`). A
-//! partial body is an error. Called by `call.rs`.
+//! partial body is an error.
 
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use http_body_util::BodyExt;
+use hyper::header::{EXPECT, HeaderMap};
 
 use crate::http::bodies::{Full, Reservation};
+use crate::http::context::{Context, within};
+use crate::http::error::ApiError;
 use xcron_types::limits::REQUEST_BYTES_MAX;
+use xcron_types::problem::Code;
 
 /// If a body is too large, up to this many of its bytes are read and dropped before the answer. Without this, the connection
 /// of a client that is still sending would be reset, and the client would not see the answer.
@@ -48,6 +52,40 @@ pub(crate) fn is_announced_too_large(body: &Body, bytes_max: usize) -> bool {
 pub(crate) struct WholeBody {
     pub(crate) bytes: Bytes,
     pub(crate) reservation: Reservation,
+}
+
+impl From<BodyError> for ApiError {
+    fn from(error: BodyError) -> Self {
+        let message = error.to_string();
+        match error {
+            BodyError::TooLarge(_) => Self::new(Code::TooLarge, message),
+            BodyError::NoRoom | BodyError::Stalled => {
+                Self::new(Code::TooManyRequests, message).retry_after(RETRY_AFTER_MS)
+            }
+            BodyError::Broken(_) => Self::malformed(message),
+        }
+    }
+}
+
+/// Reads a whole body within the request's time limit. The caller keeps the reservation until it responds.
+pub(crate) async fn read_body(
+    body: Body,
+    headers: &HeaderMap,
+    bytes_max: usize,
+    context: &Context,
+) -> Result<WholeBody, ApiError> {
+    let is_too_large = is_announced_too_large(&body, bytes_max);
+    let whole = read(body, bytes_max, headers.contains_key(EXPECT), context.bodies.begin());
+    match within(context.limit, whole).await {
+        Some(whole) => Ok(whole?),
+        // The body is over the limit already. A timeout of the rest does not change that.
+        None if is_too_large => Err(BodyError::TooLarge(bytes_max).into()),
+        None => {
+            let within_ms = context.limit.unwrap_or_default().as_millis();
+            let message = format!("the request body did not arrive within {within_ms} ms; nothing was done");
+            Err(ApiError::new(Code::RequestTimeout, message))
+        }
+    }
 }
 
 /// Reads `body` to its end, and counts it in `reservation`. `waits`: the client sends the body only after `100 Continue`.

@@ -2,16 +2,13 @@
 //!
 //! Used by `compat.rs` and `v1.rs`.
 
-use std::future::Future;
 use std::time::Duration;
 
 use axum::extract::Request;
-use hyper::header::EXPECT;
-use tokio::time::timeout;
 
 use crate::ApiState;
 use crate::auth::audit::trail::Begun;
-use crate::http::body::{self, BodyError, WholeBody};
+use crate::http::body::WholeBody;
 use crate::http::context::Context;
 use crate::http::error::{ApiError, Kind, Words, read_error};
 use crate::openapi::Parameter;
@@ -23,6 +20,10 @@ use xcron_fire::throttle::ITEMS_PER_CREATE;
 use xcron_runtime::entropy::Entropy;
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::limits::REQUEST_BYTES_MAX;
+
+pub(crate) use crate::http::body::read_body;
+pub(crate) use crate::http::context::within;
+pub(crate) use throttle_creates as give_way;
 
 /// The value of a parameter that is one of some names, or a boolean. `None`: it is not given.
 pub(crate) fn choice(query: &str, parameter: &Parameter) -> Result<Option<&'static str>, ApiError> {
@@ -77,43 +78,8 @@ pub(crate) async fn read(request: Request, context: &Context) -> Result<WholeBod
 
 /// [`read`] for a call that takes another number of bytes.
 pub(crate) async fn read_up_to(request: Request, bytes_max: usize, context: &Context) -> Result<WholeBody, ApiError> {
-    let limit = context.limit;
-    let waits = request.headers().contains_key(EXPECT);
-    let is_too_large = body::is_announced_too_large(request.body(), bytes_max);
-    let reservation = context.bodies.begin();
-    let whole = match within(limit, body::read(request.into_body(), bytes_max, waits, reservation)).await {
-        Some(whole) => whole,
-        // The body is over the limit already. A timeout of the rest does not change that.
-        None if is_too_large => Err(BodyError::TooLarge(bytes_max)),
-        None => {
-            let within_ms = limit.unwrap_or_default().as_millis();
-            let message = format!("the request's body did not arrive within {within_ms} ms; nothing was done");
-            return Err(ApiError::new(Kind::Late, message));
-        }
-    };
-    whole.map_err(Into::into)
-}
-
-impl From<BodyError> for ApiError {
-    fn from(error: BodyError) -> Self {
-        let message = error.to_string();
-        match error {
-            BodyError::TooLarge(_) => Self::new(Kind::TooLarge, message),
-            BodyError::NoRoom | BodyError::Stalled => Self {
-                retry_after_ms: Some(body::RETRY_AFTER_MS),
-                ..Self::new(Kind::TooMany, message)
-            },
-            BodyError::Broken(_) => Self::new(Kind::Malformed, message),
-        }
-    }
-}
-
-/// `None` if the work took longer than `limit`.
-pub(crate) async fn within<T>(limit: Option<Duration>, work: impl Future<Output = T>) -> Option<T> {
-    match limit {
-        Some(limit) => timeout(limit, work).await.ok(),
-        None => Some(work.await),
-    }
+    let (parts, body) = request.into_parts();
+    read_body(body, &parts.headers, bytes_max, context).await
 }
 
 /// The error for a step that took longer than `limit`.
@@ -141,7 +107,7 @@ pub(crate) fn random_id(api: &ApiState, namespace: &Namespace) -> TaskId {
 }
 
 /// Waits before so many items of a batch are created, if fires need the processors.
-pub(crate) async fn give_way(api: &ApiState, namespace: &str, items: usize) {
+pub(crate) async fn throttle_creates(api: &ApiState, namespace: &str, items: usize) {
     let wait = api.pace.wait_in(namespace, items, api.clock.monotonic());
     // A timer cannot wait less than a millisecond. The time is not lost: later creates wait for it.
     if let wait_ms @ 1.. = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX) {
@@ -173,7 +139,7 @@ pub(crate) async fn write(
     };
     let write = async {
         if matches!(request.intent, Intent::Create(_)) {
-            slowed_down(limit, give_way(api, request.id.namespace(), ITEMS_PER_CREATE)).await;
+            slowed_down(limit, throttle_creates(api, request.id.namespace(), ITEMS_PER_CREATE)).await;
         }
         api.tasks.write(request).await
     };

@@ -9,6 +9,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use hyper::header::{HeaderName, HeaderValue};
 use tokio::sync::watch;
+use tokio::time::timeout;
 use uuid::Uuid;
 
 use crate::auth::audit::Audit;
@@ -71,6 +72,14 @@ impl Context {
         tracing::debug!(request = %self.id, client = ?self.client, status = response.status().as_u16(), "answered");
         let id = HeaderValue::try_from(self.id.to_string()).expect("digits and hyphens");
         response.headers_mut().insert(REQUEST_ID, id);
+    }
+}
+
+/// `None` if the work took longer than `limit`.
+pub(crate) async fn within<T>(limit: Option<Duration>, work: impl Future<Output = T>) -> Option<T> {
+    match limit {
+        Some(limit) => timeout(limit, work).await.ok(),
+        None => Some(work.await),
     }
 }
 

@@ -5,6 +5,8 @@ use xcron_cluster::router::{Failed, NotDone};
 use xcron_core::form::invalid::{Fault, Invalid};
 use xcron_core::intent::Rejection;
 use xcron_core::quota::Exceeded;
+use xcron_types::problem::Code;
+use xcron_types::query::QueryError;
 
 /// After this time some of the fires that a task waits for have usually ended, in milliseconds.
 const BUSY_MS: u64 = 1_000;
@@ -62,6 +64,59 @@ pub(crate) enum Kind {
     Unknown,
 }
 
+//LEGACY-BEGIN
+const KINDS: &[(Kind, Code)] = &[
+    (Kind::Malformed, Code::Malformed),
+    (Kind::UnknownType, Code::Malformed),
+    (Kind::NotTenDigits, Code::Malformed),
+    (Kind::Late, Code::RequestTimeout),
+    (Kind::Unauthorised, Code::Unauthorised),
+    (Kind::NotAllowed, Code::NotAllowed),
+    (Kind::NameTaken, Code::NameTaken),
+    (Kind::TooLarge, Code::TooLarge),
+    (Kind::Past, Code::Past),
+    (Kind::BadSchedule, Code::BadSchedule),
+    (Kind::BadUrl, Code::BadUrl),
+    (Kind::NoUrl, Code::BadUrl),
+    (Kind::OtherNamespace, Code::OtherNamespace),
+    (Kind::NotFound, Code::TaskNotFound),
+    (Kind::Taken, Code::IdTaken),
+    (Kind::Deleted, Code::Deleted),
+    (Kind::Exists, Code::Exists),
+    (Kind::Outdated, Code::Outdated),
+    (Kind::Finished, Code::Finished),
+    (Kind::Firing, Code::Firing),
+    (Kind::NotFailed, Code::NotFailed),
+    (Kind::TooMany, Code::TooManyRequests),
+    (Kind::DiskReserve, Code::DiskReserve),
+    (Kind::Quota, Code::QuotaExceeded),
+    (Kind::Unavailable, Code::Unavailable),
+    (Kind::Unknown, Code::Unknown),
+];
+
+/// A [`Code`], or a [`Kind`].
+pub(crate) trait Cause {
+    fn split(self) -> (Code, Kind);
+}
+
+impl Cause for Code {
+    fn split(self) -> (Code, Kind) {
+        let kind = KINDS.iter().find(|(_, code)| *code == self);
+        (self, kind.map_or(Kind::Malformed, |(kind, _)| *kind))
+    }
+}
+
+impl Cause for Kind {
+    fn split(self) -> (Code, Kind) {
+        let (_, code) = KINDS
+            .iter()
+            .find(|(kind, _)| *kind == self)
+            .expect("every kind has a code");
+        (code.clone(), self)
+    }
+}
+//LEGACY-END
+
 /// The field of the request that an error is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WrongField {
@@ -75,6 +130,9 @@ pub(crate) struct WrongField {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ApiError {
     pub(crate) kind: Kind,
+    pub(crate) code: Code,
+    /// Its number under `/xcron/`, if that does not follow from `code`.
+    pub(crate) original_code: Option<u16>,
     /// Text for the client: what was wrong, and what to do.
     pub(crate) message: String,
     pub(crate) field: Option<WrongField>,
@@ -84,13 +142,57 @@ pub(crate) struct ApiError {
 
 impl ApiError {
     /// An error without `Retry-After`.
-    pub(crate) fn new(kind: Kind, message: impl Into<String>) -> Self {
+    pub(crate) fn new(code: impl Cause, message: impl Into<String>) -> Self {
+        let (code, kind) = code.split();
         Self {
             kind,
+            code,
+            original_code: match kind {
+                Kind::NotTenDigits => Some(1001),
+                Kind::NoUrl => Some(1003),
+                Kind::UnknownType => Some(1020),
+                _ => None,
+            },
             message: message.into(),
             field: None,
             retry_after_ms: None,
         }
+    }
+
+    /// The most frequent error.
+    pub(crate) fn malformed(message: impl Into<String>) -> Self {
+        Self::new(Code::Malformed, message)
+    }
+
+    /// The same error, with a `Retry-After`.
+    pub(crate) fn retry_after(mut self, after_ms: u64) -> Self {
+        self.retry_after_ms = Some(after_ms);
+        self
+    }
+
+    /// The same error, with a number under `/xcron/` that is more specific than its code.
+    pub(crate) fn with_original_code(mut self, number: u16) -> Self {
+        self.original_code = Some(number);
+        self
+    }
+
+    /// Its `code` under `/xcron/`.
+    pub(crate) fn original_code(&self) -> u16 {
+        self.original_code.unwrap_or(match self.code {
+            Code::Malformed | Code::RequestTimeout | Code::OtherNamespace => 1000,
+            Code::Past => 1002,
+            Code::Unavailable | Code::Unknown | Code::DiskReserve => 1004,
+            Code::BadSchedule => 1005,
+            Code::BadUrl => 1006,
+            Code::TooLarge => 1007,
+            Code::TaskNotFound => 1008,
+            Code::TooManyRequests | Code::QuotaExceeded => 1009,
+            Code::Unauthorised | Code::NotAllowed | Code::ForeignOrigin | Code::ForeignHost => 1011,
+            _ => match self.code.status() {
+                409 | 412 => 1012,
+                status => status,
+            },
+        })
     }
 
     /// The same error, about this field.
@@ -108,6 +210,12 @@ impl ApiError {
     /// The value of the header `Retry-After`, in seconds.
     pub(crate) fn retry_after_secs(&self) -> Option<u64> {
         self.retry_after_ms.map(|after_ms| after_ms.div_ceil(1_000).max(1))
+    }
+}
+
+impl From<QueryError> for ApiError {
+    fn from(error: QueryError) -> Self {
+        Self::malformed(error.to_string())
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! On loopback the API needs no token, and a browser lets any web page send requests to any address that the machine can
 //! reach. `Origin` and `Sec-Fetch-Site` identify such a page. If the page's owner lets a domain name resolve to this machine
-//! (DNS rebinding), the name in `Host` identifies it. Called by `server.rs`.
+//! (DNS rebinding), the name in `Host` identifies it.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use hyper::http::uri::Authority;
 use hyper::{Method, Request, Version};
 use uuid::Uuid;
 
-use crate::compat::envelope::{self, FORBIDDEN};
-use crate::http::health::{ALIVE, READY};
-use crate::http::problem::{codes, problem};
+use crate::http::error::ApiError;
+use crate::http::operation::{ALIVE_PATH, READY_PATH};
+use xcron_types::problem::Code;
 
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 const SEC_FETCH_MODE: HeaderName = HeaderName::from_static("sec-fetch-mode");
@@ -49,28 +49,28 @@ impl Guard {
     /// The answer to a request that is refused. `None` if the request may pass. `is_proxied`: a trusted proxy has forwarded it.
     pub(crate) fn refuse<B>(&self, request: &Request<B>, is_proxied: bool, id: Uuid) -> Option<Response> {
         let refused = self.check(request, is_proxied).err()?;
-        let (code, envelope_code) = match &refused {
-            Refused::Host => (&codes::BAD_HOST, 400),
-            Refused::Coding => (&codes::NOT_IMPLEMENTED, 501),
-            Refused::Origin => (&codes::FOREIGN_ORIGIN, FORBIDDEN),
-            Refused::Name(_) => (&codes::FOREIGN_HOST, FORBIDDEN),
-        };
-        let message = match &refused {
-            Refused::Host => "the request must have one header Host, with the host and port it is sent to".to_owned(),
-            Refused::Coding => "Transfer-Encoding must be chunked alone: this server knows no other coding".to_owned(),
-            Refused::Origin => {
-                "a web page of another origin sent this request (Origin or Sec-Fetch-Site): it is refused".to_owned()
-            }
-            Refused::Name(name) => format!(
-                "the header Host names {name:?}, and this server listens on loopback alone: use 127.0.0.1, [::1] or \
-                 localhost, or add the name to the setting allowed_hosts"
+        let (code, message) = match refused {
+            Refused::Host => (
+                Code::BadHost,
+                "the request must have exactly one valid Host header".to_owned(),
+            ),
+            Refused::Coding => (
+                Code::NotImplemented,
+                "only Transfer-Encoding: chunked is supported".to_owned(),
+            ),
+            Refused::Origin => (
+                Code::ForeignOrigin,
+                "cross-origin requests from a web page are not allowed (Origin or Sec-Fetch-Site)".to_owned(),
+            ),
+            Refused::Name(name) => (
+                Code::ForeignHost,
+                format!(
+                    "Host {name:?} is not allowed, because this node listens only on loopback: use 127.0.0.1, [::1] or localhost, or \
+                     add the name to allowed_hosts"
+                ),
             ),
         };
-        Some(if request.uri().path().starts_with("/v1/") {
-            problem(code, message)
-        } else {
-            envelope::answer_refused(code.status, envelope_code, &message, id)
-        })
+        Some(ApiError::new(code, message).refusal(request.uri().path(), id))
     }
 
     fn check<B>(&self, request: &Request<B>, is_proxied: bool) -> Result<(), Refused> {
@@ -85,7 +85,7 @@ impl Guard {
             return Err(Refused::Origin);
         }
         // Balancers send these with the name of the service, and the answers tell nothing of tasks.
-        let is_probe = [ALIVE.path, READY.path].contains(&request.uri().path());
+        let is_probe = [ALIVE_PATH, READY_PATH].contains(&request.uri().path());
         match host {
             Some(host) if self.is_loopback && !is_probe && !self.is_own(&host) => Err(Refused::Name(host)),
             _ => Ok(()),

@@ -2,119 +2,140 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::extract::State;
 use axum::response::Response;
 use hyper::StatusCode;
-use hyper::header::{CONTENT_TYPE, HeaderValue, VARY};
+use hyper::header::{HeaderMap, HeaderValue, VARY};
 use schemars::JsonSchema;
-use serde::Serialize;
-use tokio::sync::watch;
+use serde::{Deserialize, Serialize};
 
 use crate::ApiState;
-use crate::compat::envelope::respond;
-use crate::openapi::{Answer, Call, Parameter};
-use xcron_core::form::table::FieldKind;
+use crate::http::error::ApiError;
+use crate::http::input::QueryFirst;
+use crate::http::operation::{ALIVE_PATH, METRICS_PATH, Operation, READY_PATH};
+use crate::http::output::{Json, Output, json_response, media_response};
+use crate::http::routes::{RouteState, Routes};
+use crate::http::signature::Signature;
 use xcron_runtime::readiness::Readiness;
 
 mod accept;
 
-pub(crate) static ALIVE: Call = Call {
+static ALIVE: Operation = Operation {
     id: "healthz",
-    title: "Answers while the process lives",
-    answers: &[Answer::json::<Status<'_>>(200, "It lives")],
-    ..Call::public("/healthz")
+    summary: "Check that the process is alive",
+    ..Operation::public(ALIVE_PATH)
 };
-pub(crate) static READY: Call = Call {
+static READY: Operation = Operation {
     id: "readyz",
-    title: "Tells whether the node can serve",
-    answers: &[
-        Answer::json::<Status<'_>>(200, "It can"),
-        Answer::json::<Status<'_>>(503, "It starts, stops or cannot serve: `reason` says why"),
-    ],
-    ..Call::public("/readyz")
+    summary: "Check that the node can serve requests",
+    description: "The status is 503 while the node starts, stops or cannot serve. `reason` then says why.",
+    ..Operation::public(READY_PATH)
 };
-pub(crate) static METRICS: Call = Call {
+static METRICS: Operation = Operation {
     id: "metrics",
-    title: "Shows the metrics of the node",
-    about: "A client whose header `Accept` prefers `text/plain` gets the Prometheus text format 0.0.4.",
-    parameters: &[Parameter::query(
-        "deprecated",
-        FieldKind::Boolean,
-        "With `false`, a renamed metric has only its new name",
-        "false",
-    )],
-    answers: &[Answer::text(
-        xcron_runtime::metrics::CONTENT_TYPE,
-        "The OpenMetrics text format",
-    )],
-    ..Call::get("/metrics")
+    summary: "Get the node's metrics",
+    description: "In the OpenMetrics text format, or in the Prometheus text format 0.0.4 if `Accept` prefers `text/plain`.",
+    ..Operation::get(METRICS_PATH)
 };
 
-/// Whether the path is one of these routes.
-pub(crate) fn is_monitoring(path: &str) -> bool {
-    [&ALIVE, &READY, &METRICS].iter().any(|call| call.path == path)
+/// What monitoring reads, whether or not the node has a cluster.
+pub(crate) trait Monitored: RouteState {
+    fn readiness(&self) -> Readiness;
+
+    fn metrics_text(&self) -> String;
 }
 
-#[derive(Serialize, JsonSchema)]
-struct Status<'a> {
-    status: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<&'a str>,
-}
+impl Monitored for ApiState {
+    fn readiness(&self) -> Readiness {
+        self.readiness.borrow().clone()
+    }
 
-/// `GET /healthz`: 200 while the process answers.
-pub(crate) async fn alive() -> Response {
-    answer(
-        StatusCode::OK,
-        &Status {
-            status: "ok",
-            reason: None,
-        },
-    )
-}
-
-/// `GET /readyz`: 200, or 503 and the reason.
-pub(crate) async fn ready(State(api): State<Arc<ApiState>>) -> Response {
-    answer_ready(&api.readiness)
-}
-
-pub(crate) fn answer_ready(readiness: &watch::Receiver<Readiness>) -> Response {
-    let readiness = readiness.borrow().clone();
-    match readiness.reason() {
-        None => answer(
-            StatusCode::OK,
-            &Status {
-                status: "ready",
-                reason: None,
-            },
-        ),
-        reason => answer(
-            StatusCode::SERVICE_UNAVAILABLE,
-            &Status {
-                status: "not ready",
-                reason,
-            },
-        ),
+    fn metrics_text(&self) -> String {
+        (self.metrics_text)()
     }
 }
 
-/// `GET /metrics`.
-pub(crate) async fn metrics(State(api): State<Arc<ApiState>>, request: Request) -> Response {
-    answer_metrics(&(api.metrics_text)(), &request)
+pub(crate) fn routes<S: Monitored>() -> Routes<S> {
+    Routes::default()
+        .route(&ALIVE, alive)
+        .route(&READY, ready)
+        .route(&METRICS, metrics)
 }
 
-pub(crate) fn answer_metrics(encoded: &str, request: &Request) -> Response {
-    let format = accept::format(request.headers());
-    let mut query = request.uri().query().unwrap_or_default().split('&');
-    let has_deprecated = !query.any(|pair| pair == "deprecated=false");
-    let mut response = Response::new(Body::from(format.page(encoded, has_deprecated)));
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(format.content_type()));
-    headers.insert(VARY, HeaderValue::from_static("accept"));
-    response
+/// The health of a node.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "NodeHealthCheck")]
+struct Status {
+    /// `ok`, `ready` or `not ready`.
+    status: &'static str,
+    /// Why the node is not ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
 }
 
-fn answer(status: StatusCode, body: &Status<'_>) -> Response {
-    respond(status, serde_json::to_vec(body).expect("strings always encode"))
+async fn alive<S>(_: State<Arc<S>>) -> Result<Json<Status>, ApiError> {
+    Ok(Json(Status {
+        status: "ok",
+        reason: None,
+    }))
+}
+
+async fn ready<S: Monitored>(State(node): State<Arc<S>>) -> Result<Readiness, ApiError> {
+    Ok(node.readiness())
+}
+
+impl Output for Readiness {
+    fn describe(signature: &mut Signature) {
+        signature.json::<Status>(200);
+        signature.json::<Status>(503);
+    }
+
+    fn into_response(self) -> Response {
+        let reason = self.reason().map(str::to_owned);
+        let (code, status) = match reason {
+            None => (StatusCode::OK, "ready"),
+            Some(_) => (StatusCode::SERVICE_UNAVAILABLE, "not ready"),
+        };
+        json_response(code, &Status { status, reason })
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct MetricsQuery {
+    /// With `false`, a renamed metric appears only under its new name.
+    #[schemars(example = false)]
+    deprecated: Option<bool>,
+}
+
+/// Metrics in the format that the client prefers.
+struct MetricsPage {
+    media_type: &'static str,
+    text: String,
+}
+
+async fn metrics<S: Monitored>(
+    State(node): State<Arc<S>>,
+    headers: HeaderMap,
+    // A scrape never fails for its query string.
+    query: Result<QueryFirst<MetricsQuery>, ApiError>,
+) -> Result<MetricsPage, ApiError> {
+    let format = accept::format(&headers);
+    let has_deprecated = query.ok().and_then(|query| query.0.deprecated).unwrap_or(true);
+    Ok(MetricsPage {
+        media_type: format.content_type(),
+        text: format.page(&node.metrics_text(), has_deprecated),
+    })
+}
+
+impl Output for MetricsPage {
+    fn describe(signature: &mut Signature) {
+        signature.media(200, xcron_runtime::metrics::CONTENT_TYPE);
+        signature.media(200, "text/plain; version=0.0.4; charset=utf-8");
+    }
+
+    fn into_response(self) -> Response {
+        let mut response = media_response(StatusCode::OK, self.media_type, self.text);
+        response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));
+        response
+    }
 }

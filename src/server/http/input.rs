@@ -61,6 +61,13 @@ impl Incoming {
         Ok(bytes)
     }
 
+    //LEGACY-BEGIN
+    pub(crate) fn into_request(mut self) -> axum::extract::Request {
+        self.parts.extensions.insert(self.context);
+        axum::extract::Request::from_parts(self.parts, self.body)
+    }
+    //LEGACY-END
+
     /// Drops all but the reservation. The headers keep the connection's buffer in memory.
     pub(crate) fn finish(self) -> Option<Reservation> {
         self.reservation
@@ -213,7 +220,7 @@ impl<T: DeserializeOwned + JsonSchema + Send> Input for Json<T> {
     }
 }
 
-/// `None` if the body is empty, or only whitespace.
+/// `None` if the body has no bytes.
 impl<T: DeserializeOwned + JsonSchema + Send> Input for Option<Json<T>> {
     fn describe(signature: &mut Signature) {
         signature.body::<T>(false);
@@ -221,7 +228,7 @@ impl<T: DeserializeOwned + JsonSchema + Send> Input for Option<Json<T>> {
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
         let bytes = request.read_body(REQUEST_BYTES_MAX).await?;
-        if bytes.trim_ascii().is_empty() {
+        if bytes.is_empty() {
             return Ok(None);
         }
         Ok(Some(Json(json::parse(&bytes)?)))

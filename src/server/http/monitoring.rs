@@ -5,13 +5,20 @@ use axum::{Extension, Router};
 use hyper::StatusCode;
 
 use crate::auth::access::{Caller, Identified};
-use crate::http::health::{ALIVE, METRICS, READY};
-use crate::openapi::Call;
+use crate::http::operation::{ALIVE_PATH, METRICS_PATH, READY_PATH};
 
 /// Of all that `app` answers, only these routes, and these without a token.
 pub fn monitoring(app: &Router) -> Router {
-    let only = |call: &Call| Router::new().route(call.path, get_service(app.clone()));
-    let unknown = || async { (StatusCode::NOT_FOUND, "only /metrics, /healthz and /readyz are here\n") };
-    let routes = only(&ALIVE).merge(only(&READY)).merge(only(&METRICS)).fallback(unknown);
+    let only = |path| Router::new().route(path, get_service(app.clone()));
+    let unknown = || async {
+        (
+            StatusCode::NOT_FOUND,
+            "only /metrics, /healthz and /readyz are served at this address\n",
+        )
+    };
+    let routes = only(ALIVE_PATH)
+        .merge(only(READY_PATH))
+        .merge(only(METRICS_PATH))
+        .fallback(unknown);
     routes.layer(Extension(Identified(Ok(Caller::anybody()))))
 }

@@ -71,18 +71,9 @@ impl Operation {
 
     /// Whether it is in the request metrics. Administration and monitoring are not: their polling would dilute the error rate.
     pub(crate) fn is_measured(&self) -> bool {
-        const MEASURED: [&str; 9] = [
-            "/xcron/",
-            "/v1/tasks",
-            "/v1/fires",
-            "/v1/schedules",
-            "/v1/events",
-            "/v1/operations",
-            "/v1/forecast",
-            "/v1/export",
-            "/v1/backup",
-        ];
-        MEASURED.iter().any(|start| self.path.starts_with(start))
+        const PREFIXES: [&str; 5] = ["/xcron/", "/v1/tasks", "/v1/fires", "/v1/schedules", "/v1/operations"];
+        const PATHS: [&str; 4] = ["/v1/events", "/v1/forecast", "/v1/export", "/v1/backup"];
+        PREFIXES.iter().any(|prefix| self.path.starts_with(prefix)) || PATHS.contains(&self.path)
     }
 }
 
@@ -110,3 +101,12 @@ pub(crate) const READS: &[Code] = &[Code::Unknown];
 pub(crate) const WRITES: &[Code] = &[Code::Unknown, Code::QuotaExceeded, Code::DiskReserve];
 /// The problems of a task definition.
 pub(crate) const DEFINITIONS: &[Code] = &[Code::BadSchedule, Code::Past, Code::BadUrl, Code::OtherNamespace];
+
+pub(crate) const ALIVE_PATH: &str = "/healthz";
+pub(crate) const READY_PATH: &str = "/readyz";
+pub(crate) const METRICS_PATH: &str = "/metrics";
+
+/// Whether the path is one of those for monitoring, which no limit applies to.
+pub(crate) fn is_monitoring(path: &str) -> bool {
+    [ALIVE_PATH, READY_PATH, METRICS_PATH].contains(&path)
+}

@@ -2,12 +2,16 @@
 
 use axum::response::Response;
 use hyper::StatusCode;
-use hyper::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
+use hyper::header::{HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::compat::envelope::respond;
+use uuid::Uuid;
+use xcron_types::problem as wire;
+
+use crate::compat::envelope;
 use crate::http::error::{ApiError, Kind, WrongField};
+use crate::http::output::media_response;
 use codes::Code;
 
 pub(crate) mod codes;
@@ -84,30 +88,83 @@ impl<'a> Problem<'a> {
             ..Self::new(code(error.kind), &error.message)
         }
     }
-
-    fn respond(&self) -> Response {
-        let status = StatusCode::from_u16(self.status).expect("from the table of codes");
-        let json = serde_json::to_vec(self).expect("plain structs always encode");
-        let mut response = respond(status, json);
-        let media_type = HeaderValue::from_static(PROBLEM_TYPE);
-        response.headers_mut().insert(CONTENT_TYPE, media_type);
-        response.extensions_mut().insert(ProblemCode(self.code.to_owned()));
-        response
-    }
 }
 
 /// The answer with this text for the client.
 pub(crate) fn problem(code: &'static Code, detail: impl AsRef<str>) -> Response {
-    Problem::new(code, detail.as_ref()).respond()
+    ApiError::new(wire::Code::from_name(code.name), detail.as_ref()).into_problem()
 }
 
 /// The answer for an error.
 pub(crate) fn of(error: &ApiError) -> Response {
-    let mut response = Problem::of(error).respond();
-    if let Some(seconds) = error.retry_after_secs() {
-        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));
+    error.clone().into_problem()
+}
+
+/// The `code` of an error response under `/xcron/`, for the metrics. It is in the extensions of the response.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OriginalCode(pub(crate) u16);
+
+impl ApiError {
+    /// Its problem document.
+    pub(crate) fn problem(&self) -> wire::Problem {
+        // Field names have neither `/` nor `~`, which a pointer would have to escape.
+        let pointer = |path: &String| format!("/{}", path.replace(['.', '['], "/").replace(']', ""));
+        let errors = self.field.iter().map(|field| wire::FieldError {
+            pointer: pointer(&field.path),
+            detail: self.message.clone(),
+            hint: field.meant.as_ref().map(pointer),
+        });
+        wire::Problem {
+            errors: errors.collect(),
+            ..wire::Problem::new(self.code.clone(), &self.message)
+        }
     }
-    response
+
+    /// The response of a handler under `/v1/`.
+    pub(crate) fn into_problem(self) -> Response {
+        let json = serde_json::to_vec(&self.problem()).expect("plain structs always encode");
+        self.annotate(media_response(self.status(), wire::MEDIA_TYPE, json))
+    }
+
+    /// The response of a handler under `/xcron/`, whose status is always 200.
+    pub(crate) fn into_envelope(self, id: Uuid) -> Response {
+        let code = self.original_code();
+        let mut response = envelope::answer_refused(StatusCode::OK, code, &self.message, id);
+        response.extensions_mut().insert(OriginalCode(code));
+        self.annotate(response)
+    }
+
+    /// The response to a request for `path` that is refused before it reaches a handler.
+    pub(crate) fn refusal(&self, path: &str, id: Uuid) -> Response {
+        if path.starts_with("/v1/") {
+            return self.clone().into_problem();
+        }
+        self.annotate(envelope::answer_refused(
+            self.status(),
+            self.original_code(),
+            &self.message,
+            id,
+        ))
+    }
+
+    fn status(&self) -> StatusCode {
+        StatusCode::from_u16(self.code.status()).expect("from the table of codes")
+    }
+
+    fn annotate(&self, mut response: Response) -> Response {
+        if let Some(seconds) = self.retry_after_secs() {
+            response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));
+        }
+        if response.status() == StatusCode::UNAUTHORIZED {
+            response
+                .headers_mut()
+                .insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        response
+            .extensions_mut()
+            .insert(ProblemCode(self.code.name().to_owned()));
+        response
+    }
 }
 
 /// The problem for each kind of error.

@@ -1,212 +1,214 @@
-//! Collects the routes of the API, each with the description of its call.
+//! Collects the routes of the API, and runs the steps that they share: tracing, access and audit (`auth/gate.rs`), unknown parameters,
+//! the memory of responses, the handler, its errors and its metrics.
 
 use std::sync::Arc;
 
-use axum::extract::{Path, Request};
-use axum::handler::Handler;
-use axum::middleware::{Next, from_fn};
+use axum::Router;
+use axum::extract::{Request, State};
 use axum::response::Response;
-use axum::routing::{MethodFilter, MethodRouter, on};
-use axum::{RequestExt, Router};
-use hyper::header::{HeaderValue, WWW_AUTHENTICATE};
-use hyper::{Method, StatusCode};
-use uuid::Uuid;
+use axum::routing::{MethodFilter, on};
+use futures_util::future::BoxFuture;
+use hyper::Method;
+use url::form_urlencoded;
 
 use crate::ApiState;
-use crate::auth::access::party::Party;
-use crate::auth::access::{Identified, Unidentified, admit};
-use crate::auth::audit::Note;
-use crate::auth::audit::trail::{self, Trail};
-use crate::compat::envelope;
+use crate::auth::gate;
 use crate::http::context::Context;
-use crate::http::error::{ApiError, Kind};
-use crate::http::{problem, response_memory};
+use crate::http::error::ApiError;
+use crate::http::handler::Handler;
+use crate::http::input::Incoming;
+use crate::http::metrics::Metrics;
+use crate::http::operation::Operation;
+use crate::http::problem::OriginalCode;
+use crate::http::response_memory;
+use crate::http::shares::Tenant;
+use crate::http::signature::{Endpoint, Parameter, Signature};
 use crate::openapi::{Call, ignored};
-use xcron_core::access::Scope;
-use xcron_types::id::{Namespace, TaskId};
+use xcron_runtime::clock::Clock;
+use xcron_runtime::entropy::Entropy;
+
+/// What the shared steps need from the state of a router.
+pub(crate) trait RouteState: Send + Sync + 'static {
+    fn entropy(&self) -> &dyn Entropy;
+
+    /// Where requests are counted, and the clock that times them.
+    fn meter(&self) -> Option<(&Metrics, &dyn Clock)>;
+}
+
+impl RouteState for ApiState {
+    fn entropy(&self) -> &dyn Entropy {
+        self.entropy.as_ref()
+    }
+
+    fn meter(&self) -> Option<(&Metrics, &dyn Clock)> {
+        Some((&self.metrics, self.clock.as_ref()))
+    }
+}
+
+/// In the extensions of a response: its handler records the metrics itself, when the body ends.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CountedByHandler;
 
 /// Routes and their descriptions. A route cannot be added without one.
-#[derive(Default)]
-pub(crate) struct Routes {
-    pub(crate) router: Router<Arc<ApiState>>,
+pub(crate) struct Routes<S = ApiState> {
+    pub(crate) router: Router<Arc<S>>,
+    pub(crate) endpoints: Vec<Arc<Endpoint>>,
     pub(crate) calls: Vec<&'static Call>,
 }
 
-impl Routes {
-    /// Adds a call and its handler.
+/// Hides the type of a handler, so that the shared steps are compiled once and not for every route.
+type BoxedHandler<S> = Box<dyn Fn(Arc<S>, Incoming) -> BoxFuture<'static, Result<Response, ApiError>> + Send + Sync>;
+
+struct Route<S> {
+    endpoint: Arc<Endpoint>,
+    handler: BoxedHandler<S>,
+}
+
+impl<S: RouteState> Default for Routes<S> {
+    fn default() -> Self {
+        Self {
+            router: Router::new(),
+            endpoints: Vec::new(),
+            calls: Vec::new(),
+        }
+    }
+}
+
+impl<S: RouteState> Routes<S> {
     #[must_use]
-    pub(crate) fn on<T: 'static>(mut self, call: &'static Call, handler: impl Handler<T, Arc<ApiState>>) -> Self {
-        let method = Method::from_bytes(call.method.as_bytes()).ok();
+    pub(crate) fn route<Inputs, H: Handler<S, Inputs>>(self, operation: &Operation, handler: H) -> Self {
+        let boxed = Box::new(move |state, request| handler.call(state, request));
+        self.boxed(*operation, H::signature(), boxed)
+    }
+
+    fn boxed(mut self, operation: Operation, signature: Signature, handler: BoxedHandler<S>) -> Self {
+        let endpoint = Arc::new(Endpoint { operation, signature });
+        self.endpoints.push(endpoint.clone());
+        let route = Arc::new(Route { endpoint, handler });
+        let serve = move |State(state): State<Arc<S>>, request: Request| route.serve(state, request);
+        let method = Method::from_bytes(operation.method.as_bytes()).ok();
         let method = method.and_then(|method| MethodFilter::try_from(method).ok());
-        let route = guarded(call, on(method.expect("a declared method is one of HTTP"), handler));
-        self.router = self.router.route(path(call.path), route);
-        self.calls.push(call);
+        // The router allows nothing after a name in braces, as in `{id}:drain`: the handler checks that part.
+        let path = operation.path;
+        let path = path.find("}:").map_or(path, |end| &path[..=end]);
+        self.router = self.router.route(path, on(method.expect("an HTTP method"), serve));
         self
     }
+
+    //LEGACY-BEGIN
+    /// Adds a call and its untyped handler.
+    #[must_use]
+    pub(crate) fn on<T: 'static>(
+        mut self,
+        call: &'static Call,
+        handler: impl axum::handler::Handler<T, Arc<S>>,
+    ) -> Self {
+        self.calls.push(call);
+        let operation = Operation {
+            method: call.method,
+            id: call.id,
+            scope: call.needs,
+            is_lenient: ["getTask", "cluster"].contains(&call.id),
+            ..Operation::get(call.path)
+        };
+        let mut signature = Signature::default();
+        signature.parameters.extend(call.query().map(|field| Parameter::Query {
+            names: std::slice::from_ref(&field.name),
+            schema: <() as schemars::JsonSchema>::json_schema,
+        }));
+        let boxed: BoxedHandler<S> = Box::new(move |state, request| {
+            let future = axum::handler::Handler::call(handler.clone(), request.into_request(), state);
+            Box::pin(async move {
+                let mut response = future.await;
+                response.extensions_mut().insert(CountedByHandler);
+                Ok(response)
+            })
+        });
+        self.boxed(operation, signature, boxed)
+    }
+    //LEGACY-END
 
     #[must_use]
     pub(crate) fn merge(mut self, other: Self) -> Self {
         self.router = self.router.merge(other.router);
+        self.endpoints.extend(other.endpoints);
         self.calls.extend(other.calls);
         self
     }
 }
 
-/// Adds the checks of the caller and of the parameters to a route. They come before all others.
-pub(crate) fn guarded<S: Clone + Send + Sync + 'static>(
-    call: &'static Call,
-    route: MethodRouter<S>,
-) -> MethodRouter<S> {
-    route.route_layer(from_fn(move |request, next| traced(call, request, next)))
-}
-
-/// Logs a request as a span, if that is asked for.
-async fn traced(call: &'static Call, request: Request, next: Next) -> Response {
-    let is_traced = tracing::enabled!(target: "xcron::spans", tracing::Level::DEBUG);
-    let context = request.extensions().get::<Context>().filter(|_| is_traced);
-    let span = context.map(|Context { id, clock, .. }| {
-        (
-            *id,
-            clock.clone(),
-            clock.monotonic(),
-            request.headers().get("traceparent").cloned(),
-        )
-    });
-    let response = admitted(call, request, next).await;
-    if let Some((id, clock, began, parent)) = span {
-        tracing::debug!(
-            target: "xcron::spans",
-            request = %id,
-            traceparent = parent.as_ref().and_then(|parent| parent.to_str().ok()),
-            status = response.status().as_u16(),
-            failed = response.status().is_server_error(),
-            took_us = u64::try_from(clock.monotonic().saturating_sub(began).as_micros()).ok(),
-            "{}", call.id
-        );
+impl<S: RouteState> Route<S> {
+    async fn serve(self: Arc<Self>, state: Arc<S>, request: Request) -> Response {
+        let context = Context::of(&request, state.entropy());
+        let span = tracing::enabled!(target: "xcron::spans", tracing::Level::DEBUG)
+            .then(|| (context.clock.monotonic(), request.headers().get("traceparent").cloned()));
+        let next = |request| self.admitted(&state, &context, request);
+        let response = gate::pass(&self.endpoint, &context, request, next).await;
+        if let Some((began, parent)) = span {
+            tracing::debug!(
+                target: "xcron::spans",
+                request = %context.id,
+                traceparent = parent.as_ref().and_then(|parent| parent.to_str().ok()),
+                status = response.status().as_u16(),
+                failed = response.status().is_server_error(),
+                took_us = u64::try_from(context.clock.monotonic().saturating_sub(began).as_micros()).ok(),
+                "{}", self.endpoint.operation.id
+            );
+        }
+        response
     }
-    response
-}
 
-async fn admitted(call: &'static Call, mut request: Request, next: Next) -> Response {
-    let Some(Context { audit, clock, id, .. }) = request.extensions().get::<Context>().cloned() else {
-        // Only tests have no server.
-        return match admit(call, &mut request) {
-            Ok(()) => known_parameters(call, request, next).await,
-            Err(error) => refused(call, &error, Uuid::nil()),
+    /// Refuses an unknown parameter: a write that ignored a misspelt `dry_run` would do more than the client wants.
+    async fn admitted(&self, state: &Arc<S>, context: &Context, request: Request) -> Response {
+        let Endpoint { operation, signature } = &*self.endpoint;
+        let query = request.uri().query().filter(|_| operation.is_v1());
+        let unknown: Vec<String> = form_urlencoded::parse(query.unwrap_or_default().as_bytes())
+            .filter(|(name, _)| !signature.has_query(name))
+            .map(|(name, _)| name.into_owned())
+            .collect();
+        if let Some(name) = unknown.first().filter(|_| !operation.is_lenient) {
+            return unknown_parameter(name, signature).into_problem();
+        }
+        let tenant = Tenant::of(&request);
+        let (parts, body) = request.into_parts();
+        let request = Incoming::new(parts, body, context.clone());
+        let response =
+            response_memory::within_share(operation, tenant, request, |request| self.handle(state, request)).await;
+        let mut response = response.unwrap_or_else(|error| error.refusal(operation.path, context.id));
+        ignored::name_in(&mut response, ignored::PARAMETERS, &unknown);
+        response
+    }
+
+    /// Runs the handler, renders its error, and records the metrics.
+    async fn handle(&self, state: &Arc<S>, request: Incoming) -> Response {
+        let (operation, id) = (&self.endpoint.operation, request.context.id);
+        let is_original = operation.path.starts_with("/xcron/");
+        let meter = state.meter().filter(|_| operation.is_measured());
+        let start = meter.map(|(_, clock)| clock.monotonic());
+        let response = match (self.handler)(state.clone(), request).await {
+            Ok(response) => response,
+            Err(error) if is_original => error.into_envelope(id),
+            Err(error) => error.into_problem(),
         };
-    };
-    if let Err(error) = admit(call, &mut request) {
-        let response = refused(call, &error, id);
-        let (note, code) = (note(call, &mut request).await, problem::code(error.kind).name);
-        audit.record_refused(&note, response.status().as_u16(), code, clock.wall_ms());
-        return response;
+        if let Some(((metrics, clock), start)) = meter.zip(start)
+            && response.extensions().get::<CountedByHandler>().is_none()
+        {
+            let code = match response.extensions().get() {
+                Some(OriginalCode(code)) => *code,
+                None if is_original => 0,
+                None => response.status().as_u16(),
+            };
+            metrics.answered(operation.id, code, clock.monotonic().saturating_sub(start));
+        }
+        response
     }
-    // Who may read everything is told as well: an export has the headers of callbacks.
-    let is_telling = (call.method != "GET" && call.needs > Some(Scope::Read)) || call.needs == Some(Scope::Admin);
-    if !(is_telling && audit.has_writes(call.needs)) {
-        return known_parameters(call, request, next).await;
-    }
-    let success = if parameter(&request, "dry_run").is_some_and(|is| is == "true") {
-        trail::DRY_RUN
-    } else if call.path.starts_with("/v1/tasks") || call.path.starts_with("/v1/fires") {
-        // Each write of these has an entry of its own.
-        trail::NOTHING_DONE
+}
+
+fn unknown_parameter(name: &str, signature: &Signature) -> ApiError {
+    let known: Vec<_> = signature.query_names().map(|name| format!("`{name}`")).collect();
+    ApiError::malformed(if known.is_empty() {
+        format!("unknown parameter {name:?}: this endpoint takes none")
     } else {
-        trail::DONE
-    };
-    let trail = Trail::new(audit, clock, note(call, &mut request).await);
-    trail.follow(success, known_parameters(call, request, next)).await
-}
-
-/// The decoded value of a parameter in the query string.
-fn parameter(request: &Request, wanted: &str) -> Option<String> {
-    let mut pairs = ::url::form_urlencoded::parse(request.uri().query()?.as_bytes());
-    pairs.find(|(name, _)| name == wanted).map(|(_, value)| value.into())
-}
-
-/// What the audit log says of a request.
-async fn note(call: &'static Call, request: &mut Request) -> Note {
-    let in_path = request.extract_parts::<Path<String>>().await.ok();
-    let in_path = |start: &str| Some(in_path.as_ref().filter(|_| call.path.starts_with(start))?.0.clone());
-    let context = request.extensions().get::<Context>();
-    let unknown = Identified(Err(Unidentified::NoToken));
-    let identified = request.extensions().get().unwrap_or(&unknown);
-    let caller = identified.0.as_ref().ok();
-    let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
-    let party = Party::of(identified, query);
-    // An unknown parameter may be a secret that was sent by mistake.
-    let is_known = |pair: &&str| {
-        let mut decoded = ::url::form_urlencoded::parse(pair.as_bytes());
-        decoded.any(|(name, _)| call.query().any(|field| field.name == name))
-    };
-    let query: Vec<&str> = query.split('&').filter(is_known).collect();
-    let named = in_path("/v1/namespaces/{");
-    let named = named.or_else(|| parameter(request, "namespace").filter(|_| call.has_namespace()));
-    let is_on_tasks = call.has_namespace() && call.needs <= Some(Scope::Write);
-    let namespace = match named {
-        Some(name) => Namespace::parse(&name).ok(),
-        None => (caller.and_then(|caller| caller.namespace.clone())).or_else(|| is_on_tasks.then(Namespace::default)),
-    };
-    Note {
-        who: caller.map(|caller| caller.name.clone()),
-        // Nobody can cover up the making of a token with writes on tasks.
-        share: format!("{party}{}", if is_on_tasks { ", tasks" } else { "" }).into(),
-        from: context.and_then(|context| context.client),
-        method: call.method,
-        path: if query.is_empty() {
-            path.to_owned()
-        } else {
-            format!("{path}?{}", query.join("&"))
-        },
-        request: context.map_or(Uuid::nil(), |context| context.id),
-        namespace,
-        action: action(call),
-        task: in_path("/v1/tasks/{").filter(|id| TaskId::parse(id).is_ok()),
-    }
-}
-
-/// One name for what several routes do.
-fn action(call: &Call) -> &'static str {
-    match call.id {
-        "postTask" => "create",
-        "dropTask" => "delete",
-        id => id.strip_suffix("Task").unwrap_or(id),
-    }
-}
-
-/// The answer to a caller that may not make the call.
-fn refused(call: &Call, error: &ApiError, id: Uuid) -> Response {
-    let mut response = if call.has_problems() {
-        problem::of(error)
-    } else {
-        let status = problem::code(error.kind).status;
-        envelope::answer_refused(status, envelope::code(error.kind), &error.message, id)
-    };
-    if response.status() == StatusCode::UNAUTHORIZED {
-        let headers = response.headers_mut();
-        headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-    }
-    response
-}
-
-/// The path for the router. It knows nothing behind a name in braces, as in `{id}:drain`: the handler checks that.
-fn path(declared: &'static str) -> &'static str {
-    declared.find("}:").map_or(declared, |end| &declared[..=end])
-}
-
-/// Refuses a parameter that the call does not have. A write that ignored `dry_run` would do more than the client wants. Some reads
-/// only name it in a header.
-async fn known_parameters(call: &'static Call, request: Request, next: Next) -> Response {
-    let query = request.uri().query().filter(|_| call.has_problems());
-    let names = ::url::form_urlencoded::parse(query.unwrap_or_default().as_bytes()).map(|(name, _)| name.into_owned());
-    let unknown: Vec<String> = names
-        .filter(|name| call.query().all(|field| field.name != name))
-        .collect();
-    if let Some(name) = unknown.first().filter(|_| !ignored::LENIENT_CALLS.contains(&call.id)) {
-        return problem::of(&ApiError::new(Kind::Malformed, call.lacks(name)));
-    }
-    let answer = response_memory::within_share(call, request, next).await;
-    let mut response = answer.unwrap_or_else(|(error, id)| refused(call, &error, id));
-    ignored::name_in(&mut response, ignored::PARAMETERS, &unknown);
-    response
+        format!("unknown parameter {name:?}: expected one of {}", known.join(", "))
+    })
 }

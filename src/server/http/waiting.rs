@@ -1,47 +1,49 @@
 //! The API of a node that is not in a cluster yet, or that still reads its disk. It has the routes of health and metrics, the
 //! description of the API, and `POST /v1/cluster/init`. All other calls get 503 with the reason that `/readyz` gives.
 //!
-//! It also switches to the whole API (`api.rs`), on connections that stay open. Used by `node/front.rs`.
+//! It also switches to the whole API on connections that stay open.
 
 use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::Response;
-use axum::routing::{get, post};
-use hyper::StatusCode;
+use axum::routing::get;
 use schemars::JsonSchema;
 use serde::Serialize;
 use tokio::sync::watch;
 use tower_service::Service as _;
 
-use crate::compat::envelope::{self, respond};
-use crate::dashboard;
 use crate::http::context::Context;
-use crate::http::error::{ApiError, Kind};
-use crate::http::health;
-use crate::http::problem::{codes, problem};
-use crate::http::routes::guarded;
-use crate::openapi::{Answer, Call, pages};
+use crate::http::error::ApiError;
+use crate::http::health::{self, Monitored};
+use crate::http::metrics::Metrics;
+use crate::http::operation::Operation;
+use crate::http::output::{Json, Output};
+use crate::http::routes::{RouteState, Routes};
+use crate::openapi::pages;
+use crate::{Shared, dashboard};
 use xcron_cluster::admin::init::{Founded, Init, InitError};
 use xcron_core::access::Scope;
+use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
 use xcron_runtime::readiness::Readiness;
+use xcron_types::problem::Code;
 
-pub(crate) static INIT: Call = Call {
+static INIT: Operation = Operation {
     id: "init",
-    title: "Tells a waiting node to found the cluster",
-    about: "It also succeeds on a node that has founded its cluster by itself since its start.",
-    answers: &[Answer::json::<FoundedFields>(200, "The cluster is founded")],
+    summary: "Create the cluster",
+    description: "Send it to one node that is waiting for a cluster. It also succeeds on a node that has created its cluster by itself \
+                  since it started.",
     problems: &[&[
-        &codes::ALREADY_MEMBER,
-        &codes::CLUSTER_EXISTS,
-        &codes::INIT_ELSEWHERE,
-        &codes::OTHER_SECRET,
-        &codes::NOT_FOUNDED,
+        Code::AlreadyMember,
+        Code::ClusterExists,
+        Code::InitElsewhere,
+        Code::OtherSecret,
+        Code::NotFounded,
     ]],
-    needs: Some(Scope::Operate),
-    ..Call::post("/v1/cluster/init")
+    scope: Some(Scope::Operate),
+    ..Operation::post("/v1/cluster/init")
 };
 
 /// What the handlers of a waiting node need.
@@ -62,19 +64,37 @@ impl std::fmt::Debug for WaitingState {
     }
 }
 
+impl RouteState for WaitingState {
+    fn entropy(&self) -> &dyn Entropy {
+        self.entropy.as_ref()
+    }
+
+    fn meter(&self) -> Option<(&Metrics, &dyn Clock)> {
+        None
+    }
+}
+
+impl Monitored for WaitingState {
+    fn readiness(&self) -> Readiness {
+        self.readiness.borrow().clone()
+    }
+
+    fn metrics_text(&self) -> String {
+        (self.metrics_text)()
+    }
+}
+
+/// The route for `init` on a node that has a cluster.
+pub(crate) fn routes() -> Routes {
+    Routes::default().route(&INIT, init_again)
+}
+
 /// The routes of a waiting node. When `whole` is set, requests go to it. Only a node that has founded its cluster by itself goes on
 /// answering `cluster init` here.
 pub fn app_until(state: WaitingState, whole: Arc<OnceLock<Router>>) -> Router {
     let founding = state.init.clone();
-    let waiting = Router::new()
-        .route(INIT.path, guarded(&INIT, post(init)))
-        .route(health::ALIVE.path, get(health::alive))
-        .route(health::READY.path, get(ready))
-        .route(health::METRICS.path, guarded(&health::METRICS, get(metrics)))
-        .route(pages::OPENAPI.path, get(pages::openapi))
-        .route(pages::DOCS.path, get(pages::docs))
-        .route(pages::PROBLEMS.path, get(pages::problems))
-        .route(pages::PROBLEM.path, get(pages::problem))
+    let routes = Routes::default().route(&INIT, init);
+    let waiting = (routes.merge(health::routes()).merge(pages::routes()).router)
         .route(dashboard::ASSETS_PATH, get(dashboard::asset))
         .fallback(unavailable)
         .with_state(Arc::new(state));
@@ -87,67 +107,62 @@ pub fn app_until(state: WaitingState, whole: Arc<OnceLock<Router>>) -> Router {
     Router::new().fallback(switch)
 }
 
-async fn ready(State(api): State<Arc<WaitingState>>) -> Response {
-    health::answer_ready(&api.readiness)
-}
-
-async fn metrics(State(api): State<Arc<WaitingState>>, request: Request) -> Response {
-    health::answer_metrics(&(api.metrics_text)(), &request)
-}
-
-async fn init(State(api): State<Arc<WaitingState>>) -> Response {
-    answer(api.init.found().await)
-}
-
-/// The cluster that was founded.
+/// The cluster that was created.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "Founded")]
 pub(crate) struct FoundedFields {
     cluster: String,
     node: String,
-    /// Addresses of `join` that did not answer.
+    /// Addresses of `join` that did not respond.
     silent: Vec<String>,
 }
 
-/// The answer to `POST /v1/cluster/init`.
-pub(crate) fn answer(outcome: Result<Founded, InitError>) -> Response {
-    let error = match outcome {
-        Ok(founded) => {
-            let body = FoundedFields {
-                cluster: format!("{:032x}", founded.cluster),
-                node: format!("{:016x}", founded.node),
-                silent: founded.silent,
-            };
-            let json = serde_json::to_vec(&body).expect("plain structs always encode");
-            return respond(StatusCode::OK, json);
-        }
-        Err(error) => error,
-    };
-    let code = match error {
-        InitError::Member(_) => &codes::ALREADY_MEMBER,
-        InitError::Exists { .. } => &codes::CLUSTER_EXISTS,
-        InitError::Elsewhere { .. } => &codes::INIT_ELSEWHERE,
-        InitError::Secret { .. } => &codes::OTHER_SECRET,
-        InitError::Failed(_) | InitError::Stopping => &codes::NOT_FOUNDED,
-    };
-    problem(code, error.to_string())
+async fn init(State(api): State<Arc<WaitingState>>) -> Result<Json<FoundedFields>, ApiError> {
+    let founded = api.init.found().await?;
+    Ok(Json(FoundedFields {
+        cluster: format!("{:032x}", founded.cluster),
+        node: format!("{:016x}", founded.node),
+        silent: founded.silent,
+    }))
 }
 
-/// Any other call gets 503.
-async fn unavailable(State(api): State<Arc<WaitingState>>, request: Request) -> Response {
-    let readiness = api.readiness.borrow().clone();
-    let reason = readiness.reason().unwrap_or("the node is starting");
-    let detail = format!("nothing was done: {reason}");
-    let id = Context::of(&request, api.entropy.as_ref()).id;
-    if request.uri().path().starts_with("/v1/") {
-        return problem(&codes::UNAVAILABLE, detail);
+async fn init_again(State(api): Shared) -> Result<Json<FoundedFields>, ApiError> {
+    Err(InitError::Member(api.cluster.id()).into())
+}
+
+//LEGACY-BEGIN
+pub(crate) fn answer(outcome: Result<Founded, InitError>) -> Response {
+    outcome.map_or_else(
+        |error| ApiError::from(error).into_problem(),
+        |_| Json(()).into_response(),
+    )
+}
+//LEGACY-END
+
+impl From<InitError> for ApiError {
+    fn from(error: InitError) -> Self {
+        let code = match error {
+            InitError::Member(_) => Code::AlreadyMember,
+            InitError::Exists { .. } => Code::ClusterExists,
+            InitError::Elsewhere { .. } => Code::InitElsewhere,
+            InitError::Secret { .. } => Code::OtherSecret,
+            InitError::Failed(_) | InitError::Stopping => Code::NotFounded,
+        };
+        Self::new(code, error.to_string())
     }
-    if pages::is_wanted(&request) {
+}
+
+/// Any other request gets 503.
+async fn unavailable(State(api): State<Arc<WaitingState>>, request: Request) -> Response {
+    let readiness = api.readiness();
+    let reason = readiness.reason().unwrap_or("the node is starting");
+    let error = ApiError::new(Code::Unavailable, format!("nothing was done: {reason}"));
+    let (path, id) = (request.uri().path(), Context::of(&request, api.entropy.as_ref()).id);
+    if !path.starts_with("/v1/") && pages::is_wanted(&request) {
         return dashboard::not_ready(request.headers(), reason);
     }
-    if request.uri().path().starts_with("/xcron/") {
-        let refusal = ApiError::new(Kind::Unavailable, detail);
-        return envelope::answer(&Err(refusal), id).1;
+    if path.starts_with("/xcron/") {
+        return error.into_envelope(id);
     }
-    envelope::answer_status(StatusCode::SERVICE_UNAVAILABLE, &detail, id)
+    error.with_original_code(503).refusal(path, id)
 }

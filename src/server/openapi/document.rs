@@ -1,239 +1,313 @@
-//! Writes the description of the API as an OpenAPI document.
+//! Makes the OpenAPI document from the operations and the signatures of their handlers.
 
-use std::collections::BTreeMap;
-use std::sync::LazyLock;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, LazyLock};
 
+use hyper::StatusCode;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
+use schemars::transform::Transform;
 use serde_json::{Map, Value, json};
 
 use crate::compat::envelope::Envelope;
-use crate::http::problem::codes::Code;
-use crate::http::problem::{PROBLEM_TYPE, Problem};
-use crate::openapi::{Answer, Body, COMMON, Call, Content, Parameter, Place, schema};
+use crate::http::operation::{BODIES, COMMON, Operation};
+use crate::http::signature::{Endpoint, JSON, NDJSON, Parameter, RequestBody, SchemaFn};
+use crate::openapi::normalize::{Normalize, without_null};
 use crate::routes;
+use xcron_types::problem::{self, Code, Problem, Retry};
 
-/// The parts of the API, by the beginning of their paths.
-pub(super) const PARTS: [(&str, &str); 5] = [
+/// The tags, by the beginning of their paths.
+pub(super) const TAGS: [(&str, &str); 5] = [
     ("/v1/cluster", "Cluster"),
     ("/v1/clock", "Cluster"),
     ("/v1/", "Tasks"),
     ("/xcron/", "The original API"),
     ("/", "Node"),
 ];
-const ABOUT: &str = "A timer service: it sends an HTTP request when a task is due. Any node of a cluster takes any call. Instants are \
-     RFC 3339, durations are texts such as `90s` or `1h30m`. A null counts as absent, and an unknown field is an error. Every answer \
-     has the header `xcron-request-id`, which the log of the node names.";
+const DESCRIPTION: &str = "A timer service: it sends an HTTP request when a task is due. Any node of a cluster accepts any request. \
+     Timestamps are RFC 3339, and durations are strings such as `90s` or `1h30m`. Except in a PATCH, null counts as absent. An unknown \
+     field is an error. Every response has an `xcron-request-id` header, which also appears in the node's log.";
 
-/// The name of the way to show a token.
+/// The name of the security scheme.
 const TOKEN: &str = "token";
-/// JSON on lines.
-const LINES: &str = "application/x-ndjson";
-/// What the calls outside of `/v1/` answer if they are refused before they begin.
+/// The responses outside `/v1/` to a request that is refused before it reaches its handler.
 const REFUSALS: [(&str, &str); 8] = [
-    ("400", "The header `Host` is missing, repeated or invalid"),
-    ("401", "The call needs a token, and the request has no valid one"),
+    ("400", "The `Host` header is missing, repeated or invalid"),
+    ("401", "Missing or invalid token"),
     (
         "403",
-        "The token does not allow the call, a foreign web page has sent the request, or `Host` is a foreign name",
+        "Permission denied, a cross-origin request, or a `Host` that is not allowed",
     ),
-    ("404", "No such path"),
-    ("405", "The path does not have this method"),
-    ("429", "The client makes too many requests in a second"),
-    ("501", "A transfer coding besides `chunked`"),
-    ("503", "The node does not serve yet"),
+    ("404", "Path not found"),
+    ("405", "Method not allowed"),
+    ("429", "Too many requests"),
+    ("501", "A transfer encoding other than `chunked`"),
+    ("503", "The node is not ready"),
 ];
 
-/// The document that `/openapi.json` answers with.
-pub(crate) static DOCUMENT: LazyLock<Value> = LazyLock::new(|| document(&routes().calls));
+/// The response of `/openapi.json`.
+pub(crate) static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
+    //LEGACY-BEGIN
+    let mut all = routes();
+    all.endpoints.retain(|endpoint| !endpoint.operation.summary.is_empty());
+    let (mut new, old) = (document(&all.endpoints), crate::openapi::legacy::document(&all.calls));
+    for (name, schema) in old["components"]["schemas"].as_object().into_iter().flatten() {
+        if new["components"]["schemas"][name].is_null() {
+            new["components"]["schemas"][name] = schema.clone();
+        }
+    }
+    for (path, methods) in old["paths"].as_object().into_iter().flatten() {
+        for (method, operation) in methods.as_object().into_iter().flatten() {
+            new["paths"][path][method] = operation.clone();
+        }
+    }
+    new
+    //LEGACY-END
+});
 
-fn document(calls: &[&'static Call]) -> Value {
-    let settings = SchemaSettings::draft2020_12().for_serialize().with(|settings| {
+/// The named schemas. A type has two, because a field that a request may omit can be one that a response always has.
+pub(super) struct Schemas {
+    requests: SchemaGenerator,
+    pub(super) responses: SchemaGenerator,
+}
+
+impl Schemas {
+    fn new() -> Self {
+        let mut settings = SchemaSettings::draft2020_12();
         settings.definitions_path = "/components/schemas".into();
         settings.meta_schema = None;
-    });
-    let mut schemas = settings.into_generator();
-    let mut paths = Map::new();
-    for call in calls {
-        let path = paths.entry(call.path).or_insert_with(|| json!({}));
-        path[call.method.to_ascii_lowercase()] = operation(call, &mut schemas);
+        let settings = settings.with_transform(Normalize);
+        Self {
+            requests: settings.clone().for_deserialize().into_generator(),
+            responses: settings.for_serialize().into_generator(),
+        }
+    }
+
+    /// A type that is both sent and received gets its request schema, which requires fewer fields, so clients have one type for it.
+    fn into_components(mut self) -> Map<String, Value> {
+        let mut all = self.responses.take_definitions(true);
+        for (name, schema) in self.requests.take_definitions(true) {
+            let fields = |schema: &Value| {
+                schema["properties"]
+                    .as_object()
+                    .map(|fields| fields.keys().cloned().collect::<Vec<_>>())
+            };
+            debug_assert!(
+                all.get(&name).is_none_or(|other| fields(other) == fields(&schema)),
+                "a request and a response have different schemas named {name}"
+            );
+            all.insert(name, schema);
+        }
+        all
+    }
+}
+
+/// A schema that stands outside the components.
+pub(super) fn inline(schema: SchemaFn, generator: &mut SchemaGenerator) -> Value {
+    let mut schema = schema(generator);
+    Normalize.transform(&mut schema);
+    schema.to_value()
+}
+
+fn document(endpoints: &[Arc<Endpoint>]) -> Value {
+    let mut schemas = Schemas::new();
+    let mut paths = json!({});
+    for endpoint in endpoints {
+        let Operation { path, method, .. } = endpoint.operation;
+        paths[path][method.to_ascii_lowercase()] = operation(endpoint, &mut schemas);
     }
     let responses = common_responses(&mut schemas);
-    let mut schemas = schemas.take_definitions(true);
-    mark_instants(&mut schemas);
     json!({
         "openapi": "3.1.0",
-        "info": {"title": "xcron", "version": env!("CARGO_PKG_VERSION"), "description": ABOUT},
+        "info": {"title": "xcron", "version": env!("CARGO_PKG_VERSION"), "description": DESCRIPTION},
         "servers": [{"url": "/"}],
         "paths": paths,
-        "components": {"schemas": schemas, "responses": responses, "securitySchemes": {TOKEN: {
+        "components": {"schemas": schemas.into_components(), "responses": responses, "securitySchemes": {TOKEN: {
             "type": "http",
             "scheme": "bearer",
-            "description": "A cluster that listens to loopback alone needs no token, unless `require_token` is set",
+            "description": "A cluster that listens only on loopback needs no token, unless `require_token` is set.",
         }}},
     })
 }
 
-/// The part of the API that a path belongs to.
-fn part(path: &str) -> &'static str {
-    let found = PARTS.iter().find(|(start, _)| path.starts_with(start));
-    found.map_or("", |(_, part)| part)
+fn operation(endpoint: &Endpoint, schemas: &mut Schemas) -> Value {
+    let Endpoint { operation, signature } = endpoint;
+    let tag = TAGS.iter().find(|(start, _)| operation.path.starts_with(start));
+    let mut object = json!({
+        "operationId": operation.id,
+        "summary": operation.summary,
+        "tags": [tag.map(|(_, tag)| tag)],
+        "responses": responses(endpoint, schemas),
+        "security": operation.scope.map_or(json!([]), |scope| json!([{TOKEN: [scope.name()]}])),
+    });
+    if !operation.description.is_empty() {
+        object["description"] = operation.description.into();
+    }
+    let parameters =
+        (signature.parameters.iter()).flat_map(|given| parameters(given, operation.path, &mut schemas.requests));
+    let parameters: Vec<_> = parameters.collect();
+    if !parameters.is_empty() {
+        object["parameters"] = parameters.into();
+    }
+    if let Some(body) = &signature.body {
+        object["requestBody"] = request_body(body, operation.examples, schemas);
+    }
+    object
 }
 
-fn operation(call: &Call, schemas: &mut SchemaGenerator) -> Value {
-    let mut operation = json!({
-        "operationId": call.id,
-        "summary": call.title,
-        "tags": [part(call.path)],
-        "responses": responses(call, schemas),
-        "security": call.needs.map_or(json!([]), |scope| json!([{TOKEN: [scope.name()]}])),
-    });
-    if !call.about.is_empty() {
-        operation["description"] = call.about.into();
+/// The parameter objects for one argument of a handler.
+pub(super) fn parameters(parameter: &Parameter, path: &str, generator: &mut SchemaGenerator) -> Vec<Value> {
+    let object = |name: &str, place: &str, is_required: bool, description: Value, schema: Value, example: Value| {
+        let mut object =
+            json!({"name": name, "in": place, "required": is_required, "description": description, "schema": schema});
+        if !example.is_null() && example != "" {
+            object["example"] = example;
+        }
+        object
+    };
+    match *parameter {
+        Parameter::Path { description, example } => {
+            let name = path.split(['{', '}']).nth(1).unwrap_or_default();
+            vec![object(
+                name,
+                "path",
+                true,
+                description.into(),
+                json!({"type": "string"}),
+                example.into(),
+            )]
+        }
+        Parameter::Header {
+            name,
+            pattern,
+            description,
+            example,
+        } => {
+            let schema = json!({"type": "string", "pattern": pattern});
+            vec![object(
+                name,
+                "header",
+                false,
+                description.into(),
+                schema,
+                example.into(),
+            )]
+        }
+        Parameter::Query { names, schema } => {
+            let mut whole = inline(schema, generator);
+            let required = whole["required"].as_array().cloned().unwrap_or_default();
+            let field = |name: &&str| {
+                let mut schema = whole["properties"][name].take();
+                let mut remove = |key| {
+                    schema
+                        .as_object_mut()
+                        .and_then(|schema| schema.remove(key))
+                        .unwrap_or_default()
+                };
+                let (description, example) = (remove("description"), remove("examples")[0].clone());
+                object(
+                    name,
+                    "query",
+                    required.contains(&json!(name)),
+                    description,
+                    without_null(schema),
+                    example,
+                )
+            };
+            names.iter().map(field).collect()
+        }
     }
-    if !call.parameters.is_empty() {
-        let parameters = call.parameters.iter().map(|given| parameter(given, schemas));
-        operation["parameters"] = parameters.collect();
-    }
-    if let Some(body) = &call.body {
-        operation["requestBody"] = request_body(body, schemas);
-    }
-    operation
 }
 
-fn parameter(parameter: &Parameter, schemas: &mut SchemaGenerator) -> Value {
-    let Parameter { place, field, example } = parameter;
-    let mut shown = json!({
-        "name": field.name,
-        "in": match place {
-            Place::Path => "path",
-            Place::Query => "query",
-            Place::Header => "header",
-        },
-        "description": field.about,
-        "required": field.is_required,
-        "schema": schema::value(&field.kind, false, schemas),
-    });
-    if !example.is_empty() {
-        shown["example"] = (*example).into();
+fn request_body(body: &RequestBody, examples: &[&str], schemas: &mut Schemas) -> Value {
+    let mut content = json!({"schema": inline(body.schema, &mut schemas.requests)});
+    for (at, example) in examples.iter().enumerate() {
+        content["examples"][(at + 1).to_string()]["value"] = serde_json::from_str(example).expect("an example is JSON");
     }
-    shown
-}
-
-fn request_body(body: &Body, schemas: &mut SchemaGenerator) -> Value {
-    let mut schema = schema::reference(body.form, body.is_patch, schemas);
-    if body.is_list {
-        schema = json!({"type": "array", "items": schema});
-    }
-    let mut content = json!({"schema": schema});
-    let examples = body.examples.iter().enumerate().map(|(at, example)| {
-        let value: Value = serde_json::from_str(example).expect("an example is JSON");
-        (format!("{}", at + 1), json!({"value": value}))
-    });
-    let examples: Map<_, _> = examples.collect();
-    if !examples.is_empty() {
-        content["examples"] = examples.into();
-    }
-    let mut request = json!({"required": !body.is_optional, "content": {"application/json": content}});
-    if body.is_list {
-        request["content"][LINES] = json!({"schema": {"type": "string"}});
+    let mut request = json!({"required": body.is_required, "content": {JSON: content}});
+    // In words, because generators reject a second media type that they do not know.
+    if body.accepts_ndjson {
+        request["description"] =
+            format!("With `Content-Type: {NDJSON}`, send one item per line instead of an array.").into();
     }
     request
 }
 
-fn responses(call: &Call, schemas: &mut SchemaGenerator) -> Value {
-    let mut responses = if call.has_problems() {
-        let own = call.problems.concat();
-        let mut problems = problems(COMMON.iter().chain(&own).copied(), schemas);
-        for (status, response) in &mut problems {
-            if own.iter().all(|code| code.status.as_str() != status) {
-                *response = json!({"$ref": format!("#/components/responses/Problem{status}")});
-            }
+fn responses(endpoint: &Endpoint, schemas: &mut Schemas) -> Value {
+    let Endpoint { operation, signature } = endpoint;
+    let common = |name: String| json!({"$ref": format!("#/components/responses/{name}")});
+    let mut responses = json!({"431": {"description": "The request headers are too large"}});
+    if operation.is_v1() {
+        let mut own = operation.problems.concat();
+        own.extend_from_slice(if signature.body.is_some() { BODIES } else { &[] });
+        for (status, response) in problems(COMMON.iter().chain(&own), schemas) {
+            let is_own = own.iter().any(|code| code.status() == status && !COMMON.contains(code));
+            responses[status.to_string()] = if is_own {
+                response
+            } else {
+                common(format!("Problem{status}"))
+            };
         }
-        problems
     } else {
-        let refused = REFUSALS.map(|(status, _)| {
-            let response = json!({"$ref": format!("#/components/responses/Refusal{status}")});
-            (status.to_owned(), response)
-        });
-        refused.into_iter().collect()
-    };
-    responses.insert(
-        "431".to_owned(),
-        json!({"description": "The head of the request is too large"}),
-    );
-    for answer in call.answers {
-        responses.insert(answer.status.to_string(), response(answer, schemas));
+        for (status, _) in REFUSALS {
+            responses[status] = common(format!("Refusal{status}"));
+        }
     }
-    responses.into()
+    let mut own = json!({});
+    for response in &signature.responses {
+        let object = &mut own[response.status.to_string()];
+        let reason = StatusCode::from_u16(response.status)
+            .ok()
+            .and_then(|status| status.canonical_reason());
+        object["description"] = reason.into();
+        let schema = response.schema.map(|schema| inline(schema, &mut schemas.responses));
+        object["content"][response.media_type]["schema"] = schema.unwrap_or_else(|| match response.media_type {
+            "application/octet-stream" => json!({"type": "string", "format": "binary"}),
+            _ => json!({"type": "string"}),
+        });
+        for (name, description) in &response.headers {
+            object["headers"][name] = json!({"description": description, "schema": {"type": "string"}});
+        }
+    }
+    for (status, response) in own.as_object().into_iter().flatten() {
+        responses[status] = response.clone();
+    }
+    responses
 }
 
-/// The responses that every call can give.
-fn common_responses(schemas: &mut SchemaGenerator) -> Value {
-    let problems = problems(COMMON.iter().copied(), schemas).into_iter();
+/// The error responses that every operation has.
+fn common_responses(schemas: &mut Schemas) -> Map<String, Value> {
+    let problems = problems(COMMON.iter(), schemas).into_iter();
     let problems = problems.map(|(status, response)| (format!("Problem{status}"), response));
-    let schema = schemas.subschema_for::<Envelope<'_>>().to_value();
-    let refusals = REFUSALS.map(|(status, about)| {
-        let content = json!({"application/json": {"schema": schema}});
-        let response = json!({"description": about, "content": content});
+    let schema = schemas.responses.subschema_for::<Envelope<'_>>();
+    let refusals = REFUSALS.map(|(status, description)| {
+        let response = json!({"description": description, "content": {JSON: {"schema": schema}}});
         (format!("Refusal{status}"), response)
     });
-    problems.chain(refusals).collect::<Map<_, _>>().into()
+    problems.chain(refusals).collect()
 }
 
-fn response(answer: &Answer, schemas: &mut SchemaGenerator) -> Value {
-    let (media_type, schema) = match answer.content {
-        Content::Json(schema) => ("application/json", schema(schemas).to_value()),
-        Content::Text(media_type) => (media_type, json!({"type": "string"})),
-    };
-    let mut response = json!({"description": answer.about, "content": {media_type: {"schema": schema}}});
-    if answer.may_be_lines {
-        response["content"][LINES] = json!({"schema": {"type": "string"}});
-    }
-    for (name, about) in answer.headers {
-        response["headers"][name] = json!({"description": about, "schema": {"type": "string"}});
-    }
-    response
-}
-
-/// Problem documents with these codes, one response for each status.
-fn problems<'c>(codes: impl Iterator<Item = &'c Code>, schemas: &mut SchemaGenerator) -> Map<String, Value> {
-    let mut by_status: BTreeMap<u16, BTreeMap<&str, &Code>> = BTreeMap::new();
+/// One response for each status of these codes. All have the schema `Problem`, and list their codes in `x-problem-codes`.
+fn problems<'c>(codes: impl Iterator<Item = &'c Code>, schemas: &mut Schemas) -> Vec<(u16, Value)> {
+    let mut by_status: BTreeMap<u16, BTreeSet<&Code>> = BTreeMap::new();
     for code in codes {
-        by_status
-            .entry(code.status.as_u16())
-            .or_default()
-            .insert(code.name, code);
+        by_status.entry(code.status()).or_default().insert(code);
     }
-    let problem = schemas.subschema_for::<Problem<'_>>().to_value();
-    let response = |(status, codes): (u16, BTreeMap<&str, &Code>)| {
-        let about: Vec<_> = codes
-            .values()
-            .map(|code| format!("`{}`: {}", code.name, code.title))
-            .collect();
-        let names: Vec<_> = codes.keys().collect();
-        let schema = json!({"allOf": [problem, {"properties": {"code": {"enum": names}}}]});
+    let schema = schemas.responses.subschema_for::<Problem>();
+    let response = |(status, codes): (u16, BTreeSet<&Code>)| {
+        let titles: Vec<_> = codes.iter().map(|code| format!("`{code}`: {}", code.title())).collect();
         let mut response = json!({
-            "description": about.join("; "),
-            "content": {PROBLEM_TYPE: {"schema": schema}},
+            "description": titles.join("; "),
+            "content": {problem::MEDIA_TYPE: {"schema": schema}},
+            "x-problem-codes": codes,
         });
-        if codes.values().any(|code| code.retry() == "after") {
-            let about = "When to try again, in seconds from now. It may be missing";
-            response["headers"] = json!({"Retry-After": {"description": about, "schema": {"type": "integer"}}});
+        if codes
+            .iter()
+            .any(|code| Problem::new((*code).clone(), "").retry == Retry::After)
+        {
+            let description = "How long to wait before a retry, in seconds. May be absent.";
+            response["headers"] = json!({"Retry-After": {"description": description, "schema": {"type": "integer"}}});
         }
-        (status.to_string(), response)
+        (status, response)
     };
     by_status.into_iter().map(response).collect()
-}
-
-/// Marks the instants in the schemas of the answers. Their names end in `at`, or are `until`.
-fn mark_instants(schemas: &mut Map<String, Value>) {
-    let objects = schemas
-        .values_mut()
-        .filter_map(|schema| schema.get_mut("properties")?.as_object_mut());
-    for (name, field) in objects.flatten() {
-        let is_instant = name == "at" || name == "until" || name.ends_with("_at");
-        if is_instant && field.get("type").is_some() {
-            field["format"] = "date-time".into();
-        }
-    }
 }

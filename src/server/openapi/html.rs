@@ -2,14 +2,17 @@
 
 use std::sync::LazyLock;
 
-use axum::body::Body;
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::StatusCode;
-use hyper::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue};
+use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 use sha2::{Digest, Sha256};
 
+use crate::http::output::{Output, media_response};
+use crate::http::signature::Signature;
+
+const MEDIA_TYPE: &str = "text/html; charset=utf-8";
 const STYLE: &str = include_str!("style.css");
 
 /// Nothing is allowed except this style sheet.
@@ -21,21 +24,32 @@ static POLICY: LazyLock<HeaderValue> = LazyLock::new(|| {
     HeaderValue::try_from(policy).expect("letters, digits and signs")
 });
 
-/// A whole page. `body` is HTML.
-pub(super) fn page(status: StatusCode, title: &str, body: &str) -> Response {
-    let page = format!(
-        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
-         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n<title>{}</title>\n<style>{STYLE}</style>\n\
-         </head>\n<body>\n<nav><a href=\"/\">xcron</a> <a href=\"/docs\">API</a> <a href=\"/problems\">Problems</a></nav>\n\
-         <main>\n{body}</main>\n</body>\n</html>\n",
-        escaped(title)
-    );
-    let mut response = Response::new(Body::from(page));
-    *response.status_mut() = status;
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
-    headers.insert(CONTENT_SECURITY_POLICY, POLICY.clone());
-    response
+/// A whole page, and its status.
+pub(super) struct Html<const STATUS: u16>(String);
+
+impl<const STATUS: u16> Html<STATUS> {
+    /// `body` is HTML.
+    pub(super) fn new(title: &str, body: &str) -> Self {
+        Self(format!(
+            "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
+             <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n<title>{}</title>\n<style>{STYLE}</style>\n\
+             </head>\n<body>\n<nav><a href=\"/\">xcron</a> <a href=\"/docs\">API</a> <a href=\"/problems\">Problems</a></nav>\n\
+             <main>\n{body}</main>\n</body>\n</html>\n",
+            escaped(title)
+        ))
+    }
+}
+
+impl<const STATUS: u16> Output for Html<STATUS> {
+    fn describe(signature: &mut Signature) {
+        signature.media(STATUS, MEDIA_TYPE);
+    }
+
+    fn into_response(self) -> Response {
+        let mut response = media_response(StatusCode::from_u16(STATUS).expect("a status"), MEDIA_TYPE, self.0);
+        response.headers_mut().insert(CONTENT_SECURITY_POLICY, POLICY.clone());
+        response
+    }
 }
 
 /// Text for HTML, also inside of an attribute.

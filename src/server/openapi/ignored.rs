@@ -7,8 +7,6 @@ use hyper::header::{HeaderName, HeaderValue};
 pub(crate) const FIELDS: HeaderName = HeaderName::from_static("xcron-ignored-fields");
 /// Names parameters of the query string.
 pub(crate) const PARAMETERS: HeaderName = HeaderName::from_static("xcron-ignored-parameters");
-/// The calls that ignore unknown parameters: reads that the first release has answered in spite of them.
-pub(crate) const LENIENT_CALLS: [&str; 2] = ["getTask", "cluster"];
 /// Limits of such a header: number of names, and characters of each name.
 const NAMES_MAX: usize = 8;
 const NAME_CHARS_MAX: usize = 64;

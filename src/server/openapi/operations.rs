@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use serde_json::{Map, Value};
 
-use crate::openapi::document::PARTS;
+use crate::openapi::document::TAGS;
 use crate::openapi::html::{escaped, prose};
 
 /// The text of a member; empty if there is none.
@@ -26,7 +26,7 @@ pub(super) fn html(document: &Value) -> String {
         "<h1>The API of xcron</h1>\n<p>{} Programs read this page as <a href=\"/openapi.json\">OpenAPI</a>.</p>\n",
         prose(text(&document["info"], "description"))
     );
-    let mut parts: Vec<&str> = PARTS.iter().map(|(_, part)| *part).collect();
+    let mut parts: Vec<&str> = TAGS.iter().map(|(_, part)| *part).collect();
     parts.dedup();
     // The tasks come first.
     parts.sort_by_key(|part| *part != "Tasks");
@@ -150,7 +150,7 @@ fn object(name: &str, schema: &Value) -> String {
 }
 
 /// A table. The cells are HTML.
-fn table(head: [&str; 3], rows: impl Iterator<Item = [String; 3]>) -> String {
+pub(super) fn table(head: [&str; 3], rows: impl Iterator<Item = [String; 3]>) -> String {
     let row = |cells: [String; 3]| format!("<tr>{}</tr>\n", cells.map(|cell| format!("<td>{cell}</td>")).concat());
     let head = head.map(|cell| format!("<th>{cell}</th>")).concat();
     format!(

@@ -1,62 +1,56 @@
 //! The description of the API for programs (`/openapi.json`) and for people (`/docs`, `/problems`).
 
-use axum::extract::{Path, Request};
-use axum::response::Response;
-use hyper::StatusCode;
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
 use hyper::header::ACCEPT;
+use serde_json::{Map, Value};
 
-use crate::compat::envelope;
-use crate::http::problem::codes::{ALL, Code};
+use crate::http::routes::RouteState;
+use crate::http::{ApiError, Either, Operation, Path, PathParameter, RawJson, Routes};
 use crate::openapi::document::DOCUMENT;
-use crate::openapi::html::{escaped, page, prose};
-use crate::openapi::{Answer, Call, Parameter, operations};
-use xcron_core::form::table::FieldKind;
+use crate::openapi::html::{Html, escaped, prose};
+use crate::openapi::operations;
+use xcron_types::problem::{Certainty, Code, Problem, Retry};
 
-const HTML: &str = "text/html; charset=utf-8";
-
-pub(crate) static OPENAPI: Call = Call {
+static OPENAPI: Operation = Operation {
     id: "openapi",
-    title: "Describes the API for programs",
-    answers: &[Answer::json::<serde_json::Map<String, serde_json::Value>>(
-        200,
-        "This document",
-    )],
-    ..Call::public("/openapi.json")
+    summary: "Get this OpenAPI document",
+    ..Operation::public("/openapi.json")
 };
-
-pub(crate) static DOCS: Call = Call {
+static DOCS: Operation = Operation {
     id: "docs",
-    title: "Describes the API for people",
-    answers: &[Answer::text(HTML, "A page with every call")],
-    ..Call::public("/docs")
+    summary: "Show the API reference",
+    ..Operation::public("/docs")
 };
-
-pub(crate) static PROBLEMS: Call = Call {
+static PROBLEMS: Operation = Operation {
     id: "problems",
-    title: "Lists all problems",
-    answers: &[Answer::text(HTML, "A page with every problem")],
-    ..Call::public("/problems")
+    summary: "List the problem codes",
+    ..Operation::public("/problems")
+};
+static PROBLEM: Operation = Operation {
+    id: "problem",
+    summary: "Explain a problem code",
+    description: "The `type` of a problem document links here.",
+    ..Operation::public("/problems/{code}")
 };
 
-pub(crate) static PROBLEM: Call = Call {
-    id: "problem",
-    title: "Explains a problem",
-    about: "The field `type` of a problem document leads here.",
-    parameters: &[Parameter::path(
-        "code",
-        FieldKind::Choice(|| ALL.iter().map(|code| code.name).collect()),
-        "The `code` of the problem document",
-        "task_not_found",
-    )],
-    answers: &[
-        Answer::text(HTML, "What it means, and what to do"),
-        Answer {
-            status: 404,
-            ..Answer::text(HTML, "No such problem")
-        },
-    ],
-    ..Call::public("/problems/{code}")
-};
+pub(crate) fn routes<S: RouteState>() -> Routes<S> {
+    Routes::default()
+        .route(&OPENAPI, openapi)
+        .route(&DOCS, docs)
+        .route(&PROBLEMS, problems)
+        .route(&PROBLEM, problem)
+}
+
+impl PathParameter for Code {
+    const DESCRIPTION: &str = "The `code` of a problem document.";
+    const EXAMPLE: &str = "task_not_found";
+
+    fn parse(text: String) -> Result<Self, ApiError> {
+        Ok(Self::from_name(&text))
+    }
+}
 
 /// Whether the client is a browser that wants to show a page.
 pub(crate) fn is_wanted(request: &Request) -> bool {
@@ -64,68 +58,49 @@ pub(crate) fn is_wanted(request: &Request) -> bool {
     accepted.any(|types| types.to_str().is_ok_and(|types| types.contains("text/html")))
 }
 
-/// `GET /openapi.json`.
-pub(crate) async fn openapi() -> Response {
-    let json = serde_json::to_vec(&*DOCUMENT).expect("a JSON value always encodes");
-    envelope::respond(StatusCode::OK, json)
+async fn openapi<S>(_: State<Arc<S>>) -> Result<RawJson<Map<String, Value>>, ApiError> {
+    Ok(RawJson::new(DOCUMENT.to_string()))
 }
 
-/// `GET /docs`.
-pub(crate) async fn docs() -> Response {
-    page(StatusCode::OK, "The API of xcron", &operations::html(&DOCUMENT))
+async fn docs<S>(_: State<Arc<S>>) -> Result<Html<200>, ApiError> {
+    Ok(Html::new("xcron API", &operations::html(&DOCUMENT)))
 }
 
-/// `GET /problems`.
-pub(crate) async fn problems() -> Response {
-    let row = |code: &&Code| {
-        let Code {
-            status, name, title, ..
-        } = code;
-        let status = status.as_u16();
-        format!(
-            "<tr><td><a href=\"/problems/{name}\"><code>{name}</code></a></td><td>{status}</td><td>{title}</td></tr>\n"
-        )
+async fn problems<S>(_: State<Arc<S>>) -> Result<Html<200>, ApiError> {
+    let row = |code: &Code| {
+        let link = format!("<a href=\"/problems/{code}\"><code>{code}</code></a>");
+        [link, code.status().to_string(), escaped(code.title())]
     };
-    let rows: String = ALL.iter().map(row).collect();
-    let head = "<tr><th>Code</th><th>Status</th><th>Meaning</th></tr>";
-    let body = format!("<h1>Problems</h1>\n<table>\n<thead>{head}</thead>\n<tbody>\n{rows}</tbody>\n</table>\n");
-    page(StatusCode::OK, "Problems", &body)
+    let table = operations::table(["Code", "Status", "Meaning"], Code::ALL.iter().map(row));
+    Ok(Html::new("Problems", &format!("<h1>Problems</h1>\n{table}")))
 }
 
-/// `GET /problems/{code}`.
-pub(crate) async fn problem(Path(name): Path<String>) -> Response {
-    let Some(code) = ALL.iter().find(|code| code.name == name) else {
-        let body = "<h1>No such problem</h1>\n<p><a href=\"/problems\">All problems</a></p>\n";
-        return page(StatusCode::NOT_FOUND, "No such problem", body);
+async fn problem<S>(
+    _: State<Arc<S>>,
+    code: Result<Path<Code>, ApiError>,
+) -> Result<Either<Html<200>, Html<404>>, ApiError> {
+    let Some(Path(code)) = code.ok().filter(|Path(code)| Code::ALL.contains(code)) else {
+        let body = "<h1>Unknown problem code</h1>\n<p><a href=\"/problems\">All problem codes</a></p>\n";
+        return Ok(Either::Right(Html::new("Unknown problem code", body)));
     };
-    let example = serde_json::json!({
-        "type": code.path(),
-        "title": code.title,
-        "status": code.status.as_u16(),
-        "code": code.name,
-        "detail": "...",
-        "certainty": code.certainty(),
-        "retry": code.retry(),
-    });
-    let example = serde_json::to_string_pretty(&example).expect("a JSON value always encodes");
-    let retry = match code.retry() {
-        "same_request" => "The same request may succeed at once.",
-        "after" => "The same request may succeed later.",
-        _ => "Only a changed request can succeed.",
+    let example = Problem::new(code.clone(), "...");
+    let retry = match example.retry {
+        Retry::SameRequest => "The same request may succeed right away.",
+        Retry::After => "The same request may succeed later.",
+        Retry::Never => "Only a changed request can succeed.",
     };
-    let done = match code.certainty() {
-        "unknown" => "It is not known whether the request had an effect.",
-        _ => "The request had no effect.",
+    let effect = match example.certainty {
+        Certainty::Unknown => "The request may or may not have had an effect.",
+        Certainty::NotDone => "The request had no effect.",
     };
     let body = format!(
-        "<h1>{}</h1>\n<p><code>{}</code>, status {}</p>\n<p>{}</p>\n<h2>What to do</h2>\n<p>{}</p>\n<p>{done} {retry}</p>\n\
+        "<h1>{}</h1>\n<p><code>{code}</code>, status {}</p>\n<p>{}</p>\n<h2>What to do</h2>\n<p>{}</p>\n<p>{effect} {retry}</p>\n\
          <h2>Example</h2>\n<pre><code>{}</code></pre>\n",
-        escaped(code.title),
-        code.name,
-        code.status.as_u16(),
-        prose(code.about),
-        prose(code.advice),
-        escaped(&example),
+        escaped(code.title()),
+        code.status(),
+        prose(code.explanation()),
+        prose(code.advice()),
+        escaped(&serde_json::to_string_pretty(&example).expect("plain structs always encode")),
     );
-    page(StatusCode::OK, code.title, &body)
+    Ok(Either::Left(Html::new(code.title(), &body)))
 }

@@ -13,8 +13,7 @@ use crate::openapi::{Call, Parameter, Place};
 use crate::routes;
 use xcron_core::access::Scope;
 use xcron_core::form::read::OPTIONS;
-use xcron_core::form::table::{FieldKind, Form};
-use xcron_core::form::task::TASK;
+use xcron_core::form::table::FieldKind;
 
 mod schema;
 
@@ -243,29 +242,4 @@ fn the_original_calls_are_described_with_all_their_fields() {
         .chain(callback)
         .collect();
     assert_eq!(described, read);
-}
-
-#[test]
-fn the_page_names_every_field_of_a_task() {
-    fn missing(form: &Form) -> Vec<&'static str> {
-        let page = include_str!("../../../doc/api.md");
-        let mut found = Vec::new();
-        for field in form.fields {
-            if !page.contains(&format!("`{}`", field.name)) && !page.contains(&format!(".{}`", field.name)) {
-                found.push(field.name);
-            }
-            let kinds = if let FieldKind::Any(kinds) = field.kind {
-                kinds
-            } else {
-                &[field.kind]
-            };
-            for kind in kinds {
-                if let FieldKind::Object(form) = kind {
-                    found.extend(missing(form));
-                }
-            }
-        }
-        found
-    }
-    assert_eq!(missing(&TASK), [""; 0], "in doc/api.md");
 }

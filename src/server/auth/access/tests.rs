@@ -6,11 +6,12 @@ use axum::body::Body;
 use hyper::header::HeaderValue;
 
 use super::*;
-use crate::openapi::NAMESPACE;
+use crate::http::{Operation, Signature};
 use xcron_cluster::peer::BoxFuture;
 use xcron_cluster::router::CallResult;
 use xcron_core::access::Token;
 use xcron_core::directory::{Directory, Edit};
+use xcron_types::problem::Code;
 
 const NOW_MS: u64 = 1_772_323_200_500;
 const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 7));
@@ -201,11 +202,16 @@ fn an_open_node_takes_callbacks_while_no_token_is_for_a_namespace() {
     assert_eq!(as_callback(&access, None), Ok(ANYBODY.into()));
 }
 
-/// The URI that the handler sees, or the kind of the error.
-fn admitted(caller: Caller, call: &Call, uri: &str) -> Result<String, Kind> {
+fn endpoint(operation: Operation) -> Endpoint {
+    let signature = Signature::default();
+    Endpoint { operation, signature }
+}
+
+/// The URI that the handler sees, or the code of the error.
+fn admitted(caller: Caller, call: &Endpoint, uri: &str) -> Result<String, Code> {
     let mut request = Request::builder().uri(uri).body(Body::empty()).expect("a request");
     request.extensions_mut().insert(Identified(Ok(caller)));
-    admit(call, &mut request).map_err(|error| error.kind)?;
+    admit(call, &mut request).map_err(|error| error.code)?;
     Ok(request.uri().to_string())
 }
 
@@ -216,10 +222,8 @@ fn a_token_of_a_namespace_sees_only_that_one() {
         scope: Scope::Write,
         namespace: Some(Namespace::parse("billing").expect("a name")),
     };
-    let call = Call {
-        parameters: &[NAMESPACE],
-        ..Call::post("/v1/tasks")
-    };
+    let mut call = endpoint(Operation::post("/v1/tasks"));
+    Namespace::describe(&mut call.signature);
     for (uri, wanted) in [
         ("/v1/tasks", Ok("/v1/tasks?namespace=billing")),
         ("/v1/tasks?", Ok("/v1/tasks?namespace=billing")),
@@ -229,16 +233,16 @@ fn a_token_of_a_namespace_sees_only_that_one() {
             "http://h/v1/tasks?%6eamespace=billing",
             Ok("http://h/v1/tasks?%6eamespace=billing"),
         ),
-        ("/v1/tasks?namespace=default", Err(Kind::NotAllowed)),
-        ("/v1/tasks?%6eamespace=default", Err(Kind::NotAllowed)),
-        ("/v1/tasks?namespace=billing&namespace=other", Err(Kind::NotAllowed)),
+        ("/v1/tasks?namespace=default", Err(Code::NotAllowed)),
+        ("/v1/tasks?%6eamespace=default", Err(Code::NotAllowed)),
+        ("/v1/tasks?namespace=billing&namespace=other", Err(Code::NotAllowed)),
     ] {
         let wanted = wanted.map(str::to_owned);
         assert_eq!(admitted(caller.clone(), &call, uri), wanted, "{uri}");
     }
     // Nothing about the whole cluster.
-    let cluster = Call::get("/v1/cluster");
-    assert_eq!(admitted(caller, &cluster, "/v1/cluster"), Err(Kind::NotAllowed));
+    let cluster = endpoint(Operation::get("/v1/cluster"));
+    assert_eq!(admitted(caller, &cluster, "/v1/cluster"), Err(Code::NotAllowed));
 }
 
 #[test]
@@ -249,10 +253,10 @@ fn each_scope_includes_those_before_it() {
                 scope: has,
                 ..Caller::anybody()
             };
-            let call = Call {
-                needs: Some(needed),
-                ..Call::get("/x")
-            };
+            let call = endpoint(Operation {
+                scope: Some(needed),
+                ..Operation::get("/x")
+            });
             assert_eq!(
                 admitted(caller, &call, "/x").is_ok(),
                 has >= needed,
@@ -265,9 +269,9 @@ fn each_scope_includes_those_before_it() {
 #[test]
 fn a_request_that_nobody_has_identified_is_refused() {
     let mut request = Request::builder().uri("/x").body(Body::empty()).expect("a request");
-    let refused = admit(&Call::get("/x"), &mut request).expect_err("refused");
-    assert_eq!(refused.kind, Kind::Unauthorised);
-    assert!(admit(&Call::public("/x"), &mut request).is_ok());
+    let refused = admit(&endpoint(Operation::get("/x")), &mut request).expect_err("refused");
+    assert_eq!(refused.code, Code::Unauthorised);
+    assert!(admit(&endpoint(Operation::public("/x")), &mut request).is_ok());
 }
 
 #[test]

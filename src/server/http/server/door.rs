@@ -8,25 +8,23 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::response::Response;
 use futures_util::future::BoxFuture;
+use hyper::Request;
 use hyper::body::Incoming;
-use hyper::header::{HeaderValue, RETRY_AFTER};
-use hyper::{Request, StatusCode};
 use tokio::sync::watch;
 use tower_service::Service as _;
 use tracing::warn;
 use uuid::Uuid;
 
 use crate::auth::access::party::Party;
-use crate::compat::envelope;
 use crate::http::context::{Context, new_id};
-use crate::http::error::Kind;
-use crate::http::problem::{codes, problem};
+use crate::http::error::ApiError;
 use crate::http::server::ServerParts;
 use crate::http::server::forwarded::Source;
 use crate::http::server::shares::{NoPlace, Places, Shares};
 use crate::http::server::slots::Slot;
 use crate::http::server::streamed::{Busy, until_end};
 use xcron_runtime::log_limit::LogLimit;
+use xcron_types::problem::Code;
 
 /// What the connections of a server share.
 pub(super) struct Door {
@@ -121,14 +119,8 @@ impl Door {
     }
 }
 
-/// The answer to a request beyond its caller's share.
+/// The response to a request beyond its caller's share.
 fn no_place(why: &NoPlace, path: &str, id: Uuid) -> Response {
-    let mut answer = if path.starts_with("/v1/") {
-        problem(&codes::TOO_MANY_REQUESTS, why.to_string())
-    } else {
-        let code = envelope::code(Kind::TooMany);
-        envelope::answer_refused(StatusCode::TOO_MANY_REQUESTS, code, &why.to_string(), id)
-    };
-    answer.headers_mut().insert(RETRY_AFTER, HeaderValue::from(1));
-    answer
+    let error = ApiError::new(Code::TooManyRequests, why.to_string());
+    error.retry_after(1_000).refusal(path, id)
 }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::auth::access::party::Party;
 use crate::auth::access::{ANYBODY, Identified};
-use crate::http::health::{ALIVE, READY};
+use crate::http::operation::{ALIVE_PATH, READY_PATH};
 use xcron_core::access::Scope;
 use xcron_types::limits::{
     CLUSTER_SHARE_FACTOR, CONNECTIONS_PER_RESERVED, STREAMS_MAX, STREAMS_PER_NAMESPACE_MAX, STREAMS_PER_TOKEN_MAX,
@@ -73,7 +73,7 @@ impl Shares {
     pub(super) fn take<B>(&self, request: &Request<B>, caller: &Identified, party: &Party) -> Result<Places, NoPlace> {
         let (pools, path) = (&self.0, request.uri().path());
         // They read no body, and are answered at once.
-        if [ALIVE.path, READY.path].contains(&path) {
+        if [ALIVE_PATH, READY_PATH].contains(&path) {
             return Ok(Places::default());
         }
         let factor = if party.is_of_cluster() { CLUSTER_SHARE_FACTOR } else { 1 };

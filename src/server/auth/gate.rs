@@ -1,0 +1,110 @@
+//! The first step of every route: checks the caller's access, and writes the audit log.
+
+use axum::RequestExt;
+use axum::extract::{Path, Request};
+use axum::response::Response;
+use url::form_urlencoded;
+
+use crate::auth::access::party::Party;
+use crate::auth::access::{Identified, Unidentified, admit};
+use crate::auth::audit::Note;
+use crate::auth::audit::trail::{self, Trail};
+use crate::http::context::Context;
+use crate::http::operation::Operation;
+use crate::http::signature::Endpoint;
+use xcron_core::access::Scope;
+use xcron_types::id::{Namespace, TaskId};
+
+/// Runs `next` if the caller may use the endpoint.
+pub(crate) async fn pass<Fut: Future<Output = Response>>(
+    endpoint: &Endpoint,
+    context: &Context,
+    mut request: Request,
+    next: impl FnOnce(Request) -> Fut,
+) -> Response {
+    let (Context { audit, clock, .. }, operation) = (context, &endpoint.operation);
+    if let Err(error) = admit(endpoint, &mut request) {
+        let response = error.refusal(operation.path, context.id);
+        let note = note(endpoint, context, &mut request).await;
+        audit.record_refused(&note, response.status().as_u16(), error.code.name(), clock.wall_ms());
+        return response;
+    }
+    // Reads that need `admin` are audited too: an export contains the headers of callbacks.
+    let scope = operation.scope;
+    let is_audited = (operation.method != "GET" && scope > Some(Scope::Read)) || scope == Some(Scope::Admin);
+    if !(is_audited && audit.has_writes(scope)) {
+        return next(request).await;
+    }
+    let success = if parameter(&request, "dry_run").is_some_and(|is| is == "true") {
+        trail::DRY_RUN
+    } else if operation.path.starts_with("/v1/tasks") || operation.path.starts_with("/v1/fires") {
+        // Each write of these has its own entry.
+        trail::NOTHING_DONE
+    } else {
+        trail::DONE
+    };
+    let note = note(endpoint, context, &mut request).await;
+    let trail = Trail::new(audit.clone(), clock.clone(), note);
+    trail.follow(success, next(request)).await
+}
+
+/// The decoded value of a query parameter.
+fn parameter(request: &Request, wanted: &str) -> Option<String> {
+    let mut pairs = form_urlencoded::parse(request.uri().query()?.as_bytes());
+    pairs.find(|(name, _)| name == wanted).map(|(_, value)| value.into())
+}
+
+/// What the audit log says about a request.
+async fn note(endpoint: &Endpoint, context: &Context, request: &mut Request) -> Note {
+    let Endpoint { operation, signature } = endpoint;
+    let in_path = request.extract_parts::<Path<String>>().await.ok();
+    let in_path = |start: &str| {
+        Some(
+            in_path
+                .as_ref()
+                .filter(|_| operation.path.starts_with(start))?
+                .0
+                .clone(),
+        )
+    };
+    let unknown = Identified(Err(Unidentified::NoToken));
+    let identified = request.extensions().get().unwrap_or(&unknown);
+    let caller = identified.0.as_ref().ok();
+    let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
+    let party = Party::of(identified, query);
+    // An unknown parameter may be a secret that was sent by mistake.
+    let is_known = |pair: &&str| form_urlencoded::parse(pair.as_bytes()).any(|(name, _)| signature.has_query(&name));
+    let query: Vec<&str> = query.split('&').filter(is_known).collect();
+    let named = in_path("/v1/namespaces/{");
+    let named = named.or_else(|| parameter(request, "namespace").filter(|_| signature.has_namespace()));
+    let is_on_tasks = signature.has_namespace() && operation.scope <= Some(Scope::Write);
+    let namespace = match named {
+        Some(name) => Namespace::parse(&name).ok(),
+        None => (caller.and_then(|caller| caller.namespace.clone())).or_else(|| is_on_tasks.then(Namespace::default)),
+    };
+    Note {
+        who: caller.map(|caller| caller.name.clone()),
+        // A flood of task writes cannot push the creation of a token out of the log.
+        share: format!("{party}{}", if is_on_tasks { ", tasks" } else { "" }).into(),
+        from: context.client,
+        method: operation.method,
+        path: if query.is_empty() {
+            path.to_owned()
+        } else {
+            format!("{path}?{}", query.join("&"))
+        },
+        request: context.id,
+        namespace,
+        action: action(operation),
+        task: in_path("/v1/tasks/{").filter(|id| TaskId::parse(id).is_ok()),
+    }
+}
+
+/// One name for what several routes do.
+fn action(operation: &Operation) -> &'static str {
+    match operation.id {
+        "postTask" => "create",
+        "dropTask" => "delete",
+        id => id.strip_suffix("Task").unwrap_or(id),
+    }
+}

@@ -1,0 +1,100 @@
+//! Rewrites derived JSON Schemas into the forms that client generators turn into good types.
+
+use schemars::Schema;
+use schemars::transform::{Transform, transform_subschemas};
+use serde_json::{Map, Value, json};
+
+/// The transform for every schema of the document.
+#[derive(Clone, Debug)]
+pub(super) struct Normalize;
+
+impl Transform for Normalize {
+    fn transform(&mut self, schema: &mut Schema) {
+        // Generators reject `true`. `false` appears only as `additionalProperties`, where they accept it.
+        if schema.as_bool() == Some(true) {
+            schema.ensure_object();
+        }
+        if let Some(object) = schema.as_object_mut() {
+            join_constants(object);
+            mark_timestamps(object);
+            // Rust's integer types are no OpenAPI formats. `minimum` and `maximum` remain.
+            if object
+                .get("format")
+                .and_then(Value::as_str)
+                .is_some_and(|format| format.starts_with("uint"))
+            {
+                object.remove("format");
+            }
+            // A generated client would send it, and a default that the node applies must stay the node's.
+            object.remove("default");
+            if let Some(Value::String(description)) = object.get_mut("description") {
+                *description = unwrap_lines(description);
+            }
+        }
+        transform_subschemas(self, schema);
+    }
+}
+
+/// Joins the lines of each paragraph of a doc comment.
+fn unwrap_lines(text: &str) -> String {
+    let paragraphs = text
+        .split("\n\n")
+        .map(|paragraph| paragraph.replace('\n', " ").replace(" - `", "\n- `"));
+    paragraphs.collect::<Vec<_>>().join("\n\n")
+}
+
+/// An enum with documented variants is derived as a `oneOf` of constants. This makes it one `enum`, and lists the variants in its
+/// description.
+fn join_constants(schema: &mut Map<String, Value>) {
+    let Some(Value::Array(variants)) = schema.get("oneOf") else {
+        return;
+    };
+    let (mut names, mut list) = (Vec::new(), Vec::new());
+    for variant in variants {
+        match (&variant["const"], &variant["enum"]) {
+            (Value::String(name), _) => {
+                names.push(json!(name));
+                list.extend(
+                    variant["description"]
+                        .as_str()
+                        .map(|about| format!("- `{name}`: {about}")),
+                );
+            }
+            (_, Value::Array(undocumented)) => names.extend_from_slice(undocumented),
+            _ => return,
+        }
+    }
+    let own = schema.get("description").and_then(Value::as_str).unwrap_or_default();
+    let description = format!("{own}\n\n{}", list.join("\n"));
+    schema.remove("oneOf");
+    schema.insert("type".to_owned(), "string".into());
+    schema.insert("enum".to_owned(), names.into());
+    schema.insert("description".to_owned(), description.trim().into());
+}
+
+/// Marks the string fields that are timestamps: their names are `at` or `until`, or end in `_at`.
+fn mark_timestamps(schema: &mut Map<String, Value>) {
+    let fields = schema.get_mut("properties").and_then(Value::as_object_mut);
+    for (name, field) in fields.into_iter().flatten() {
+        let is_string = field["type"] == "string" || field["type"] == json!(["string", "null"]);
+        if is_string && (name == "at" || name == "until" || name.ends_with("_at")) {
+            field["format"] = "date-time".into();
+        }
+    }
+}
+
+/// The schema of an optional field without its `null`, which a query string cannot express.
+pub(super) fn without_null(mut schema: Value) -> Value {
+    if let Some([kind, null]) = schema["type"].as_array().map(Vec::as_slice)
+        && null == "null"
+    {
+        schema["type"] = kind.clone();
+    }
+    if let Some(names) = schema.get_mut("enum").and_then(Value::as_array_mut) {
+        names.retain(|name| !name.is_null());
+    }
+    match schema["anyOf"].as_array().map(Vec::as_slice) {
+        Some([kind, null]) if null["type"] == "null" => kind.clone(),
+        _ => schema,
+    }
+}
