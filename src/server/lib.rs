@@ -11,7 +11,7 @@ use axum::extract::State;
 use tokio::sync::watch;
 
 use crate::http::routes::Routes;
-use crate::http::{health, waiting};
+use crate::http::{fallback, health, waiting};
 use crate::openapi::pages;
 use crate::v1::{audit, backup, cluster, export, flows, limits, namespaces, secrets, tokens, verify};
 use xcron_cluster::admin::ClusterCalls;
@@ -98,8 +98,8 @@ type Shared = State<Arc<ApiState>>;
 pub fn app(state: ApiState) -> App {
     let calls = routes()
         .router
-        .fallback(compat::unknown_path)
-        .method_not_allowed_fallback(compat::wrong_method)
+        .fallback(fallback::unknown_path)
+        .method_not_allowed_fallback(fallback::wrong_method)
         .with_state(Arc::new(state));
     dashboard::with_pages(calls)
 }
@@ -122,18 +122,13 @@ fn routes() -> Routes {
         .on(&cluster::STATUS, cluster::status)
         .on(&cluster::ACTIVITY, cluster::activity)
         .on(&verify::VERIFY, verify::verify)
-        .on(&waiting::INIT, cluster::init)
         .on(&cluster::REPLICAS, cluster::replicas)
         .on(&cluster::DRAIN, cluster::drain)
         .on(&cluster::REMOVE, cluster::remove)
         .on(&cluster::ACCEPT_CLOCK, cluster::accept_clock)
-        .on(&health::ALIVE, health::alive)
-        .on(&health::READY, health::ready)
-        .on(&health::METRICS, health::metrics)
-        .on(&pages::OPENAPI, pages::openapi)
-        .on(&pages::DOCS, pages::docs)
-        .on(&pages::PROBLEMS, pages::problems)
-        .on(&pages::PROBLEM, pages::problem)
+        .merge(waiting::routes())
+        .merge(health::routes())
+        .merge(pages::routes())
 }
 
 #[cfg(test)]
