@@ -7,7 +7,7 @@ use axum::response::Response;
 use hyper::StatusCode;
 use hyper::header::{HeaderMap, HeaderValue, VARY};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use crate::ApiState;
 use crate::http::error::ApiError;
@@ -17,6 +17,7 @@ use crate::http::output::{Json, Output, json_response, media_response};
 use crate::http::routes::{RouteState, Routes};
 use crate::http::signature::Signature;
 use xcron_runtime::readiness::Readiness;
+use xcron_types::cluster::NodeHealth;
 
 mod accept;
 
@@ -62,20 +63,9 @@ pub(crate) fn routes<S: Monitored>() -> Routes<S> {
         .route(&METRICS, metrics)
 }
 
-/// The health of a node.
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "NodeHealthCheck")]
-struct Status {
-    /// `ok`, `ready` or `not ready`.
-    status: &'static str,
-    /// Why the node is not ready.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<String>,
-}
-
-async fn alive<S>(_: State<Arc<S>>) -> Result<Json<Status>, ApiError> {
-    Ok(Json(Status {
-        status: "ok",
+async fn alive<S>(_: State<Arc<S>>) -> Result<Json<NodeHealth>, ApiError> {
+    Ok(Json(NodeHealth {
+        status: "ok".to_owned(),
         reason: None,
     }))
 }
@@ -86,8 +76,8 @@ async fn ready<S: Monitored>(State(node): State<Arc<S>>) -> Result<Readiness, Ap
 
 impl Output for Readiness {
     fn describe(signature: &mut Signature) {
-        signature.json::<Status>(200);
-        signature.json::<Status>(503);
+        signature.json::<NodeHealth>(200);
+        signature.json::<NodeHealth>(503);
     }
 
     fn into_response(self) -> Response {
@@ -96,7 +86,13 @@ impl Output for Readiness {
             None => (StatusCode::OK, "ready"),
             Some(_) => (StatusCode::SERVICE_UNAVAILABLE, "not ready"),
         };
-        json_response(code, &Status { status, reason })
+        json_response(
+            code,
+            &NodeHealth {
+                status: status.to_owned(),
+                reason,
+            },
+        )
     }
 }
 

@@ -9,8 +9,6 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use axum::routing::get;
-use schemars::JsonSchema;
-use serde::Serialize;
 use tokio::sync::watch;
 use tower_service::Service as _;
 
@@ -28,6 +26,7 @@ use xcron_core::access::Scope;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
 use xcron_runtime::readiness::Readiness;
+use xcron_types::cluster::ClusterFounded;
 use xcron_types::problem::Code;
 
 static INIT: Operation = Operation {
@@ -107,26 +106,16 @@ pub fn app_until(state: WaitingState, whole: Arc<OnceLock<Router>>) -> Router {
     Router::new().fallback(switch)
 }
 
-/// The cluster that was created.
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "Founded")]
-pub(crate) struct FoundedFields {
-    cluster: String,
-    node: String,
-    /// Addresses of `join` that did not respond.
-    silent: Vec<String>,
-}
-
-async fn init(State(api): State<Arc<WaitingState>>) -> Result<Json<FoundedFields>, ApiError> {
+async fn init(State(api): State<Arc<WaitingState>>) -> Result<Json<ClusterFounded>, ApiError> {
     let founded = api.init.found().await?;
-    Ok(Json(FoundedFields {
+    Ok(Json(ClusterFounded {
         cluster: format!("{:032x}", founded.cluster),
         node: format!("{:016x}", founded.node),
         silent: founded.silent,
     }))
 }
 
-async fn init_again(State(api): Shared) -> Result<Json<FoundedFields>, ApiError> {
+async fn init_again(State(api): Shared) -> Result<Json<ClusterFounded>, ApiError> {
     Err(InitError::Member(api.cluster.id()).into())
 }
 
