@@ -8,6 +8,8 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Namespace;
+use crate::json::Bounded;
+use crate::named_enum;
 use crate::limits::{LIST_TASKS_DEFAULT, LIST_TASKS_MAX};
 
 /// The query string of a request whose only parameter is the namespace.
@@ -18,69 +20,48 @@ pub struct NamespaceQuery {
     pub namespace: Option<Namespace>,
 }
 
-/// How fresh a read must be.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum Consistency {
-    /// The read sees every write that was acknowledged before it.
-    #[default]
-    Linearizable,
-    /// Any replica may respond, so the read may miss recent writes.
-    Stale,
-}
-
-/// The maximum number of entries on a page: 1 to 1000, and 50 by default.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "usize")]
-pub struct PageSize(usize);
-
-/// A page size is out of range.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("must be a number from 1 to {LIST_TASKS_MAX}")]
-pub struct PageSizeError;
-
-impl PageSize {
-    /// The largest page.
-    pub const MAX: Self = Self(LIST_TASKS_MAX);
-
-    /// The valid size that is nearest to `size`. `try_from` rejects a size that is out of range.
-    pub fn new(size: usize) -> Self {
-        Self(size.clamp(1, LIST_TASKS_MAX))
-    }
-
-    /// The number of entries.
-    pub fn get(self) -> usize {
-        self.0
+named_enum! {
+    /// How fresh a read must be. `linearizable` sees every acknowledged write. With `stale`, any replica may respond.
+    #[derive(Default)]
+    pub enum Consistency {
+        /// The read sees every write that was acknowledged before it.
+        #[default]
+        Linearizable = "linearizable",
+        /// Any replica may respond, so the read may miss recent writes.
+        Stale = "stale",
     }
 }
 
-impl Default for PageSize {
-    fn default() -> Self {
-        Self(LIST_TASKS_DEFAULT)
-    }
+/// Selects a page of a list.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PageQuery {
+    /// The maximum number of entries on the page. Defaults to 50.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = 2)]
+    pub page_size: Option<Bounded<1, { LIST_TASKS_MAX as u64 }>>,
+    /// The `next_page_token` of the previous page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub page_token: Option<String>,
 }
 
-impl TryFrom<usize> for PageSize {
-    type Error = PageSizeError;
-
-    fn try_from(size: usize) -> Result<Self, PageSizeError> {
-        Some(Self::new(size))
-            .filter(|valid| valid.0 == size)
-            .ok_or(PageSizeError)
-    }
-}
-
-impl JsonSchema for PageSize {
-    fn inline_schema() -> bool {
-        true
+impl PageQuery {
+    /// The first page, with at most `size` entries.
+    pub fn of_size(size: usize) -> Self {
+        Self {
+            page_size: Some(Bounded(size as u64)),
+            page_token: None,
+        }
     }
 
-    fn schema_name() -> Cow<'static, str> {
-        "PageSize".into()
+    /// The page size, or its default.
+    pub fn size(&self) -> usize {
+        let size = self.page_size.and_then(|Bounded(size)| size.try_into().ok());
+        size.unwrap_or(LIST_TASKS_DEFAULT)
     }
 
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        json_schema!({"type": "integer", "minimum": 1, "maximum": LIST_TASKS_MAX})
+    /// The page token. An empty one counts as none.
+    pub fn token(&self) -> Option<&str> {
+        self.page_token.as_deref().filter(|token| !token.is_empty())
     }
 }
 
@@ -146,9 +127,6 @@ pub trait Page {
     /// An entry of the list.
     type Item;
 
-    /// The token that requests the next page, or `None` on the last one.
-    fn next_page_token(&self) -> Option<&str>;
-
     /// The groups whose entries are missing from this page.
     fn incomplete(&self) -> &[MissingGroup] {
         &[]
@@ -156,10 +134,4 @@ pub trait Page {
 
     /// The entries on this page.
     fn into_items(self) -> Vec<Self::Item>;
-}
-
-/// The query string of a list.
-pub trait PageQuery {
-    /// Makes the query request the page with this token.
-    fn set_page_token(&mut self, token: String);
 }

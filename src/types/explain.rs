@@ -1,1 +1,113 @@
-//! Explanations and previews of schedules.
+//! Explanations of tasks and previews of schedules.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::json::{Bounded, Timestamp};
+use crate::named_enum;
+use crate::language::Language;
+use crate::task::{ID_PATTERN, Schedule};
+
+/// The parameters of an explanation.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ExplainQuery {
+    /// Start with what happened to the run scheduled for this time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = &"2026-03-01T01:00:00Z")]
+    pub due: Option<Timestamp>,
+    /// The language of the text. Defaults to `en`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub language: Option<TextLanguage>,
+}
+
+/// The parameters of a preview.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PreviewQuery {
+    /// The language of the text. Defaults to `en`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub language: Option<TextLanguage>,
+}
+
+named_enum! {
+    /// The language of an explanation: `en` or `zh`.
+    #[derive(Default)]
+    pub enum TextLanguage {
+        /// English.
+        #[default]
+        En = "en",
+        /// Simplified Chinese.
+        Zh = "zh",
+    }
+}
+
+impl From<TextLanguage> for Language {
+    fn from(language: TextLanguage) -> Self {
+        match language {
+            TextLanguage::En => Self::English,
+            TextLanguage::Zh => Self::Chinese,
+        }
+    }
+}
+
+impl From<Language> for TextLanguage {
+    fn from(language: Language) -> Self {
+        match language {
+            Language::English => Self::En,
+            Language::Chinese => Self::Zh,
+        }
+    }
+}
+
+/// When a task runs, what it is waiting for, and how its latest runs ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Explanation {
+    /// The task's id. Null only in a dry run of a task without one.
+    pub id: Option<String>,
+    /// The explanation, sentence by sentence. The wording may change.
+    pub text: Vec<String>,
+    /// The next runs.
+    pub next: Vec<ScheduledRun>,
+    /// How upcoming clock changes, such as daylight saving time, affect the schedule.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
+
+/// A schedule to preview.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub struct PreviewRequest {
+    /// The schedule.
+    pub schedule: Schedule,
+    /// The number of runs to show. Defaults to 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count: Option<Bounded<1, 1_000>>,
+    /// The id that the task would have. It determines the jitter, and the value of `~` in a cron expression.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(pattern(ID_PATTERN))]
+    pub id: Option<String>,
+}
+
+/// A schedule in plain language, with its next runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Preview {
+    /// The description. The wording may change.
+    pub text: String,
+    /// The next runs.
+    pub next: Vec<ScheduledRun>,
+    /// How upcoming clock changes, such as daylight saving time, affect the schedule.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
+
+/// An upcoming run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ScheduledRun {
+    /// The scheduled time.
+    pub at: Timestamp,
+    /// The same time in the zone of the cron expression, such as `2026-03-31 09:00:00 +02:00 Tue`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub local: Option<String>,
+    /// When the run starts, if jitter delays it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub starts_at: Option<Timestamp>,
+}

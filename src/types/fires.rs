@@ -1,1 +1,192 @@
-//! Requests and responses about the runs of tasks.
+//! Requests and responses about past runs, which routes and fields call fires: a task's history, failed runs, and redrives.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::common::{Label, MissingGroup, Page};
+use crate::json::{Bounded, Timestamp};
+use crate::named_enum;
+use crate::problem::Code;
+use crate::limits::{REDRIVES_MAX, URL_BYTES_MAX};
+use crate::task::Outcome;
+
+/// A page of a task's history.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FirePage {
+    /// The runs, newest first.
+    pub fires: Vec<Fire>,
+    /// The `page_token` of the next page; null on the last one.
+    pub next_page_token: Option<String>,
+}
+
+/// A past run with its attempts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Fire {
+    /// How the run ended.
+    #[serde(flatten)]
+    pub outcome: Outcome,
+    /// The latest attempts, oldest first.
+    pub log: Vec<Attempt>,
+}
+
+/// One attempt to deliver a callback.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Attempt {
+    /// The attempt's number within its run, starting at 1.
+    pub attempt: u16,
+    /// When it started.
+    pub started_at: Timestamp,
+    /// How long it took, in milliseconds.
+    pub took_ms: u64,
+    /// How it ended, such as `http_200` or `timeout`.
+    pub reason: String,
+    /// The details of a TLS, proxy or OAuth failure, such as `certificate_expired`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    /// Whether any part of the request may have left the node.
+    pub sent: bool,
+    /// The id of the node that made it.
+    pub node: String,
+    /// The value of its `xcron-generation` header.
+    pub generation: u64,
+    /// The position of its result in the log of the task's group.
+    pub log_index: u64,
+}
+
+/// Selects failed runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FailedFilter {
+    /// Only failed runs can be listed across tasks, so this has no effect.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<FailedVerdict>,
+    /// Only runs that failed at or after this time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = &"2026-01-01T00:00:00Z")]
+    pub since: Option<Timestamp>,
+    /// Only runs of tasks that have all of these labels.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub label: Vec<Label>,
+    /// Only runs of tasks whose callback URL has this scheme, host and port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = URL_BYTES_MAX), example = &"http://127.0.0.1:9000")]
+    pub target: Option<String>,
+}
+
+named_enum! {
+    /// The only verdict that can be listed across tasks.
+    pub enum FailedVerdict {
+        /// Every attempt failed.
+        Failed = "failed",
+    }
+}
+
+/// A page of failed runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FailedPage {
+    /// The runs, in the order in which they failed.
+    pub fires: Vec<FailedFire>,
+    /// The `page_token` of the next page; null on the last one.
+    pub next_page_token: Option<String>,
+    /// The groups whose runs are missing from this page.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub incomplete: Vec<MissingGroup>,
+}
+
+/// A failed run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FailedFire {
+    /// The task's id.
+    pub task: String,
+    /// The task's namespace.
+    pub namespace: String,
+    /// How the run ended.
+    #[serde(flatten)]
+    pub outcome: Outcome,
+}
+
+/// Sends failed runs again: either those in `fires`, or those that match `since` and the other filters.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub struct RedriveRequest {
+    /// The runs to redrive. Cannot be combined with a filter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = REDRIVES_MAX))]
+    pub fires: Option<Vec<FireRef>>,
+    /// Redrive the runs that failed at or after this time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<Timestamp>,
+    /// Only runs of tasks that have this label.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub label: Option<Label>,
+    /// Only runs of tasks whose callback URL has this scheme, host and port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = URL_BYTES_MAX))]
+    pub target: Option<String>,
+    /// The maximum number of runs for this request. Defaults to 100.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<Bounded<1, { REDRIVES_MAX as u64 }>>,
+    /// The `next_page_token` of the previous response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub page_token: Option<String>,
+    /// Only list the runs that would be redriven. Defaults to `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dry_run: Option<bool>,
+}
+
+/// Identifies a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FireRef {
+    /// The task's id.
+    pub task: String,
+    /// The run's id, which its callbacks carry as `webhook-id`.
+    #[schemars(pattern("^[0-9a-f]{32}$"))]
+    pub fire_id: String,
+}
+
+/// The result of a redrive.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RedriveResponse {
+    /// The number of runs redriven; 0 in a dry run.
+    pub redriven: usize,
+    /// The runs that were redriven, or in a dry run would be.
+    pub fires: Vec<FireRef>,
+    /// The runs that could not be redriven.
+    pub refused: Vec<RefusedFire>,
+    /// The `page_token` of the next request; null if no runs are left.
+    pub next_page_token: Option<String>,
+    /// The groups whose runs could not be read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub incomplete: Vec<MissingGroup>,
+}
+
+/// A run that could not be redriven.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RefusedFire {
+    /// The run.
+    #[serde(flatten)]
+    pub fire: FireRef,
+    /// The problem code.
+    pub code: Code,
+    /// What went wrong.
+    pub detail: String,
+}
+
+impl Page for FirePage {
+    type Item = Fire;
+
+    fn into_items(self) -> Vec<Fire> {
+        self.fires
+    }
+}
+
+impl Page for FailedPage {
+    type Item = FailedFire;
+
+    fn incomplete(&self) -> &[MissingGroup] {
+        &self.incomplete
+    }
+
+    fn into_items(self) -> Vec<FailedFire> {
+        self.fires
+    }
+}

@@ -1,1 +1,137 @@
-//! Bulk operations.
+//! Bulk operations: one action on every task that matches a filter.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::json::{RawJson, Timestamp};
+use crate::limits::NOTE_CHARS_MAX;
+use crate::named_enum;
+use crate::problem::Code;
+use crate::tasks::Filter;
+
+/// Applies an action to every task that matches a filter. Send it with `dry_run` first, then with that response's `confirm`.
+// A node reads the filter as `RawJson`, because the operation shows it as it was sent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "BulkRequest", deny_unknown_fields)]
+pub struct BulkRequest<F = Filter> {
+    /// The tasks to act on. Empty strings and empty arrays are rejected, so that a forgotten value cannot select every task.
+    pub filter: F,
+    /// What to do with each task.
+    pub action: BulkAction,
+    /// For `pause`: when the tasks resume automatically. By default they stay paused until they are resumed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until: Option<Timestamp>,
+    /// For `pause`: the reason.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = NOTE_CHARS_MAX))]
+    pub note: Option<String>,
+    /// Only count the tasks. Defaults to `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dry_run: Option<bool>,
+    /// The `confirm` of a dry run with the same filter and action. Required unless `dry_run` is `true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub confirm: Option<String>,
+}
+
+impl<F> BulkRequest<F> {
+    /// A request that still needs either `dry_run` or `confirm`.
+    pub fn new(filter: F, action: BulkAction) -> Self {
+        Self {
+            filter,
+            action,
+            until: None,
+            note: None,
+            dry_run: None,
+            confirm: None,
+        }
+    }
+}
+
+named_enum! {
+    /// What a bulk operation does with each task.
+    pub enum BulkAction {
+        /// Pause it.
+        Pause = "pause",
+        /// Resume it.
+        Resume = "resume",
+        /// Delete it.
+        Delete = "delete",
+        /// Run it now.
+        Run = "run",
+        _ => Unknown,
+    }
+}
+
+/// The tasks that a bulk operation would act on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BulkPreview {
+    /// The requested action.
+    pub action: BulkAction,
+    /// The number of matching tasks. A lower bound if `more` is `true`.
+    pub count: u64,
+    /// Whether counting stopped early.
+    pub more: bool,
+    /// The ids of the first matching tasks.
+    pub samples: Vec<String>,
+    /// The token that starts the operation. It is valid for an hour.
+    pub confirm: String,
+}
+
+/// A bulk operation. It exists only on the node that accepted it, until that node stops.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Operation {
+    /// The operation's id.
+    pub id: String,
+    /// What it does with each task.
+    pub action: BulkAction,
+    /// The filter, exactly as it was sent.
+    pub filter: RawJson,
+    /// Whether it is still running, or how it ended.
+    pub status: OperationStatus,
+    /// When it started.
+    pub started_at: Timestamp,
+    /// When it ended; null while it is running.
+    pub ended_at: Option<Timestamp>,
+    /// The number of tasks for which the action succeeded.
+    pub done: u64,
+    /// The number of tasks for which it failed.
+    pub refused: u64,
+    /// The first 10 failures.
+    pub errors: Vec<OperationError>,
+    /// Why the operation gave up, if its status is `failed`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+}
+
+named_enum! {
+    /// `done`: every matching task was reached. `failed`: the operation gave up before the end.
+    pub enum OperationStatus {
+        /// It is in progress.
+        Running = "running",
+        /// Every matching task was reached.
+        Done = "done",
+        /// A client cancelled it.
+        Cancelled = "cancelled",
+        /// It gave up before the end.
+        Failed = "failed",
+        _ => Unknown,
+    }
+}
+
+/// Why the action failed for one task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OperationError {
+    /// The task's id.
+    pub id: String,
+    /// The problem code.
+    pub code: Code,
+    /// What went wrong.
+    pub detail: String,
+}
+
+/// The operations of one namespace on one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OperationList {
+    /// The operations, newest first.
+    pub operations: Vec<Operation>,
+}

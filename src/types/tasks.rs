@@ -1,1 +1,212 @@
-//! Requests and responses of `/v1/tasks`.
+//! Requests and responses of `/v1/tasks`. The definition of a task is in [`crate::task`].
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::common::Consistency;
+use crate::explain::{Explanation, ScheduledRun};
+use crate::json::Timestamp;
+use crate::task::{Definition, Outcome, Trigger};
+use crate::{flattened, named_enum};
+
+mod actions;
+mod batch;
+mod list;
+#[cfg(test)]
+mod tests;
+
+pub use actions::{BackfillRequest, BackfillResponse, EmptyRequest, PauseRequest, TouchRequest};
+pub use batch::{BatchResponse, BatchResult};
+pub use list::{Filter, KindFilter, ListOrder, StatusFilter, TaskPage};
+
+/// A task with its definition, its state and its latest outcomes.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "Self")]
+#[schemars(!remote)]
+pub struct Task {
+    /// The task's id, unique in its namespace.
+    pub id: String,
+    /// The task's namespace.
+    pub namespace: String,
+    /// The version of the definition, starting at 1.
+    pub revision: u32,
+    /// Whether the task has runs left.
+    pub status: TaskStatus,
+    /// The definition. Secret values are hidden.
+    #[serde(flatten, skip_deserializing)]
+    #[schemars(!skip_deserializing)]
+    pub definition: Definition,
+    /// When the task was created.
+    pub created_at: Timestamp,
+    /// The next scheduled time that has had no attempt; null if there is none.
+    pub next_due_at: Option<Timestamp>,
+    /// When the next run starts, if jitter delays it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_start_at: Option<Timestamp>,
+    /// The number of scheduled runs with each verdict.
+    pub counts: RunCounts,
+    /// The current pause; null if the task is not paused.
+    pub paused: Option<Pause>,
+    /// Runs that a client requested and that have had no attempt yet.
+    pub queued: Vec<QueuedRun>,
+    /// Runs that are waiting for their next attempt.
+    pub retrying: Vec<RetryingRun>,
+    /// The at-most-once run that is in progress, if any.
+    pub claimed: Option<ClaimedRun>,
+    /// The latest outcomes, oldest first.
+    pub outcomes: Vec<Outcome>,
+}
+
+flattened!(Task, definition);
+
+named_enum! {
+    /// `pending`: the task has runs left, or runs in progress. `finished`: every run has an outcome.
+    pub enum TaskStatus {
+        /// The task has runs left, or runs in progress. It may be paused.
+        Pending = "pending",
+        /// Every run has an outcome.
+        Finished = "finished",
+        _ => Unknown,
+    }
+}
+
+/// The number of scheduled runs with each verdict.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RunCounts {
+    /// Runs whose callback succeeded.
+    pub delivered: u64,
+    /// Runs whose attempts all failed.
+    pub failed: u64,
+    /// Runs without an attempt, or with an unknown result.
+    pub skipped: u64,
+    /// Runs that ended because the task was deleted, replaced or ended by its target.
+    pub cancelled: u64,
+}
+
+/// The pause of a task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Pause {
+    /// When the task was paused.
+    pub at: Timestamp,
+    /// When it resumes automatically; null if it does not.
+    pub until: Option<Timestamp>,
+    /// The reason for the pause. May be empty.
+    pub note: String,
+}
+
+/// A run that is waiting for its first attempt.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct QueuedRun {
+    /// When the run was due.
+    pub due_at: Timestamp,
+    /// What started the run.
+    pub trigger: Trigger,
+}
+
+/// A run that is waiting for its next attempt.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RetryingRun {
+    /// When the run was due.
+    pub due_at: Timestamp,
+    /// The run's number, as in its `xcron-run` header.
+    pub run: u64,
+    /// The number of attempts so far.
+    pub attempts: u16,
+    /// When the next attempt starts.
+    pub retry_at: Timestamp,
+    /// How the last attempt ended, such as `http_503` or `timeout`.
+    pub reason: String,
+    /// The details of a TLS, proxy or OAuth failure, such as `certificate_expired`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    /// Whether any part of the last attempt may have left the node.
+    pub sent: bool,
+}
+
+/// An at-most-once run that is in progress.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ClaimedRun {
+    /// When the run was due.
+    pub due_at: Timestamp,
+    /// The run's number, as in its `xcron-run` header.
+    pub run: u64,
+    /// The number of attempts so far.
+    pub attempts: u16,
+}
+
+/// The parameters of a read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ReadQuery {
+    /// How fresh the response must be. Defaults to `linearizable`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = &"stale")]
+    pub consistency: Option<Consistency>,
+}
+
+/// The parameters of a create, a replace or an update.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WriteQuery {
+    /// Only validate the request, and explain when the task would run. Defaults to `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = true)]
+    pub dry_run: Option<bool>,
+}
+
+/// The response to a create, a replace or an update. A dry run has `text` and `next` instead of `revision`.
+///
+/// A client that knows which of the two it requested can read it as a `TaskRevision` or an `Explanation`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WriteResponse {
+    /// The task's id. Null only in a dry run of a task without one.
+    pub id: Option<String>,
+    /// The task's revision. Absent in a dry run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u32>,
+    /// Dry run only: what the task would do, sentence by sentence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub text: Option<Vec<String>>,
+    /// Dry run only: the next runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<Vec<ScheduledRun>>,
+    /// Dry run only: how upcoming clock changes affect the schedule.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
+
+impl From<TaskRevision> for WriteResponse {
+    fn from(TaskRevision { id, revision }: TaskRevision) -> Self {
+        Self {
+            id: Some(id),
+            revision: Some(revision),
+            ..Self::default()
+        }
+    }
+}
+
+impl From<Explanation> for WriteResponse {
+    fn from(Explanation { id, text, next, notes }: Explanation) -> Self {
+        Self {
+            id,
+            revision: None,
+            text: Some(text),
+            next: Some(next),
+            notes,
+        }
+    }
+}
+
+/// A task's id and revision after a write.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TaskRevision {
+    /// The task's id.
+    pub id: String,
+    /// The version of its definition, starting at 1.
+    pub revision: u32,
+}
+
+/// The response to a delete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TaskDeleted {
+    /// Always `true`.
+    pub deleted: bool,
+}

@@ -1,0 +1,60 @@
+//! Actions on one task. None of them changes its definition.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::json::{Duration, Timestamp};
+use crate::limits::NOTE_CHARS_MAX;
+
+/// The optional body of an action that has no fields.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub struct EmptyRequest {}
+
+/// Pauses a task.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub struct PauseRequest {
+    /// When the task resumes automatically. By default it stays paused until it is resumed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until: Option<Timestamp>,
+    /// The reason for the pause.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = NOTE_CHARS_MAX))]
+    pub note: Option<String>,
+}
+
+/// Reschedules the next run. Exactly one field is required.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub struct TouchRequest {
+    /// The new time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub at: Option<Timestamp>,
+    /// The new time, as a delay from now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after: Option<Duration>,
+}
+
+/// Repeats the scheduled runs of a time range in the past.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub struct BackfillRequest {
+    /// The start of the range, inclusive.
+    pub from: Timestamp,
+    /// The end of the range, exclusive.
+    pub to: Timestamp,
+}
+
+/// The runs that a backfill queued.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BackfillResponse {
+    /// The task's id.
+    pub id: String,
+    /// The task's revision.
+    pub revision: u32,
+    /// The number of runs queued.
+    pub fires: usize,
+    /// The `from` of the next request; null if the whole range was queued.
+    pub next_from: Option<Timestamp>,
+}

@@ -1,0 +1,34 @@
+//! The results of a batch.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::problem::Problem;
+
+/// The response to a batch that was sent as a JSON array. An NDJSON batch gets one result on each line instead.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BatchResponse {
+    /// One result for each item, in the order of the items.
+    pub results: Vec<BatchResult>,
+}
+
+/// The result of one item of a batch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BatchResult {
+    /// The item's position, starting at 0.
+    pub index: u64,
+    /// The HTTP status that the item would have had as a request of its own.
+    pub status: u16,
+    /// The task's id. Absent if the item was invalid.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// The task's revision, after a successful create.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u32>,
+    /// `true` after a successful delete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deleted: Option<bool>,
+    /// Why the item failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<Problem>,
+}

@@ -1,0 +1,121 @@
+//! Lists of tasks.
+
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Serialize};
+
+use crate::common::{Label, MissingGroup, Page};
+use crate::json::Timestamp;
+use crate::limits::{TASK_ID_BYTES_MAX, URL_BYTES_MAX};
+use crate::named_enum;
+use crate::task::ID_PATTERN;
+use crate::tasks::Task;
+
+/// Selects tasks, for a list or a bulk operation. A task must match every field. An empty filter matches the whole namespace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Filter {
+    /// Only tasks with this status. `pending` includes paused tasks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = &"pending")]
+    pub status: Option<StatusFilter>,
+    /// Only tasks whose id starts with this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = TASK_ID_BYTES_MAX), example = &"order-")]
+    pub id_prefix: Option<String>,
+    /// Only tasks that have all of these labels, each as `name=value`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(schema_with = "one_or_more_labels", example = &"team=billing")]
+    pub label: Vec<Label>,
+    /// Only tasks whose callback URL has this scheme, host and port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = URL_BYTES_MAX), example = &"http://127.0.0.1:9000")]
+    pub target: Option<String>,
+    /// Only tasks with this `flow`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(pattern(ID_PATTERN), example = &"billing-api")]
+    pub flow: Option<String>,
+    /// Only recurring tasks (`periodic`), or only the others (`one_shot`).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = &"periodic")]
+    pub kind: Option<KindFilter>,
+    /// Only tasks with failed runs that have not been redriven. Must be `true` if given.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = true)]
+    pub failed: Option<bool>,
+    /// The order of the tasks. Defaults to `due` with `due_after` or `due_before`, and otherwise to `id`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = &"due")]
+    pub order: Option<ListOrder>,
+    /// Only tasks whose next run is at or after this time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = &"2027-01-01T08:00:00Z")]
+    pub due_after: Option<Timestamp>,
+    /// Only tasks whose next run is before this time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = &"2027-01-01T08:00:00Z")]
+    pub due_before: Option<Timestamp>,
+}
+
+/// A bulk request may give a single label without an array.
+fn one_or_more_labels(generator: &mut SchemaGenerator) -> Schema {
+    json_schema!({"anyOf": [generator.subschema_for::<Vec<Label>>(), generator.subschema_for::<Label>()]})
+}
+
+named_enum! {
+    /// The status that a listed task must have.
+    pub enum StatusFilter {
+        /// The task has runs left. It may be paused.
+        Pending = "pending",
+        /// The task is pending and paused.
+        Paused = "paused",
+        /// Every run has an outcome.
+        Finished = "finished",
+    }
+}
+
+named_enum! {
+    /// The kind of schedule that a listed task must have.
+    pub enum KindFilter {
+        /// A recurring schedule.
+        Periodic = "periodic",
+        /// Any other schedule.
+        OneShot = "one_shot",
+    }
+}
+
+named_enum! {
+    /// `id`: a stable but arbitrary order. `due`: by the next run, without paused and finished tasks. `created`: oldest first.
+    #[derive(Default)]
+    pub enum ListOrder {
+        /// By a hash of the id, as the tasks are stored.
+        #[default]
+        Id = "id",
+        /// By the next run. Paused and finished tasks are left out.
+        Due = "due",
+        /// By creation time, oldest first.
+        Created = "created",
+    }
+}
+
+/// A page of tasks.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct TaskPage {
+    /// The tasks.
+    pub tasks: Vec<Task>,
+    /// The `page_token` of the next page; null on the last one.
+    pub next_page_token: Option<String>,
+    /// The groups whose tasks are missing from this page.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub incomplete: Vec<MissingGroup>,
+}
+
+impl Page for TaskPage {
+    type Item = Task;
+
+    fn incomplete(&self) -> &[MissingGroup] {
+        &self.incomplete
+    }
+
+    fn into_items(self) -> Vec<Task> {
+        self.tasks
+    }
+}

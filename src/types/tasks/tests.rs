@@ -1,0 +1,53 @@
+//! A client reads what this release and later ones send.
+
+use crate::events::Event;
+use crate::explain::Explanation;
+use crate::tasks::{Task, TaskRevision, TaskStatus, WriteResponse};
+
+const TASK: &str = concat!(
+    r#"{"id":"t","namespace":"default","revision":1,"status":"pending","schedule":{"every":"1h"},"#,
+    r#""callback":{"url":"http://h/","body":{ "b": 12345678901234567890.10, "a":1 }},"delivery":"at_least_once","#,
+    r#""created_at":"2026-03-01T00:00:00.000Z","next_due_at":null,"counts":{"delivered":0,"failed":0,"skipped":0,"cancelled":0},"#,
+    r#""paused":null,"queued":[],"retrying":[],"claimed":null,"outcomes":[]}"#,
+);
+
+#[test]
+fn a_task_keeps_its_field_order_and_the_bytes_of_its_body() {
+    let task: Task = serde_json::from_str(TASK).expect("a task");
+    assert_eq!(serde_json::to_string(&task).expect("encoded"), TASK);
+}
+
+#[test]
+fn a_task_from_a_later_release_is_read() {
+    let later = TASK.replace(r#""status":"pending""#, r#""status":"archived","owner":{"name":"x"}"#);
+    let task: Task = serde_json::from_str(&later).expect("a task");
+    assert_eq!((task.status, task.status.name()), (TaskStatus::Unknown, "unknown"));
+}
+
+#[test]
+fn a_write_response_is_a_revision_or_an_explanation() {
+    let (written, dry_run) = (r#"{"id":"t","revision":2}"#, r#"{"id":null,"text":["Runs."],"next":[]}"#);
+    let revision: TaskRevision = serde_json::from_str(written).expect("a revision");
+    let explanation: Explanation = serde_json::from_str(dry_run).expect("an explanation");
+    let json = |response: WriteResponse| serde_json::to_string(&response).expect("encoded");
+    assert_eq!([json(revision.into()), json(explanation.into())], [written, dry_run]);
+}
+
+#[test]
+fn an_event_is_parsed_by_its_name() {
+    for (name, data) in [
+        ("leader", r#"{"generation":null,"group":3,"leads":false}"#),
+        ("node", r#"{"change":"back","node":"0000000000000007"}"#),
+        ("tick", r#"{"at":"2026-03-01T00:00:00.000Z"}"#),
+        ("lost", r#"{"count":2}"#),
+    ] {
+        let event = Event::parse(name, data).expect(name).expect("known");
+        assert_eq!(event.name(), name);
+        assert_eq!(serde_json::to_string(&event).expect("encoded"), data);
+    }
+}
+
+#[test]
+fn an_event_from_a_later_release_is_skipped() {
+    assert_eq!(Event::parse("rumour", "{}").expect("no error"), None);
+}
