@@ -11,17 +11,24 @@ pub fn one_of(names: &[&str]) -> String {
 
 /// Declares an enum with a name for each variant: `Variant = "name"`. It gets `ALL`, `name`, `Display`, `FromStr`, serde's traits, and
 /// a schema that is a plain `enum`. The derived schema would be a union of constants, from which generators make poor types.
+///
+/// An enum in responses may end with `_ => Unknown,`. That variant stands for the names of later releases, and is not in `ALL` or the schema.
 #[macro_export]
 macro_rules! named_enum {
     (
         $(#[doc = $doc:literal])*
         $(#[derive($($derive:path),*)])?
-        pub enum $type:ident { $($(#[$meta:meta])* $variant:ident = $name:literal,)* }
+        pub enum $type:ident { $($(#[$meta:meta])* $variant:ident = $name:literal,)* $(_ => $unknown:ident,)? }
     ) => {
         $(#[doc = $doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize $($(, $derive)*)?)]
         pub enum $type {
             $($(#[$meta])* #[serde(rename = $name)] $variant,)*
+            $(
+                /// A value that a later release has added.
+                #[serde(other, rename = "unknown")]
+                $unknown,
+            )?
         }
 
         impl $type {
@@ -30,7 +37,7 @@ macro_rules! named_enum {
 
             /// Its name in the API.
             pub fn name(self) -> &'static str {
-                Self::ALL[self as usize].0
+                Self::ALL.get(self as usize).map_or("unknown", |(name, _)| name)
             }
         }
 
