@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::Namespace;
 use crate::json::Bounded;
-use crate::named_enum;
 use crate::limits::{LIST_TASKS_DEFAULT, LIST_TASKS_MAX};
+use crate::named_enum;
 
 /// The query string of a request whose only parameter is the namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -4,8 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::json::{Bounded, Timestamp};
-use crate::named_enum;
 use crate::language::Language;
+use crate::named_enum;
 use crate::task::{ID_PATTERN, Schedule};
 
 /// The parameters of an explanation.

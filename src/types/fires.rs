@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::common::{Label, MissingGroup, Page};
 use crate::json::{Bounded, Timestamp};
+use crate::limits::{REDRIVES_MAX, URL_BYTES_MAX};
 use crate::named_enum;
 use crate::problem::Code;
-use crate::limits::{REDRIVES_MAX, URL_BYTES_MAX};
 use crate::task::Outcome;
 
 /// A page of a task's history.

@@ -26,7 +26,10 @@ fn a_task_from_a_later_release_is_read() {
 
 #[test]
 fn a_write_response_is_a_revision_or_an_explanation() {
-    let (written, dry_run) = (r#"{"id":"t","revision":2}"#, r#"{"id":null,"text":["Runs."],"next":[]}"#);
+    let (written, dry_run) = (
+        r#"{"id":"t","revision":2}"#,
+        r#"{"id":null,"text":["Runs."],"next":[]}"#,
+    );
     let revision: TaskRevision = serde_json::from_str(written).expect("a revision");
     let explanation: Explanation = serde_json::from_str(dry_run).expect("an explanation");
     let json = |response: WriteResponse| serde_json::to_string(&response).expect("encoded");
