@@ -16,9 +16,11 @@ pub use plan::{ImportPlan, Loss, Overdue, PlannedTask, plan};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::form::DefinitionForm;
+use crate::form::show;
 use crate::task::{BodyForm, Life, Task, TaskState, Trigger, secret};
 use xcron_types::instant::rfc3339_ms;
+use xcron_types::json::Timestamp;
+use xcron_types::task::{NewTask, Schedule};
 use xcron_types::text::{escaped_json, is_control};
 
 pub const LINE_V1: u32 = 1;
@@ -27,22 +29,12 @@ pub const LINE_V1: u32 = 1;
 #[derive(Debug, Serialize)]
 pub struct Line<'a> {
     v: u32,
-    task: TaskLine<'a>,
+    /// `namespace` is left out if it is `default`.
+    task: NewTask,
     state: StateLine<'a>,
     /// The exact text of a JSON body with control characters. In `task`, [`text`] turns them into spaces and escapes.
     #[serde(skip_serializing_if = "Option::is_none")]
     body: Option<&'a str>,
-}
-
-/// The definition, as the client has set it.
-#[derive(Debug, Serialize)]
-struct TaskLine<'a> {
-    id: &'a str,
-    /// Only if it is not `default`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    namespace: Option<&'a str>,
-    #[serde(flatten)]
-    definition: DefinitionForm<'a>,
 }
 
 /// The progress of the task.
@@ -139,14 +131,17 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
     } else {
         0
     };
-    let definition = DefinitionForm::whole(stored)?.with_urls(|url| secret::literal(url).into());
-    let mut definition = definition.going_on(created_ms - rounding_ms, state.begun);
+    let mut definition = show::whole(stored, |url| secret::literal(url).into())?;
+    go_on(&mut definition.schedule, created_ms - rounding_ms, state.begun);
     // A claimed run may have been sent, and must not be sent again.
     let mut unclaimed = state.live.iter().filter(|live| !live.is_claimed());
     let retry = unclaimed.find(|live| !is_periodic && live.fire.trigger == Trigger::Schedule);
     let due_ms = state.next_due_ms.or(retry.map(|live| live.fire.due_ms));
     if let Some(at_ms) = due_ms.filter(|_| !is_periodic) {
-        definition = definition.moved_to(at_ms);
+        definition.schedule = Schedule {
+            jitter: definition.schedule.jitter,
+            ..Schedule::at(Timestamp::from_millis(at_ms))
+        };
     }
     // A task whose schedule is over may still have open runs.
     let life = if due_ms.is_some() { state.life } else { Life::Finished };
@@ -155,10 +150,10 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
     let body = str::from_utf8(&stored.callback.body).ok();
     Ok(Line {
         v: LINE_V1,
-        task: TaskLine {
-            id: task.id.id(),
-            namespace: task.id.other_namespace(),
-            definition,
+        task: NewTask {
+            id: Some(task.id.id().to_owned()),
+            namespace: task.id.other_namespace().map(str::to_owned),
+            ..definition.into()
         },
         state: StateLine {
             life: life.name(),
@@ -176,6 +171,22 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
         },
         body: body.filter(|body| stored.callback.form == BodyForm::Json && body.contains(is_control)),
     })
+}
+
+/// Lets a copy of the task go on where it is: an interval counts from the same instant, and `begun` runs are over.
+fn go_on(schedule: &mut Schedule, created_ms: u64, begun: u64) {
+    let begun = u32::try_from(begun).unwrap_or(u32::MAX);
+    schedule.max_runs = schedule.max_runs.map(|runs| runs.saturating_sub(begun).max(1));
+    let listed = schedule
+        .any
+        .iter_mut()
+        .flatten()
+        .map(|entry| (entry.every, &mut entry.anchor));
+    for (every, anchor) in listed.chain([(schedule.every, &mut schedule.anchor)]) {
+        if every.is_some() {
+            anchor.get_or_insert(Timestamp::from_millis(created_ms));
+        }
+    }
 }
 
 /// The [`line()`] of a task as exactly one line of text, with its end.

@@ -14,15 +14,16 @@ mod state;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
-pub use callback::{BodyForm, Callback, Method, OnResult, SEALED, Success};
-pub use definition::{Bounds, Definition, Delivery, Exclusion, Schedule};
+pub use callback::{BodyForm, Callback, OnResult, SEALED, Success};
+pub use definition::{Bounds, Definition, Exclusion, Schedule};
 pub use extract::{Extract, ResultCall};
 pub use fire::{FireKey, LiveFire, Origin, Phase, Trigger};
 pub use history::{AttemptRecord, HistoryLimit, HistoryPage, HistoryPages};
-pub use outcome::{GONE, Outcome, Verdict, Verdicts};
-pub use policy::{Misfire, MisfirePolicy, Overlap};
+pub use outcome::{GONE, Outcome, Verdicts};
+pub use policy::Misfire;
 pub use secret::{HIDDEN, is_secret};
 pub use state::{Answered, Counts, Life, PauseState, TaskState};
+pub use xcron_types::task::{Delivery, Method, MisfirePolicy, Overlap, Verdict};
 
 use std::iter;
 

@@ -1,4 +1,4 @@
-//! Which headers a callback may have, besides those that xcron sets. Called for those of tasks and of the file of credentials.
+//! Which headers a callback may have, besides those that xcron sets.
 
 use http::{HeaderName, HeaderValue};
 
@@ -23,11 +23,11 @@ const HEADER_STARTS_REFUSED: [&str; 2] = ["webhook-", "xcron-"];
 pub fn header_fault(name: &str, value: &str) -> Option<&'static str> {
     let is_own = HEADERS_REFUSED.contains(&name) || HEADER_STARTS_REFUSED.iter().any(|start| name.starts_with(start));
     if is_own {
-        Some("xcron sets it itself")
+        Some("it is set by xcron")
     } else if HeaderName::from_bytes(name.as_bytes()).is_err() {
-        Some("its name is not valid in HTTP")
+        Some("it is not a valid header name")
     } else if HeaderValue::from_str(value).is_err() {
-        Some("its value has a character that is not valid in HTTP")
+        Some("its value contains a character that HTTP does not allow")
     } else {
         None
     }

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::task::Outcome;
-use xcron_types::id::{TaskId, TaskKey};
+use xcron_types::id::TaskKey;
 use xcron_types::instant::rfc3339_ms;
 
 /// The final result of a fire.
@@ -58,22 +58,4 @@ impl OutcomeForm {
             revision: outcome.revision,
         }
     }
-}
-
-#[derive(Serialize)]
-struct ResultBody<'a> {
-    task: &'a str,
-    namespace: &'a str,
-    #[serde(flatten)]
-    outcome: OutcomeForm,
-}
-
-/// The body of the call that tells `on_result` of an outcome.
-pub fn result_body(task: &TaskId, outcome: &Outcome) -> Vec<u8> {
-    let body = ResultBody {
-        task: task.id(),
-        namespace: task.namespace(),
-        outcome: OutcomeForm::new(outcome, task.key()),
-    };
-    serde_json::to_vec(&body).expect("strings and numbers always encode")
 }

@@ -1,42 +1,71 @@
-//! Reads when a task is due.
+//! Checks the schedule of a task in a request, and converts it.
 
 use crate::form::fields::Fields;
-use crate::form::invalid::{Fault, Invalid, malformed};
-use crate::form::task::{EXCLUSION, INTERVAL_MS_MAX, LISTED, SCHEDULE};
+use crate::form::range::{duration_within, integer_within};
 use crate::schedule::{Cron, CronError, Timetable};
 use crate::task::{Bounds, Exclusion, Schedule};
-use xcron_types::instant::{duration, instant_ms};
+use xcron_types::instant::duration;
+use xcron_types::json::{Fault, Invalid, Timestamp, malformed, must_be};
 use xcron_types::limits::{
-    CRON_BYTES_MAX, EXCLUSIONS_MAX, INTERVAL_MS_MIN, JITTER_MS_MAX, SCHEDULES_MAX, TIMEZONE_BYTES_MAX,
+    CRON_BYTES_MAX, EXCLUSIONS_MAX, INSTANT_MS_MAX, INTERVAL_MS_MIN, JITTER_MS_MAX, SCHEDULES_MAX, TIMEZONE_BYTES_MAX,
 };
+use xcron_types::task as api;
 
-/// The time zone of a crontab line without one.
+/// The time zone of a cron expression without one.
 pub const TIMEZONE_DEFAULT: &str = "UTC";
+/// Longest `after` and `every`, in milliseconds: about 80 years.
+pub const INTERVAL_MS_MAX: u64 = INSTANT_MS_MAX / 100;
 
 /// Reads `schedule` of a task.
 pub fn read_schedule(task: &Fields<'_>, now_ms: u64) -> Result<(Schedule, Bounds), Invalid> {
-    let missing = "`schedule` must have one of `cron` (a crontab line), `at` (an RFC 3339 instant), `after` and `every` (durations) and \
-                   `any` (a list of schedules), and only one of them";
-    let fields = task
-        .object("schedule", "schedule.", &SCHEDULE)?
-        .ok_or_else(|| malformed(missing))?;
-    let schedule = read_kind(&fields, now_ms)?.ok_or_else(|| malformed(missing))?;
-    let periodic = ["start_at", "end_at", "max_runs", "exclude"];
-    if let Some(name) = periodic.iter().find(|name| fields.raw(name).is_some())
+    let text = format!(
+        r#"{{"schedule":{}}}"#,
+        task.raw("schedule").map_or("null", |raw| raw.get())
+    );
+    read(
+        xcron_types::json::parse::<api::Definition>(text.as_bytes())?.schedule,
+        now_ms,
+    )
+}
+
+/// Checks the field `schedule` of a request.
+pub fn read(given: api::Schedule, now_ms: u64) -> Result<(Schedule, Bounds), Invalid> {
+    let schedule = kind(&given, "schedule", now_ms)?
+        .ok_or_else(|| malformed("`schedule` must have exactly one of `cron`, `at`, `after`, `every` and `any`"))?;
+    let api::Schedule {
+        cron: _,
+        timezone: _,
+        at: _,
+        after: _,
+        every: _,
+        anchor: _,
+        any: _,
+        start_at,
+        end_at,
+        max_runs,
+        exclude,
+        jitter,
+    } = given;
+    let recurring_only = [
+        ("start_at", start_at.is_some()),
+        ("end_at", end_at.is_some()),
+        ("max_runs", max_runs.is_some()),
+        ("exclude", exclude.is_some()),
+    ];
+    if let Some((name, _)) = recurring_only.iter().find(|(_, is_given)| *is_given)
         && !schedule.is_periodic()
     {
         return Err(malformed(format!(
-            "`schedule.{name}` belongs to `schedule.cron`, `schedule.every` and `schedule.any`"
+            "`schedule.{name}` requires a recurring schedule: `cron`, `every` or `any`"
         )));
     }
+    let exclusion = |given, path: &str| exclusion(given, path, zone_of(&schedule), now_ms);
     let bounds = Bounds {
-        start_ms: fields.instant_ms("start_at")?,
-        end_ms: fields.instant_ms("end_at")?,
-        runs_max: fields
-            .integer("max_runs", 1..=u32::MAX.into())?
-            .map_or(0, |runs| u32::try_from(runs).unwrap_or(u32::MAX)),
-        exclude: read_exclusions(&fields, &schedule, now_ms)?,
-        jitter_ms: fields.duration_ms("jitter", 0..=JITTER_MS_MAX)?.unwrap_or(0),
+        start_ms: start_at.map(Timestamp::as_millis),
+        end_ms: end_at.map(Timestamp::as_millis),
+        runs_max: integer_within("schedule.max_runs", max_runs, 1..=u32::MAX)?.unwrap_or(0),
+        exclude: exclude.map_or(Ok(Vec::new()), |list| each(list, "exclude", EXCLUSIONS_MAX, exclusion))?,
+        jitter_ms: duration_within("schedule.jitter", jitter, 0..=JITTER_MS_MAX)?.unwrap_or(0),
     };
     if bounds
         .end_ms
@@ -52,80 +81,113 @@ pub fn read_schedule(task: &Fields<'_>, now_ms: u64) -> Result<(Schedule, Bounds
     Ok((schedule, bounds))
 }
 
-/// Reads a schedule from the one field that says what kind it is, and from those that belong to it. `None` if there is no such
-/// field, or if there are several.
-fn read_kind(fields: &Fields<'_>, now_ms: u64) -> Result<Option<Schedule>, Invalid> {
-    let kinds = ["cron", "at", "after", "every", "any"];
-    let mut given = kinds.into_iter().filter(|name| fields.raw(name).is_some());
-    let (Some(kind), None) = (given.next(), given.next()) else {
+/// Reads the one field that says what kind of schedule it is, and those that belong to it. `None` if there is no such field, or if
+/// there are several.
+fn kind(given: &api::Schedule, path: &str, now_ms: u64) -> Result<Option<Schedule>, Invalid> {
+    let api::Schedule {
+        cron,
+        timezone,
+        at,
+        after,
+        every,
+        anchor,
+        any,
+        ..
+    } = given;
+    let kinds = [
+        cron.is_some(),
+        at.is_some(),
+        after.is_some(),
+        every.is_some(),
+        any.is_some(),
+    ];
+    if kinds.into_iter().filter(|is_given| *is_given).count() != 1 {
         return Ok(None);
-    };
-    for (name, owner, hint) in [
-        ("timezone", "cron", "; an instant carries its own offset"),
-        ("anchor", "every", ""),
-    ] {
-        if kind != owner && fields.raw(name).is_some() {
-            let (name, owner) = (fields.path_of(name), fields.path_of(owner));
-            return Err(malformed(format!("`{name}` belongs to `{owner}`{hint}")));
-        }
     }
-    if let Some(after_ms) = fields.duration_ms("after", 0..=INTERVAL_MS_MAX)? {
+    if timezone.is_some() && cron.is_none() {
+        return Err(malformed(format!(
+            "`{path}.timezone` requires `{path}.cron`; a timestamp has its own offset"
+        )));
+    }
+    if anchor.is_some() && every.is_none() {
+        return Err(malformed(format!("`{path}.anchor` requires `{path}.every`")));
+    }
+    if let Some(after_ms) = duration_within(format_args!("{path}.after"), *after, 0..=INTERVAL_MS_MAX)? {
         return Ok(Some(Schedule::After { after_ms }));
     }
-    if let Some(interval_ms) = fields.duration_ms("every", INTERVAL_MS_MIN..=INTERVAL_MS_MAX)? {
-        let anchor_ms = fields.instant_ms("anchor")?;
+    if let Some(interval_ms) = duration_within(format_args!("{path}.every"), *every, INTERVAL_MS_MIN..=INTERVAL_MS_MAX)?
+    {
+        let anchor_ms = anchor.map(Timestamp::as_millis);
         return Ok(Some(Schedule::Every { interval_ms, anchor_ms }));
     }
-    if let Some(at) = fields.text("at")? {
-        let at_ms = instant_ms(&at).ok_or_else(|| {
-            let name = fields.path_of("at");
-            bad(format!(
-                "`{name}` must be an RFC 3339 instant of 1970 to 9999, such as 2026-03-01T08:00:00Z"
-            ))
-        })?;
-        return Ok(Some(Schedule::Once { at_ms }));
+    if let Some(line) = cron {
+        let (expression, timezone) = cron_at(path, line, timezone.as_deref(), now_ms)?;
+        return Ok(Some(Schedule::Cron { expression, timezone }));
     }
-    if let Some(list) = fields.objects("any", SCHEDULES_MAX, &LISTED)? {
-        let read = |fields: &Fields<'_>| {
-            let missing = || malformed(format!("`{}` must have one of `cron`, `every` and `at`", fields.path()));
-            read_kind(fields, now_ms)?.ok_or_else(missing)
+    if let Some(list) = any {
+        let entry = |entry: api::ScheduleEntry, path: &str| {
+            kind(&entry.into(), path, now_ms)?
+                .ok_or_else(|| malformed(format!("`{path}` must have exactly one of `cron`, `every` and `at`")))
         };
-        return list
-            .iter()
-            .map(read)
-            .collect::<Result<_, _>>()
-            .map(Schedule::Any)
-            .map(Some);
+        return Ok(Some(Schedule::Any(each(list.clone(), "any", SCHEDULES_MAX, entry)?)));
     }
-    let (expression, timezone) = read_crontab(fields, TIMEZONE_DEFAULT, now_ms)?;
-    Ok(Some(Schedule::Cron { expression, timezone }))
+    Ok(at.map(|at| Schedule::Once { at_ms: at.as_millis() }))
 }
 
-fn read_exclusions(fields: &Fields<'_>, schedule: &Schedule, now_ms: u64) -> Result<Vec<Exclusion>, Invalid> {
-    let list = fields
-        .objects("exclude", EXCLUSIONS_MAX, &EXCLUSION)?
-        .unwrap_or_default();
-    let read = |fields: &Fields<'_>| {
-        let span = (fields.instant_ms("from")?, fields.instant_ms("to")?);
-        let has_zone = fields.raw("timezone").is_some();
-        match (fields.raw("cron"), span) {
-            (Some(_), (None, None)) => {
-                let (expression, timezone) = read_crontab(fields, zone_of(schedule), now_ms)?;
-                Ok(Exclusion::Cron { expression, timezone })
-            }
-            (None, (Some(from_ms), Some(end_ms))) if from_ms < end_ms && !has_zone => {
-                Ok(Exclusion::Span { from_ms, end_ms })
-            }
-            _ => Err(malformed(format!(
-                "`{}` must be a `cron` line, or a span `from` one instant `to` a later one",
-                fields.path()
-            ))),
+/// Converts 1 to `max` items of the array `schedule.name`. `convert` gets each with its path.
+fn each<T, U>(
+    list: Vec<T>,
+    name: &str,
+    max: usize,
+    convert: impl Fn(T, &str) -> Result<U, Invalid>,
+) -> Result<Vec<U>, Invalid> {
+    if !(1..=max).contains(&list.len()) {
+        return Err(must_be(
+            format_args!("schedule.{name}"),
+            format_args!("an array of 1 to {max} objects"),
+        ));
+    }
+    let items = list.into_iter().enumerate();
+    items
+        .map(|(index, item)| convert(item, &format!("schedule.{name}[{index}]")))
+        .collect()
+}
+
+fn exclusion(given: api::Exclusion, path: &str, zone: &str, now_ms: u64) -> Result<Exclusion, Invalid> {
+    let api::Exclusion {
+        cron,
+        timezone,
+        from,
+        to,
+    } = given;
+    match (cron, from, to) {
+        (Some(line), None, None) => {
+            let (expression, timezone) = cron_at(path, &line, timezone.as_deref().or(Some(zone)), now_ms)?;
+            Ok(Exclusion::Cron { expression, timezone })
         }
-    };
-    list.iter().map(read).collect()
+        (None, Some(from), Some(to)) if from < to && timezone.is_none() => Ok(Exclusion::Span {
+            from_ms: from.as_millis(),
+            end_ms: to.as_millis(),
+        }),
+        _ => Err(malformed(format!(
+            "`{path}` must have either `cron`, or `from` and a later `to`"
+        ))),
+    }
 }
 
-/// The time zone of the first crontab line. Exclusions without one of their own have it too.
+/// Checks `cron` and `timezone` of the object at this path.
+fn cron_at(path: &str, line: &str, timezone: Option<&str>, now_ms: u64) -> Result<(String, String), Invalid> {
+    let names = ScheduleNames {
+        line: &[path, ".cron"].concat(),
+        zone: &[path, ".timezone"].concat(),
+    };
+    if line.is_empty() {
+        return Err(bad(format!("`{}` must be a cron expression", names.line)));
+    }
+    crontab(line, timezone, &names, now_ms)
+}
+
+/// The time zone of the first cron expression. Exclusions without one of their own have it too.
 fn zone_of(schedule: &Schedule) -> &str {
     match schedule {
         Schedule::Cron { timezone, .. } => timezone,
@@ -153,9 +215,9 @@ pub fn first_due(timetable: Option<&Timetable>, bounds: &Bounds, after_ms: u64) 
     let first = timetable.and_then(|timetable| Some((timetable, timetable.next_after(after_ms)?)));
     let (timetable, due_ms) = first.ok_or_else(|| {
         let why = if bounds.exclude.is_empty() {
-            "the schedule never fires again"
+            "the schedule has no future runs"
         } else {
-            "`schedule.exclude` passes over every due time that the schedule has left"
+            "`schedule.exclude` excludes all future runs"
         };
         why.to_owned()
     })?;
@@ -165,38 +227,24 @@ pub fn first_due(timetable: Option<&Timetable>, bounds: &Bounds, after_ms: u64) 
             .filter(|gap_ms| *gap_ms <= bounds.jitter_ms)
     {
         return Err(format!(
-            "`schedule.jitter` must be shorter than the time between two due times, which is {} here",
+            "`schedule.jitter` must be shorter than the time between two runs, which is {}",
             duration(gap_ms)
         ));
     }
     Ok(due_ms)
 }
 
-/// Line and time zone of the fields `cron` and `timezone`.
-fn read_crontab(fields: &Fields<'_>, zone: &str, now_ms: u64) -> Result<(String, String), Invalid> {
-    let names = ScheduleNames {
-        line: &fields.path_of("cron"),
-        zone: &fields.path_of("timezone"),
-    };
-    let line = fields.text("cron")?.unwrap_or_default();
-    if line.is_empty() {
-        return Err(bad(format!("`{}` must be a crontab line", names.line)));
-    }
-    let timezone = fields.text("timezone")?;
-    crontab(&line, timezone.as_deref().or(Some(zone)), &names, now_ms)
-}
-
 fn bad(message: impl Into<String>) -> Invalid {
     Invalid::new(Fault::BadSchedule, message)
 }
 
-/// The names of the fields of a crontab schedule, for error texts: `/xcron/` and `/v1/` differ in them.
+/// The names of the fields of a cron schedule, for messages: `/xcron/` and `/v1/` differ in them.
 pub struct ScheduleNames<'a> {
     pub line: &'a str,
     pub zone: &'a str,
 }
 
-/// Checks a crontab line, which must match after `now_ms`, and its time zone. Returns both.
+/// Checks a cron expression, which must match after `now_ms`, and its time zone. Returns both.
 pub fn crontab(
     expression: &str,
     timezone: Option<&str>,
@@ -212,7 +260,7 @@ pub fn crontab(
         return Err(bad(format!("`{zone}` must have 1 to {TIMEZONE_BYTES_MAX} bytes")));
     }
     let cron = Cron::parse(expression, timezone).map_err(|error| {
-        // A time zone in the crontab line has priority over the field.
+        // A time zone in the cron expression has priority over the field.
         let field = match &error {
             CronError::UnknownTimezone { name } if name == timezone => zone,
             _ => line,
@@ -221,7 +269,7 @@ pub fn crontab(
     })?;
     // What `~` stands for is known only with the id of the task: the leader checks such a line.
     if !expression.contains('~') && cron.next_after(now_ms).is_none() {
-        return Err(bad(format!("`{line}` never fires: no date has this day and month")));
+        return Err(bad(format!("`{line}` never matches: no date has this day and month")));
     }
     Ok((expression.to_owned(), timezone.to_owned()))
 }

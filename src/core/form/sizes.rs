@@ -1,8 +1,8 @@
 //! The limits of a callback that a stored task may exceed, because the release that stored it did not enforce them. They are checked
 //! apart from the form: such a task stays valid as long as the value does not grow.
 
-use crate::form::invalid::{Fault, Invalid, malformed};
 use crate::task::Callback;
+use xcron_types::json::{Fault, Invalid, malformed};
 use xcron_types::limits::{CONTENT_TYPE_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX, URL_BYTES_MAX};
 
 /// Refuses a callback that exceeds a limit, unless it only keeps what the `stored` one has.
@@ -22,7 +22,7 @@ pub fn check(callback: &Callback, stored: Option<&Callback>) -> Result<(), Inval
     match callback.urls().find(|(_, url)| url.len() > URL_BYTES_MAX) {
         Some((field, _)) => Err(Invalid::new(
             Fault::BadUrl,
-            format!("`{field}` must have at most {URL_BYTES_MAX} bytes, with its stored secrets"),
+            format!("`{field}` must have at most {URL_BYTES_MAX} bytes, including its stored secrets"),
         )),
         None => Ok(()),
     }
@@ -30,6 +30,6 @@ pub fn check(callback: &Callback, stored: Option<&Callback>) -> Result<(), Inval
 
 pub(super) fn too_many_headers() -> Invalid {
     malformed(format!(
-        "`callback.headers` must be at most {HEADERS_MAX} headers with {HEADER_BYTES_MAX} bytes in all"
+        "`callback.headers` must have at most {HEADERS_MAX} headers and {HEADER_BYTES_MAX} bytes in total"
     ))
 }

@@ -1,7 +1,7 @@
 //! Definitions survive their JSON form, and wrong fields are refused with their path.
 
-use super::invalid::Fault;
-use super::read::{check_patch, new_task, patched, whole};
+use super::invalid::{Fault, Invalid};
+use super::read::{batch_item, check_patch, new_task, patched, whole};
 use super::*;
 use crate::retry::RetryPolicy;
 use crate::task::testing::{cron, once};
@@ -11,8 +11,8 @@ use crate::task::{
 };
 use xcron_types::id::Namespace;
 
+mod bounds;
 mod secrets;
-mod tables;
 
 const NOW: u64 = 1_772_323_200_000;
 
@@ -76,7 +76,7 @@ fn full() -> Definition {
 }
 
 fn json(definition: &Definition) -> String {
-    let form = DefinitionForm::whole(definition).expect("good bodies");
+    let form = show::whole(definition, |url| url.into()).expect("good bodies");
     serde_json::to_string(&form).expect("it encodes")
 }
 
@@ -128,7 +128,7 @@ fn a_definition_survives_its_form() {
 #[test]
 fn secrets_are_hidden_in_answers_only() {
     let definition = full();
-    let form = DefinitionForm::public(&definition).expect("good bodies");
+    let form = show::public(&definition, |url| url.into()).expect("good bodies");
     let public = serde_json::to_string(&form).expect("it encodes");
     assert!(public.contains(&format!(r#""x-api-key":"{HIDDEN}""#)), "{public}");
     assert!(json(&definition).contains(r#""x-api-key":"k""#));
@@ -175,18 +175,22 @@ fn wrong_schedules_are_refused_with_their_field() {
     assert!(read(r#""every":"90s","max_runs":3"#, r#","misfire":{"policy":"skip"}"#).is_ok());
     for (schedule, rest, part) in [
         (r#""every":"999ms""#, "", "`schedule.every` must be a duration from 1s"),
-        (r#""every":"1m","cron":"@daily""#, "", "and only one"),
-        (r#""after":"1m","max_runs":3"#, "", "`schedule.max_runs` belongs to"),
+        (r#""every":"1m","cron":"@daily""#, "", "exactly one of"),
+        (
+            r#""after":"1m","max_runs":3"#,
+            "",
+            "`schedule.max_runs` requires a recurring",
+        ),
         (
             r#""cron":"@daily","anchor":"2027-01-01T00:00:00Z""#,
             "",
-            "`schedule.anchor` belongs to `schedule.every`",
+            "`schedule.anchor` requires `schedule.every`",
         ),
         (r#""every":"1m","max_runs":0"#, "", "`schedule.max_runs` must be"),
         (
             r#""every":"1m","start_at":"soon""#,
             "",
-            "`schedule.start_at` must be an RFC 3339 instant",
+            "`schedule.start_at` must be an RFC 3339 timestamp",
         ),
         (
             r#""every":"1m","start_at":"2027-01-02T00:00:00Z","end_at":"2027-01-01T00:00:00Z""#,
@@ -196,12 +200,12 @@ fn wrong_schedules_are_refused_with_their_field() {
         (
             r#""after":"1m""#,
             r#","misfire":{"policy":"all"}"#,
-            "a one-shot knows `misfire.grace` only",
+            "a one-shot supports only `misfire.grace`",
         ),
         (
             r#""every":"1m""#,
             r#","overlap":"maybe""#,
-            "`overlap` must be \"allow\" or \"skip\" or \"queue_one\"",
+            "`overlap` must be \"allow\", \"skip\" or \"queue_one\"",
         ),
     ] {
         let refused = read(schedule, rest).expect_err(schedule);
@@ -216,38 +220,44 @@ fn wrong_lists_and_exclusions_are_refused_with_their_field() {
         whole(text.as_bytes(), "default", NOW).expect_err(schedule).message
     };
     for (schedule, part) in [
-        (r#""any":[]"#, "`schedule.any` must be a list of 1 to 8 objects"),
-        (r#""any":"@daily""#, "`schedule.any` must be a list"),
+        (r#""any":[]"#, "`schedule.any` must be an array of 1 to 8 objects"),
+        (r#""any":"@daily""#, "`schedule.any` must be an array"),
         (r#""any":["@daily"]"#, "`schedule.any[0]` must be an object"),
-        (r#""any":[{"cron":"@daily"},{}]"#, "`schedule.any[1]` must have one of"),
+        (
+            r#""any":[{"cron":"@daily"},{}]"#,
+            "`schedule.any[1]` must have exactly one of",
+        ),
         (
             r#""any":[{"cron":"@daily","every":"1m"}]"#,
-            "`schedule.any[0]` must have one of",
+            "`schedule.any[0]` must have exactly one of",
         ),
-        (r#""any":[{"any":[]}]"#, "`schedule.any[0].any` is not known"),
-        (r#""any":[{"after":"1m"}]"#, "`schedule.any[0].after` is not known"),
+        (r#""any":[{"any":[]}]"#, "`schedule.any[0].any` is an unknown field"),
+        (
+            r#""any":[{"after":"1m"}]"#,
+            "`schedule.any[0].after` is an unknown field",
+        ),
         (
             r#""any":[{"cron":"61 * * * *"}]"#,
             "`schedule.any[0].cron`: minute: \"61\" is out of range",
         ),
         (r#""any":[{"every":"1500ms"}]"#, "must be whole seconds"),
         (r#""any":[{"at":"2027-01-01T00:00:00.5Z"}]"#, "must be whole seconds"),
-        (r#""any":[{"cron":"@daily"}],"cron":"@daily""#, "and only one"),
+        (r#""any":[{"cron":"@daily"}],"cron":"@daily""#, "exactly one of"),
         (
             r#""every":"1m","exclude":[{}]"#,
-            "`schedule.exclude[0]` must be a `cron` line, or a span",
+            "`schedule.exclude[0]` must have either `cron`, or",
         ),
         (
             r#""every":"1m","exclude":[{"from":"2027-01-01T00:00:00Z"}]"#,
-            "or a span `from` one instant",
+            "or `from` and a later `to`",
         ),
         (
             r#""every":"1m","exclude":[{"cron":"0 0 30 2 *"}]"#,
-            "`schedule.exclude[0].cron` never fires",
+            "`schedule.exclude[0].cron` never matches",
         ),
         (
             r#""after":"1m","exclude":[{"cron":"@daily"}]"#,
-            "`schedule.exclude` belongs to",
+            "`schedule.exclude` requires a recurring",
         ),
         (
             r#""every":"1m","jitter":"25h""#,
@@ -290,29 +300,27 @@ fn wrong_fields_are_refused_with_their_path() {
     };
     assert!(read("").is_ok());
     for (field, part) in [
-        (r#","method":"TRACE""#, "`callback.method` must be \"POST\" or"),
-        (r#","headers":{"Host":"x"}"#, "\"host\": xcron sets it itself"),
+        (r#","method":"TRACE""#, "`callback.method` must be \"POST\", "),
+        (r#","headers":{"Host":"x"}"#, "\"host\": it is set by xcron"),
         (r#","headers":{"Content-Type":"x"}"#, "`callback.content_type`"),
-        (r#","headers":{"xcron-due":"x"}"#, "xcron sets it itself"),
+        (r#","headers":{"xcron-due":"x"}"#, "it is set by xcron"),
         (r#","headers":{"a":"1","A":"2"}"#, "given twice"),
-        (r#","headers":{"a b":"1"}"#, "name is not valid"),
-        (r#","headers":{"a":"1\n2"}"#, "value has a character"),
-        (r#","headers":{"a":1}"#, "`callback.headers` must have texts"),
-        (r#","body":{},"body_text":"x""#, "give one of"),
-        (
-            r#","body_base64":"?""#,
-            "`callback.body_base64` must be bytes in base64",
-        ),
-        (r#","success":["3xx"]"#, "`callback.success` must be a list"),
-        (r#","success":[]"#, "`callback.success` must be a list"),
-        (r#"},"retry":"always","labels":{"#, "`retry` must be \"none\" or"),
+        (r#","headers":{"a":"1","a":"2"}"#, "`callback.headers.a` is given twice"),
+        (r#","headers":{"a b":"1"}"#, "not a valid header name"),
+        (r#","headers":{"a":"1\n2"}"#, "value contains a character"),
+        (r#","headers":{"a":1}"#, "`callback.headers.a` must be a string"),
+        (r#","body":{},"body_text":"x""#, "mutually exclusive"),
+        (r#","body_base64":"?""#, "`callback.body_base64` must be valid base64"),
+        (r#","success":["3xx"]"#, "`callback.success` must be a non-empty array"),
+        (r#","success":[]"#, "`callback.success` must be a non-empty array"),
+        (r#"},"retry":"always","labels":{"#, "`retry` must be \"none\", "),
         (r#"},"retry":{"factor":0.5},"labels":{"#, "`retry.factor` must be"),
         (r#"},"retry":{"jitter":"20"},"labels":{"#, "`retry.jitter` must be"),
         (
             r#"},"retry":{"max_age":"40000h"},"labels":{"#,
             "`retry.max_age` must be a duration from 1ms to",
         ),
-        (r#"},"labels":{"a=b":"1""#, "`labels` must be"),
+        (r#"},"labels":{"a=b":"1""#, "`labels` has an invalid entry"),
     ] {
         let refused = read(field).expect_err(field);
         assert!(
@@ -329,4 +337,65 @@ fn no_change_of_the_definition_seems_to_end_a_pause() {
     let replaced = whole(task, "default", NOW).expect_err("a PUT");
     let changed = check_patch(task, "default").expect_err("a PATCH");
     assert_eq!([replaced.field(), changed.field()], [Some("paused"); 2]);
+}
+
+#[test]
+fn each_kind_of_error_keeps_its_fault() {
+    for (task, fault) in [
+        (
+            r#"{"schedule":{"at":"soon"},"callback":{"url":"http://h/"}}"#,
+            Fault::BadSchedule,
+        ),
+        (
+            r#"{"schedule":{"any":[{"at":"soon"}]},"callback":{"url":"http://h/"}}"#,
+            Fault::BadSchedule,
+        ),
+        (
+            r#"{"schedule":{"at":1},"callback":{"url":"http://h/"}}"#,
+            Fault::Malformed,
+        ),
+        (r#"{"callback":{"url":"http://h/"}}"#, Fault::Malformed),
+        (r#"{"schedule":{"after":"1s"}}"#, Fault::NoUrl),
+        (r#"{"schedule":{"after":"1s"},"callback":null}"#, Fault::NoUrl),
+        (r#"{"schedule":{"after":"1s"},"callback":{"url":null}}"#, Fault::NoUrl),
+        (
+            r#"{"schedule":{"after":"1s"},"callback":{"url":"http://h/","on_result":{}}}"#,
+            Fault::BadUrl,
+        ),
+        (r#"{"namespace":"other"}"#, Fault::OtherNamespace),
+    ] {
+        assert_eq!(
+            whole(task.as_bytes(), "default", NOW).expect_err(task).fault,
+            fault,
+            "{task}"
+        );
+    }
+}
+
+#[test]
+fn a_repeated_label_has_its_last_value() {
+    let task = br#"{"schedule":{"after":"1s"},"callback":{"url":"http://h/"},"labels":{"a":"1","a":"2"}}"#;
+    let labels = whole(task, "default", NOW).expect("valid").labels;
+    assert_eq!(labels, [("a".to_owned(), "2".to_owned())]);
+}
+
+#[test]
+fn an_item_of_a_batch_deletes_or_creates() {
+    let read = |item: &str| batch_item(item.as_bytes(), &Namespace::default(), NOW);
+    assert!(matches!(read(r#"{"delete":"a"}"#), Ok(read::BatchItem::Delete(id)) if id.id() == "a"));
+    let task = r#"{"delete":null,"schedule":{"after":"1s"},"callback":{"url":"http://h/"}}"#;
+    assert!(matches!(read(task), Ok(read::BatchItem::Create(None, _))));
+    assert_eq!(
+        read(r#"{"delete":"a","id":"b"}"#).expect_err("both").field(),
+        Some("delete")
+    );
+    assert_eq!(read(r#"{"delet":"a"}"#).expect_err("misspelt").meant(), Some("delete"));
+}
+
+#[test]
+fn the_names_of_the_api_select_their_stored_values() {
+    let presets = xcron_types::task::RetryPreset::ALL.map(|(name, _)| name);
+    assert_eq!(presets, RetryPolicy::PRESETS.map(|(name, _)| name));
+    let notified = xcron_types::task::NotifyOn::ALL.map(|(name, _)| name);
+    assert_eq!(notified, crate::task::Verdicts::TOLD.map(|(_, verdict)| verdict.name()));
 }

@@ -17,34 +17,32 @@ thread_local! {
     static CHECKED: LastOrigin<Result<(), UrlError>> = const { LastOrigin::none() };
 }
 
-/// Why a URL is not accepted.
+/// Why a URL is not accepted. The message follows the name of its field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UrlError {
-    #[error("`callback.url` must have at most {URL_BYTES_MAX} bytes")]
+    #[error("must have at most {URL_BYTES_MAX} bytes")]
     Length,
-    /// A control character, or a blank at the beginning or the end.
-    #[error("`callback.url` must have no control characters, and no blanks around it")]
+    /// A control character, or a space at the beginning or the end.
+    #[error("must not contain control characters, or begin or end with a space")]
     Character,
     /// Another scheme, or none.
-    #[error("`callback.url` must start with http:// or https://, and a host must follow")]
+    #[error("must start with http:// or https://, followed by a host")]
     Scheme,
     /// A user name or a password.
-    #[error(
-        "`callback.url` must have no user name or password: put them into the header `authorization` of `callback.headers`"
-    )]
+    #[error("must not contain a user name or password: use the `authorization` header in `callback.headers`")]
     UserInfo,
     /// A host that is valid in a URL, but not in an HTTP request.
-    #[error("`callback.url` has a character that an HTTP request cannot contain; check its host")]
+    #[error("has a host with a character that HTTP does not allow")]
     Unsendable,
     /// A host that no network can reach, for the given reason.
-    #[error("`callback.url` can never be called: {0}")]
+    #[error("is unreachable: {0}")]
     Never(&'static str),
     /// Another syntax error.
-    #[error("`callback.url` is not a URL: {0}")]
+    #[error("is not a valid URL: {0}")]
     Syntax(url::ParseError),
 }
 
-/// Checks a URL as the client wrote it. The parser accepts many mistakes, such as missing slashes and stray blanks. They
+/// Checks a URL as the client wrote it. The parser accepts many mistakes, such as missing slashes and stray spaces. They
 /// would show only at the due time, so they are refused here.
 pub fn check(text: &str) -> Result<(), UrlError> {
     if text.len() > URL_BYTES_MAX {
@@ -94,7 +92,7 @@ fn check_origin(text: &str) -> Result<(), UrlError> {
 /// Why no connection to this URL is possible, if so.
 fn never(url: &Url) -> Option<&'static str> {
     if url.port() == Some(0) {
-        return Some("no server has port 0");
+        return Some("its port is 0");
     }
     match url.host()? {
         Host::Domain(name) => {
@@ -104,7 +102,7 @@ fn never(url: &Url) -> Option<&'static str> {
             }
             let mut labels = name.split('.');
             if labels.clone().any(str::is_empty) {
-                return Some("its host has an empty part: two dots in a row, or one at its beginning");
+                return Some("its host has an empty label: two dots in a row, or a leading dot");
             }
             labels
                 .any(|label| label.len() > LABEL_BYTES_MAX)
@@ -146,10 +144,10 @@ mod tests {
         for (text, part) in [
             ("http://h:0/", "port 0"),
             ("https://a.example:0/x", "port 0"),
-            ("http://a..b/", "empty part"),
-            ("http://.a/", "empty part"),
-            ("http://./", "empty part"),
-            ("http://a.example../", "empty part"),
+            ("http://a..b/", "empty label"),
+            ("http://.a/", "empty label"),
+            ("http://./", "empty label"),
+            ("http://a.example../", "empty label"),
             (label(64).as_str(), "63"),
             (name(254).as_str(), "253"),
             ("http://224.0.0.1/", "multicast or broadcast"),

@@ -4,6 +4,7 @@ use std::iter;
 
 use crate::task::outcome::{GONE, Verdicts};
 use crate::task::secret::{self, HIDDEN};
+use xcron_types::task::Method;
 
 /// The paths of the fields that have a URL.
 const URL_FIELD: &str = "callback.url";
@@ -115,40 +116,6 @@ impl Callback {
 
 /// Begins a stored header value that is encrypted. No value of a client has this character.
 pub const SEALED: char = '\u{1}';
-
-/// The ordinals are stored.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[repr(u8)]
-pub enum Method {
-    #[default]
-    Post = 0,
-    Put = 1,
-    Patch = 2,
-    Delete = 3,
-    Get = 4,
-    Head = 5,
-}
-
-impl Method {
-    /// Each with its name, in the order of the ordinals.
-    pub const ALL: [(&'static str, Self); 6] = [
-        ("POST", Self::Post),
-        ("PUT", Self::Put),
-        ("PATCH", Self::Patch),
-        ("DELETE", Self::Delete),
-        ("GET", Self::Get),
-        ("HEAD", Self::Head),
-    ];
-
-    pub fn name(self) -> &'static str {
-        Self::ALL[self as usize].0
-    }
-
-    /// Whether a request without a body of its own gets the body `{}`.
-    pub fn has_body(self) -> bool {
-        matches!(self, Self::Post | Self::Put | Self::Patch)
-    }
-}
 
 /// How a client has written the body. The ordinals are stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

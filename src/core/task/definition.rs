@@ -7,7 +7,8 @@ use crate::retry::RetryPolicy;
 use crate::schedule::{Cron, CronError, Excluded, Mixed, Rhythm, Seed, Series, Timetable};
 use crate::task::callback::{BodyForm, Callback};
 use crate::task::history::HistoryLimit;
-use crate::task::policy::{Misfire, Overlap};
+use crate::task::policy::Misfire;
+use xcron_types::task::{Delivery, Overlap};
 
 /// Everything that a client sets for a task, except its id. A replacement replaces all of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -185,25 +186,4 @@ pub struct Bounds {
     pub exclude: Vec<Exclusion>,
     /// Each fire starts up to so many milliseconds after its due time. The id of the task decides how many.
     pub jitter_ms: u64,
-}
-
-/// How often one fire may be sent to the target.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Delivery {
-    /// Until the target has answered, within the retry policy. The fire is sent again if its result is unknown.
-    #[default]
-    AtLeastOnce,
-    /// Once at most, under every fault: a request that may have been sent is not sent again.
-    AtMostOnce,
-}
-
-impl Delivery {
-    /// Each with its name on the wire.
-    pub const ALL: [(&'static str, Self); 2] =
-        [("at_least_once", Self::AtLeastOnce), ("at_most_once", Self::AtMostOnce)];
-
-    /// The name on the wire.
-    pub fn name(self) -> &'static str {
-        Self::ALL[self as usize].0
-    }
 }

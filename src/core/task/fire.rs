@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::reason::Reason;
 use xcron_types::id::{FireId, TaskKey};
+use xcron_types::task as api;
 
 /// What started a fire. It is stored, and part of the identity of a fire: append-only.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -30,16 +31,22 @@ pub struct Origin {
     pub beside: Option<(u8, u32)>,
 }
 
+impl From<Trigger> for api::Trigger {
+    fn from(trigger: Trigger) -> Self {
+        match trigger {
+            Trigger::Schedule => Self::Schedule,
+            Trigger::Manual => Self::Manual,
+            Trigger::Backfill => Self::Backfill,
+            Trigger::Redrive(_) => Self::Redrive,
+            Trigger::Result => Self::Result,
+        }
+    }
+}
+
 impl Trigger {
     /// The name in the API and in the callback's headers.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Schedule => "schedule",
-            Self::Manual => "manual",
-            Self::Backfill => "backfill",
-            Self::Redrive(_) => "redrive",
-            Self::Result => "result",
-        }
+        api::Trigger::from(self).name()
     }
 
     /// Whether the fire delays no due time of the schedule.

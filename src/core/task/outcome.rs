@@ -4,31 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::reason::Reason;
 use crate::task::fire::FireKey;
-
-/// The final result of a fire. Stored: append-only.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Verdict {
-    /// The target answered 2xx.
-    Delivered,
-    /// Every attempt failed, or the target wants no further fires.
-    Failed,
-    /// There was no attempt, or its result is unknown; the reason tells which.
-    Skipped,
-    /// The task was deleted, replaced or ended by its target before the fire had another result.
-    Cancelled,
-}
-
-impl Verdict {
-    /// The name in the API.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Delivered => "delivered",
-            Self::Failed => "failed",
-            Self::Skipped => "skipped",
-            Self::Cancelled => "cancelled",
-        }
-    }
-}
+use xcron_types::task::Verdict;
 
 /// A set of verdicts. The bits are stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

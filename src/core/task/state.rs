@@ -7,7 +7,8 @@ use crate::target::Target;
 use crate::task::extract::Extract;
 use crate::task::fire::{FireKey, LiveFire, Phase, Trigger};
 use crate::task::history::{AttemptRecord, HistoryPages};
-use crate::task::outcome::{Outcome, Verdict};
+use crate::task::outcome::Outcome;
+use xcron_types::task::Verdict;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Life {

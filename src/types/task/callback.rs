@@ -12,7 +12,6 @@ use crate::json::{Duration, RawJson};
 use crate::limits::{BODY_BYTES_MAX, HEADERS_MAX, URL_BYTES_MAX};
 use crate::named_enum;
 use crate::task::declare::{ID_PATTERN, object};
-use crate::task::outcome::Verdict;
 
 object! {
     /// The HTTP request that each run sends.
@@ -89,13 +88,22 @@ object! {
         /// The URL that receives the outcome in a `POST`.
         #[schemars(length(max = URL_BYTES_MAX))]
         url: String => String,
-        /// The verdicts to notify of, among `delivered`, `failed` and `skipped`. Default: all three.
+        /// The verdicts to notify of. Default: `delivered`, `failed` and `skipped`.
         #[schemars(length(min = 1))]
-        when: Option<Vec<Verdict>> => Vec<Verdict>,
+        when: Option<Vec<NotifyOn>> => Vec<NotifyOn>,
     }
 
     /// A merge patch of `callback.on_result`.
     pub struct OnResultPatch {}
+}
+
+named_enum! {
+    /// A verdict that `on_result` can be notified of. A cancelled run has no notification.
+    pub enum NotifyOn {
+        Delivered = "delivered",
+        Failed = "failed",
+        Skipped = "skipped",
+    }
 }
 
 // The ordinals are stored: append only.

@@ -3,10 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::form::invalid::Invalid;
-use crate::form::read::{batch_item, patch_needs_second_release, refuse_hidden};
-use crate::form::table::{FieldKind, Form};
-use crate::form::task::TASK;
+use crate::form::read::{patch_needs_second_release, refuse_hidden};
 use crate::task::{Callback, secret};
 use xcron_types::limits::{CONTENT_TYPE_BYTES_MAX, HEADER_BYTES_MAX, URL_BYTES_MAX};
 
@@ -34,8 +31,8 @@ fn changed(old: &Definition, callback: &Value) -> Result<Callback, Invalid> {
 #[test]
 fn a_masked_task_that_is_sent_back_is_the_stored_one() {
     let old = stored();
-    let shown = DefinitionForm::public(&old).expect("JSON");
-    let shown = serde_json::to_string(&shown.with_urls(|url| secret::masked(url).into())).expect("it encodes");
+    let shown = show::public(&old, |url| secret::masked(url).into()).expect("JSON");
+    let shown = serde_json::to_string(&shown).expect("it encodes");
     assert!(
         !shown.contains("hush") && shown.contains(r#""accept":"all""#),
         "{shown}"
@@ -139,31 +136,11 @@ fn a_patch_may_keep_what_exceeds_a_limit_but_not_add_to_it() {
     }
 }
 
-/// The place of each field of the form and of those below it, as the keys that lead there. A list has its first item.
-fn places(above: &[&'static str], form: &Form, all: &mut Vec<Vec<&'static str>>) {
-    for field in form.fields {
-        let place = [above, &[field.name]].concat();
-        let kinds = match &field.kind {
-            FieldKind::Any(kinds) => *kinds,
-            kind => std::slice::from_ref(kind),
-        };
-        for kind in kinds {
-            match kind {
-                FieldKind::Object(form) => places(&place, form, all),
-                FieldKind::List(FieldKind::Object(form)) => places(&[&place[..], &["0"]].concat(), form, all),
-                _ => {}
-            }
-        }
-        all.push(place);
-    }
-}
-
-/// A field that is added to the tables without a limit fails here.
+/// A field that is added without a limit fails here.
 #[test]
 fn no_field_stores_an_endless_text_or_list() {
     const LONG: usize = 100_000;
-    let mut all = Vec::new();
-    places(&[], &TASK, &mut all);
+    let all = bounds::fields();
     assert!(all.len() > 50, "{}", all.len());
     let long = "A".repeat(LONG);
     let values = [
@@ -177,12 +154,12 @@ fn no_field_stores_an_endless_text_or_list() {
     ];
     for (place, value) in all
         .iter()
-        .flat_map(|place| values.iter().map(move |value| (place, value)))
+        .flat_map(|(place, _)| values.iter().map(move |value| (place, value)))
     {
         let mut task = json!({"schedule": {"cron": "@daily"}, "callback": {"url": "http://h/"}});
         let mut at = &mut task;
         for key in place {
-            at = match *key {
+            at = match key.as_str() {
                 "0" => {
                     *at = json!([{"cron": "0 0 1 1 *"}]);
                     &mut at[0]

@@ -1,0 +1,195 @@
+//! Checks the callback of a task in a request, and converts it.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use http::HeaderValue;
+
+use crate::form::headers::header_fault;
+use crate::form::range::duration_within;
+use crate::form::{sizes, url};
+use crate::target::target_of;
+use crate::task::secret::{self, ASTERISKS};
+use crate::task::{BodyForm, Callback, HIDDEN, OnResult, Success, Verdicts};
+use xcron_types::id::TaskId;
+use xcron_types::json::{Fault, Invalid, malformed, must_be};
+use xcron_types::limits::{ATTEMPT_TIMEOUT_MS_MAX, BODY_BYTES_MAX, HEADERS_MAX};
+use xcron_types::task::{self as api, StatusPattern};
+
+/// Checks everything but the URL, whose errors come after those of the schedule.
+pub fn read(given: api::Callback) -> Result<Callback, Invalid> {
+    let api::Callback {
+        url,
+        method,
+        headers,
+        secret_headers,
+        body,
+        body_text,
+        body_base64,
+        content_type,
+        timeout,
+        success,
+        sign_with,
+        on_result,
+    } = given;
+    let method = method.unwrap_or_default();
+    let (form, body) = match (body, body_text, body_base64) {
+        (None, None, None) if method.has_body() => (BodyForm::Json, b"{}".to_vec()),
+        (None, None, None) => (BodyForm::Json, Vec::new()),
+        (Some(json), None, None) => (BodyForm::Json, json.into_string().into_bytes()),
+        (None, Some(text), None) => (BodyForm::Text, text.into_bytes()),
+        (None, None, Some(text)) => {
+            let bytes = STANDARD
+                .decode(text)
+                .map_err(|_| must_be("callback.body_base64", "valid base64"))?;
+            (BodyForm::Bytes, bytes)
+        }
+        _ => {
+            return Err(malformed(
+                "`callback.body`, `callback.body_text` and `callback.body_base64` are mutually exclusive",
+            ));
+        }
+    };
+    check_body_size(body.len())?;
+    if content_type
+        .as_ref()
+        .is_some_and(|text| text.is_empty() || HeaderValue::from_str(text).is_err())
+    {
+        return Err(must_be(
+            "callback.content_type",
+            r#"a media type, such as "application/json""#,
+        ));
+    }
+    let headers = self::headers(headers)?;
+    let callback = Callback {
+        url,
+        method,
+        secret_headers: self::secret_headers(secret_headers, &headers)?,
+        headers,
+        body,
+        form,
+        content_type,
+        timeout_ms: duration_within("callback.timeout", timeout, 1..=ATTEMPT_TIMEOUT_MS_MAX)?.unwrap_or(0),
+        success: success.as_deref().map_or(Ok(Success::default()), self::success)?,
+        on_result: on_result.map(self::on_result).transpose()?,
+        sign_with,
+    };
+    if let Some(name) = &callback.sign_with {
+        check_name("callback.sign_with", name)?;
+    }
+    Ok(callback)
+}
+
+/// Rejects a body of more bytes than a callback may have.
+pub fn check_body_size(bytes: usize) -> Result<(), Invalid> {
+    if bytes > BODY_BYTES_MAX {
+        let message = format!("`callback.body` must have at most {BODY_BYTES_MAX} bytes");
+        return Err(Invalid::new(Fault::TooLarge, message));
+    }
+    Ok(())
+}
+
+/// Checks an id, or a name that follows the same rules.
+pub fn check_name(field: &str, name: &str) -> Result<TaskId, Invalid> {
+    TaskId::parse(name).map_err(|error| malformed(format!("`{field}` {error}")))
+}
+
+fn headers(given: BTreeMap<String, String>) -> Result<Vec<(String, String)>, Invalid> {
+    if given.len() > HEADERS_MAX {
+        return Err(sizes::too_many_headers());
+    }
+    let mut headers: Vec<_> = given.into_iter().collect();
+    for (name, _) in &mut headers {
+        name.make_ascii_lowercase();
+    }
+    headers.sort();
+    for (at, (name, value)) in headers.iter().enumerate() {
+        let is_repeated = headers[..at].iter().any(|(other, _)| other == name);
+        let repeated = is_repeated.then_some("it is given twice");
+        let Some(why) = repeated.or_else(|| header_fault(name, value)) else {
+            continue;
+        };
+        let hint = if name == "content-type" {
+            "; use `callback.content_type`"
+        } else {
+            ""
+        };
+        return Err(malformed(format!(
+            "`callback.headers` cannot have {name:?}: {why}{hint}"
+        )));
+    }
+    Ok(headers)
+}
+
+/// Each name must be that of a header: a misspelt one would leave a secret in plain sight.
+fn secret_headers(mut names: Vec<String>, headers: &[(String, String)]) -> Result<Vec<String>, Invalid> {
+    for name in &mut names {
+        name.make_ascii_lowercase();
+        if !headers.iter().any(|(header, _)| header == name) {
+            return Err(malformed(format!(
+                "`callback.secret_headers` lists {name:?}, which is not in `callback.headers`"
+            )));
+        }
+    }
+    names.sort();
+    names.dedup();
+    Ok(names)
+}
+
+fn success(patterns: &[StatusPattern]) -> Result<Success, Invalid> {
+    let status = |StatusPattern(pattern): &StatusPattern| match pattern.as_str() {
+        "2xx" => Some(2),
+        "4xx" => Some(4),
+        "5xx" => Some(5),
+        number => number.parse().ok().filter(|status| (200..=599).contains(status)),
+    };
+    let statuses: Option<Vec<u16>> = patterns.iter().map(status).collect();
+    let what = r#"a non-empty array of statuses from 200 to 599, "2xx", "4xx" or "5xx""#;
+    let mut statuses = statuses
+        .filter(|statuses| !statuses.is_empty())
+        .ok_or_else(|| must_be("callback.success", what))?;
+    statuses.sort_unstable();
+    statuses.dedup();
+    // The default has one form, so that equal tasks are equal.
+    Ok(Success(if statuses == [2] { Vec::new() } else { statuses }))
+}
+
+fn on_result(api::OnResult { url, when }: api::OnResult) -> Result<OnResult, Invalid> {
+    url::check(&url).map_err(|error| Invalid::new(Fault::BadUrl, format!("`callback.on_result.url` {error}")))?;
+    let when = match when {
+        None => Verdicts::TOLD.iter().map(|(_, verdict)| *verdict).collect(),
+        Some(when) if when.is_empty() => return Err(malformed("`callback.on_result.when` must not be empty")),
+        Some(when) => when.iter().map(|on| Verdicts::TOLD[*on as usize].1).collect(),
+    };
+    Ok(OnResult { url, when })
+}
+
+/// Checks that a callback can be sent to this URL.
+pub fn check_url(url: &str) -> Result<(), Invalid> {
+    if url.is_empty() {
+        return Err(Invalid::new(Fault::NoUrl, "`callback.url` is missing or empty"));
+    }
+    url::check(url).map_err(|error| Invalid::new(Fault::BadUrl, format!("`callback.url` {error}")))
+}
+
+/// Replaces each `***` by the value that the `old` callback has, if it goes to the same target: who may not read a value may not send it
+/// elsewhere either. Refuses one without such a value, and a callback that is too large with the values.
+pub fn refuse_hidden(callback: &mut Callback, old: Option<&Callback>) -> Result<(), Invalid> {
+    let missing = |field: &str, name: &str, hint: &str| {
+        malformed(format!(
+            "`{field}` needs the value of {name:?}: {HIDDEN:?} stands for a stored value, but none is stored under this name for \
+             this scheme, host and port{hint}"
+        ))
+    };
+    let at_same_target = old.filter(|old| target_of(&old.url) == target_of(&callback.url));
+    let restored = callback.restore_secrets(at_same_target);
+    restored.map_err(|name| missing("callback.headers", &name, ""))?;
+    for (field, url) in callback.urls_mut() {
+        let mut stored = old.into_iter().flat_map(Callback::urls);
+        let stored = stored.find(|(other, stored)| *other == field && target_of(stored) == target_of(url));
+        let restored = secret::restored(url, stored.map_or("", |(_, stored)| stored));
+        *url = restored.map_err(|name| missing(field, &name, &format!(". Write {ASTERISKS} for three asterisks")))?;
+    }
+    sizes::check(callback, old)
+}
