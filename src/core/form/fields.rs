@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn an_unknown_field_is_refused_with_the_one_that_was_meant() {
         for (name, hint) in [
-            ("shedule", "is `schedule` meant?"),
+            ("shedule", "did you mean `schedule`?"),
             ("colour", "there are schedule, callback"),
         ] {
             let request = format!(r#"{{"{name}":1}}"#);

@@ -92,7 +92,7 @@ fn check_origin(text: &str) -> Result<(), UrlError> {
 /// Why no connection to this URL is possible, if so.
 fn never(url: &Url) -> Option<&'static str> {
     if url.port() == Some(0) {
-        return Some("its port is 0");
+        return Some("port 0 is not a valid port");
     }
     match url.host()? {
         Host::Domain(name) => {

@@ -531,7 +531,7 @@ fn exclusions_that_leave_nothing_are_refused() {
         "{refused:?}"
     );
     never.bounds.end_ms = Some(NOW + 10_000 * HOUR);
-    let why = "`schedule.exclude` passes over every due time that the schedule has left".to_owned();
+    let why = "`schedule.exclude` excludes all future runs".to_owned();
     assert_eq!(
         decided(&Stored::default(), Intent::Create(never)),
         Err(Rejection::BadSchedule(why))
