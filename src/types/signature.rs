@@ -34,6 +34,15 @@ impl SigningSecret {
         format!("{SECRET}{}", STANDARD.encode(&self.0))
     }
 
+    /// Whether one of the space-separated `signatures` of the `webhook-signature` header is right. It compares in constant time.
+    pub fn verify(&self, id: &str, timestamp: &str, body: &[u8], signatures: &str) -> bool {
+        let key = Key::new(HMAC_SHA256, &self.0);
+        let message = [id.as_bytes(), b".", timestamp.as_bytes(), b".", body].concat();
+        let mut tags =
+            (signatures.split(' ')).filter_map(|signature| STANDARD.decode(signature.strip_prefix(KIND)?).ok());
+        tags.any(|tag| ring::hmac::verify(&key, &message, &tag).is_ok())
+    }
+
     /// The signature of a request with this `webhook-id`, `webhook-timestamp` and body.
     pub fn sign(&self, id: &str, timestamp: &str, body: &[u8]) -> String {
         let mut context = Context::with_key(&Key::new(HMAC_SHA256, &self.0));

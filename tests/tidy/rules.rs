@@ -179,7 +179,12 @@ pub const ONLY: &[Only] = &[
     },
     Only {
         path: "std::time::SystemTime",
-        within: &["src/cli/bench/", "src/runtime/clock.rs"],
+        within: &[
+            "src/cli/bench/",
+            "src/client/examples/",
+            "src/client/signature.rs",
+            "src/runtime/clock.rs",
+        ],
     },
     Only {
         path: "std::time::Instant",

@@ -1,0 +1,203 @@
+//! The operations on flows, namespaces, tokens, backups and the cluster.
+
+use bytes::Bytes;
+use http::Method;
+
+use crate::client::{Client, segment};
+use crate::request::{JsonLines, Request};
+use crate::sender::Repeat;
+use xcron_types::audit::AuditLog;
+use xcron_types::backup::BackupCompleted;
+use xcron_types::cluster::{
+    Activity, ClockAccepted, ClusterFounded, ClusterStatus, FiringResumed, NodeDraining, NodeHealth, NodeRemoved,
+    Replicas, RequestLimits, SetReplicas, Verification,
+};
+use xcron_types::flows::{Flow, FlowLimits, FlowList, PauseFlow};
+use xcron_types::namespaces::{DefaultQuota, NamespaceList, NamespaceStatus, SetQuota};
+use xcron_types::tokens::{CreatedToken, Identity, NewToken, SigningSecrets, TokenList, TokenRevoked};
+
+/// Flows: limits that several tasks share.
+impl Client {
+    /// Lists the flows. Add `.param("activity", true)` for their current load.
+    pub fn list_flows(&self) -> Request<FlowList> {
+        self.scoped(Method::GET, "/v1/flows")
+    }
+
+    /// Reads a flow. One that was never configured has no limits.
+    pub fn get_flow(&self, name: &str) -> Request<Flow> {
+        self.flow(Method::GET, name, "")
+    }
+
+    /// Replaces the limits of a flow.
+    pub fn put_flow(&self, name: &str, limits: &FlowLimits) -> Request<Flow> {
+        self.flow(Method::PUT, name, "").body(limits)
+    }
+
+    /// Holds back the callbacks of a flow's tasks.
+    pub fn pause_flow(&self, name: &str, pause: &PauseFlow) -> Request<Flow> {
+        self.flow(Method::POST, name, "/pause").body(pause)
+    }
+
+    /// Ends the pause of a flow.
+    pub fn resume_flow(&self, name: &str) -> Request<Flow> {
+        self.flow(Method::POST, name, "/resume")
+    }
+
+    fn flow(&self, method: Method, name: &str, action: &str) -> Request<Flow> {
+        let path = format!("/v1/flows/{}{action}", segment(name));
+        self.scoped(method, &path).repeat(Repeat::Always)
+    }
+}
+
+/// Namespaces and their quotas.
+impl Client {
+    /// Lists the namespaces that have tasks or a quota.
+    pub fn list_namespaces(&self) -> Request<NamespaceList> {
+        self.request(Method::GET, "/v1/namespaces")
+    }
+
+    /// Reads the quota and usage of a namespace.
+    pub fn get_namespace(&self, name: &str) -> Request<NamespaceStatus> {
+        self.request(Method::GET, &format!("/v1/namespaces/{}", segment(name)))
+    }
+
+    /// Replaces the quota of a namespace.
+    pub fn put_namespace(&self, name: &str, quota: &SetQuota) -> Request<NamespaceStatus> {
+        let request = self.request(Method::PUT, &format!("/v1/namespaces/{}", segment(name)));
+        request.body(quota).repeat(Repeat::Always)
+    }
+
+    /// Reads the default quota of namespaces.
+    pub fn get_default_quota(&self) -> Request<DefaultQuota> {
+        self.request(Method::GET, "/v1/default-quota")
+    }
+
+    /// Replaces the default quota.
+    pub fn put_default_quota(&self, quota: &SetQuota) -> Request<DefaultQuota> {
+        let request = self.request(Method::PUT, "/v1/default-quota");
+        request.body(quota).repeat(Repeat::Always)
+    }
+
+    /// Reads the limits on the size and rate of requests.
+    pub fn limits(&self) -> Request<RequestLimits> {
+        self.request(Method::GET, "/v1/limits")
+    }
+}
+
+/// Tokens, secrets and the audit log.
+impl Client {
+    /// Lists the API tokens, without their secrets.
+    pub fn list_tokens(&self) -> Request<TokenList> {
+        self.request(Method::GET, "/v1/tokens")
+    }
+
+    /// Creates an API token. Only this response contains its secret, so it is not retried after an unknown outcome.
+    pub fn create_token(&self, token: &NewToken) -> Request<CreatedToken> {
+        self.request(Method::POST, "/v1/tokens").body(token)
+    }
+
+    /// Revokes an API token.
+    pub fn revoke_token(&self, name: &str) -> Request<TokenRevoked> {
+        self.request(Method::DELETE, &format!("/v1/tokens/{}", segment(name)))
+    }
+
+    /// Shows what the client's token allows.
+    pub fn whoami(&self) -> Request<Identity> {
+        self.request(Method::GET, "/v1/whoami")
+    }
+
+    /// Reads the secrets that verify the signatures of callbacks. `name` is a task's `sign_with`, or `default`.
+    pub fn get_secret(&self, name: &str) -> Request<SigningSecrets> {
+        self.scoped(Method::GET, &format!("/v1/secrets/{}", segment(name)))
+    }
+
+    /// Reads the latest entries in the audit log of the current node.
+    pub fn audit(&self) -> Request<AuditLog> {
+        self.request(Method::GET, "/v1/audit").node_local()
+    }
+}
+
+/// The cluster. Requests about "the current node" go to the endpoint in use, and never fail over.
+impl Client {
+    /// Reads the status of all nodes and groups.
+    pub fn cluster(&self) -> Request<ClusterStatus> {
+        self.request(Method::GET, "/v1/cluster")
+    }
+
+    /// Reads the recent load of the cluster.
+    pub fn activity(&self) -> Request<Activity> {
+        self.request(Method::GET, "/v1/activity")
+    }
+
+    /// Succeeds if the current node is ready. Otherwise the error's message is the reason.
+    pub fn ready(&self) -> Request<NodeHealth> {
+        self.request(Method::GET, "/readyz").repeat(Repeat::Never).node_local()
+    }
+
+    /// Founds a cluster on the current node.
+    pub fn init_cluster(&self) -> Request<ClusterFounded> {
+        self.request(Method::POST, "/v1/cluster/init").node_local()
+    }
+
+    /// Moves all replicas off a node, which then leaves the cluster.
+    pub fn drain_node(&self, id: &str) -> Request<NodeDraining> {
+        self.request(Method::POST, &format!("/v1/cluster/nodes/{}:drain", segment(id)))
+    }
+
+    /// Removes a dead node from the cluster.
+    pub fn remove_node(&self, id: &str) -> Request<NodeRemoved> {
+        self.request(Method::DELETE, &format!("/v1/cluster/nodes/{}", segment(id)))
+    }
+
+    /// Sets the number of replicas of each group.
+    pub fn set_replicas(&self, replicas: &SetReplicas) -> Request<Replicas> {
+        let request = self.request(Method::PUT, "/v1/cluster/replicas");
+        request.body(replicas).repeat(Repeat::Always)
+    }
+
+    /// Lets tasks run again after a restore or recovery with `--hold-firing`.
+    pub fn resume_firing(&self) -> Request<FiringResumed> {
+        (self.request(Method::POST, "/v1/cluster/resume-firing")).repeat(Repeat::Always)
+    }
+
+    /// Compares the replicas of each group. While groups are `pending`, repeat it with `.param("run", run)`.
+    pub fn verify_cluster(&self) -> Request<Verification> {
+        self.request(Method::POST, "/v1/cluster/verify")
+    }
+
+    /// Confirms that the current node's clock is right after a jump.
+    pub fn accept_clock(&self) -> Request<ClockAccepted> {
+        self.request(Method::POST, "/v1/clock/accept").node_local()
+    }
+}
+
+/// Exports and backups.
+impl Client {
+    /// Exports the tasks, one on each line. Read all of them with [`lines`](Request::lines) or [`pages`](Request::pages).
+    ///
+    /// A client without a namespace exports all namespaces.
+    pub fn export(&self, finished: bool) -> Request<JsonLines> {
+        self.json_lines("/v1/export").param("finished", finished)
+    }
+
+    /// Exports the flows and quotas, one on each line.
+    pub fn export_limits(&self) -> Request<JsonLines> {
+        self.json_lines("/v1/export/limits")
+    }
+
+    /// Reads the first part of a group's snapshot. The link to each further part works only once, within a minute.
+    pub fn backup_group(&self, group: u16) -> Request<Bytes> {
+        let request = self.request::<()>(Method::GET, "/v1/backup").param("group", group);
+        request.repeat(Repeat::Never).decode_with(|body| Ok(body.clone()))
+    }
+
+    /// Records the time of a finished backup, for the metric `xcron_last_backup_timestamp_seconds`.
+    pub fn complete_backup(&self) -> Request<BackupCompleted> {
+        self.request(Method::POST, "/v1/backup/complete").repeat(Repeat::Always)
+    }
+
+    fn json_lines(&self, path: &str) -> Request<JsonLines> {
+        let request = self.scoped::<()>(Method::GET, path);
+        request.decode_with(|body| Ok(JsonLines(body.clone())))
+    }
+}

@@ -1,0 +1,222 @@
+//! The settings of a client.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
+
+use http::Uri;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, RootCertStore};
+use rustls_platform_verifier::Verifier;
+
+use crate::client::Client;
+use crate::error::{BoxError, Error, Result};
+use crate::sender::{Keys, RESPONSE_BYTES_MAX, Sender, header_value, random};
+use crate::transport::{Http, Transport};
+use xcron_types::id::Namespace;
+
+/// Configures a [`Client`]. Only an endpoint is required.
+#[must_use]
+#[derive(Clone)]
+pub struct Builder {
+    endpoints: Vec<String>,
+    token: Option<String>,
+    namespace: Option<Namespace>,
+    timeout: Duration,
+    retries: u32,
+    response_bytes_max: usize,
+    keys: Option<Keys>,
+    ca_file: Option<PathBuf>,
+    tls: Option<ClientConfig>,
+    transport: Option<Arc<dyn Transport>>,
+}
+
+impl Client {
+    /// A client with default settings for the node at `endpoint`, such as `http://127.0.0.1:8000`.
+    pub fn new(endpoint: &str) -> Result<Self> {
+        Self::builder().endpoint(endpoint).build()
+    }
+
+    /// Starts with the default settings.
+    pub fn builder() -> Builder {
+        Builder {
+            endpoints: Vec::new(),
+            token: None,
+            namespace: None,
+            timeout: Duration::from_secs(10),
+            retries: 4,
+            response_bytes_max: RESPONSE_BYTES_MAX,
+            keys: Some(Keys(Arc::new(|| format!("{:032x}", u128::from_be_bytes(random()))))),
+            ca_file: None,
+            tls: None,
+            transport: None,
+        }
+    }
+
+    /// A client for a server in the same process.
+    ///
+    /// The transport gets paths without scheme and host. Each request is sent once, without a timeout or a generated idempotency key,
+    /// so the client uses no clock, thread or random number.
+    pub fn with_transport(transport: impl Transport) -> Self {
+        let sender = Sender {
+            transport: Arc::new(transport),
+            endpoints: vec![String::new()],
+            current: AtomicUsize::new(0),
+            authorization: None,
+            timeout: None,
+            retries: 0,
+            keys: None,
+            response_bytes_max: RESPONSE_BYTES_MAX,
+        };
+        Self::from_sender(sender, None)
+    }
+}
+
+impl Builder {
+    /// Adds the URL of a node. Without a scheme, `http://` is assumed.
+    ///
+    /// Requests go to the first endpoint. When it fails, the client moves to the next one and stays there.
+    pub fn endpoint(mut self, url: &str) -> Self {
+        self.endpoints.push(endpoint_url(url));
+        self
+    }
+
+    /// Adds the URLs of several nodes of one cluster.
+    pub fn endpoints(self, urls: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        urls.into_iter().fold(self, |this, url| this.endpoint(url.as_ref()))
+    }
+
+    /// The API token, sent as `Authorization: Bearer`. Default: none.
+    pub fn token(mut self, token: impl Into<String>) -> Self {
+        self.token = Some(token.into());
+        self
+    }
+
+    /// The namespace of tasks, runs and flows. Default: the token's namespace, or `default`.
+    pub fn namespace(mut self, namespace: Namespace) -> Self {
+        self.namespace = Some(namespace);
+        self
+    }
+
+    /// The time limit of one attempt, including its response. Default: 10 seconds.
+    ///
+    /// Half of it may be spent on connecting. For a stream, it covers only the head of the response.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    /// How often a request is retried after a pause. Default: 4.
+    ///
+    /// Trying each endpoint once does not count, so failover also works with 0.
+    pub fn retries(mut self, retries: u32) -> Self {
+        self.retries = retries;
+        self
+    }
+
+    /// The size limit of a response, or of one line of a stream. Default: 128 MiB.
+    pub fn max_response_bytes(mut self, bytes: usize) -> Self {
+        self.response_bytes_max = bytes;
+        self
+    }
+
+    /// Generates the idempotency key of each write that has none. Default: 128 random bits.
+    pub fn idempotency_keys(mut self, generate: impl Fn() -> String + Send + Sync + 'static) -> Self {
+        self.keys = Some(Keys(Arc::new(generate)));
+        self
+    }
+
+    /// Generates no idempotency keys. Writes that need one to be repeated safely are then not retried after an unknown outcome.
+    pub fn no_idempotency_keys(mut self) -> Self {
+        self.keys = None;
+        self
+    }
+
+    /// A PEM file of certificate authorities to trust, in addition to the system's.
+    pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.ca_file = Some(path.into());
+        self
+    }
+
+    /// Your own TLS settings, for example with a client certificate. They replace [`ca_file`](Self::ca_file).
+    pub fn tls(mut self, config: ClientConfig) -> Self {
+        self.tls = Some(config);
+        self
+    }
+
+    /// Replaces the HTTP transport, and with it the TLS settings. Timeouts, retries and failover still apply.
+    pub fn transport(mut self, transport: impl Transport) -> Self {
+        self.transport = Some(Arc::new(transport));
+        self
+    }
+
+    /// Checks the settings and reads the certificates. It does not connect.
+    pub fn build(self) -> Result<Client> {
+        if self.endpoints.is_empty() {
+            return Err(Error::Invalid("a client needs at least one endpoint".to_owned()));
+        }
+        if let Some(url) = self.endpoints.iter().find(|url| !is_endpoint(url)) {
+            let message = format!("{url} is not the URL of a node's API, such as http://127.0.0.1:8000");
+            return Err(Error::Invalid(message));
+        }
+        let bearer = (self.token.as_ref()).map(|token| header_value("the token", &format!("Bearer {token}")));
+        let mut authorization = bearer.transpose().map_err(Error::Invalid)?;
+        authorization.iter_mut().for_each(|value| value.set_sensitive(true));
+        let transport = if let Some(transport) = self.transport {
+            transport
+        } else {
+            let tls = self.tls.clone().map_or_else(|| self.default_tls(), Ok);
+            let tls = tls.map_err(|error| Error::Invalid(format!("cannot set up TLS: {error}")))?;
+            Arc::new(Http::new(tls, self.timeout / 2))
+        };
+        let sender = Sender {
+            transport,
+            endpoints: self.endpoints,
+            current: AtomicUsize::new(0),
+            authorization,
+            timeout: Some(self.timeout),
+            retries: self.retries,
+            keys: self.keys,
+            response_bytes_max: self.response_bytes_max,
+        };
+        Ok(Client::from_sender(sender, self.namespace))
+    }
+
+    fn default_tls(&self) -> Result<ClientConfig, BoxError> {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let config = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
+        // Plain HTTP must work on a machine without certificates.
+        if !self.endpoints.iter().any(|url| url.starts_with("https://")) {
+            let config = config.with_root_certificates(RootCertStore::empty());
+            return Ok(config.with_no_client_auth());
+        }
+        let mut roots = Vec::new();
+        if let Some(path) = &self.ca_file {
+            let found = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
+            roots = found.map_err(|error| format!("{}: {error}", path.display()))?;
+            if roots.is_empty() {
+                return Err(format!("{} contains no PEM certificate", path.display()).into());
+            }
+        }
+        let verifier = Arc::new(Verifier::new_with_extra_roots(roots, provider)?);
+        let config = config.dangerous().with_custom_certificate_verifier(verifier);
+        Ok(config.with_no_client_auth())
+    }
+}
+
+/// An endpoint as the client uses it: with a scheme, and without a trailing slash.
+pub fn endpoint_url(endpoint: &str) -> String {
+    let endpoint = endpoint.trim_end_matches('/');
+    if endpoint.contains("://") {
+        endpoint.to_owned()
+    } else {
+        format!("http://{endpoint}")
+    }
+}
+
+fn is_endpoint(url: &str) -> bool {
+    let is_http = |uri: Uri| matches!(uri.scheme_str(), Some("http" | "https"));
+    url.parse().is_ok_and(is_http) && !url.contains(['?', '#'])
+}

@@ -1,0 +1,64 @@
+//! The client, and what its methods share. `tasks.rs` and `admin.rs` have one method for each operation.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use http::Method;
+use serde::de::DeserializeOwned;
+
+use crate::request::Request;
+use crate::sender::Sender;
+use xcron_types::id::Namespace;
+
+/// A client for one cluster. Clones are cheap, and share their connections.
+///
+/// Each method returns a [`Request`], which is sent when you await it.
+#[derive(Clone, Debug)]
+pub struct Client {
+    sender: Arc<Sender>,
+    namespace: Option<Namespace>,
+}
+
+impl Client {
+    pub(crate) fn from_sender(sender: Sender, namespace: Option<Namespace>) -> Self {
+        let sender = Arc::new(sender);
+        Self { sender, namespace }
+    }
+
+    /// A clone that works in another namespace.
+    #[must_use]
+    pub fn with_namespace(&self, namespace: Namespace) -> Self {
+        Self {
+            sender: self.sender.clone(),
+            namespace: Some(namespace),
+        }
+    }
+
+    /// A request to any path, for operations that this release has no method for.
+    ///
+    /// The client's namespace is not added. Only a `GET` is retried after a node may have received it.
+    pub fn request<T: DeserializeOwned>(&self, method: Method, path: &str) -> Request<T> {
+        Request::new(self.sender.clone(), method, path)
+    }
+
+    /// A request in the client's namespace.
+    pub(crate) fn scoped<T: DeserializeOwned>(&self, method: Method, path: &str) -> Request<T> {
+        let request = self.request(method, path);
+        match &self.namespace {
+            Some(namespace) => request.namespace(namespace),
+            None => request,
+        }
+    }
+}
+
+/// An id or a name as one segment of a path. Unescaped, `ci#2` would name `ci`.
+pub(crate) fn segment(name: &str) -> String {
+    name.bytes().fold(String::new(), |mut escaped, byte| {
+        if byte.is_ascii_alphanumeric() || b"._:-".contains(&byte) {
+            escaped.push(char::from(byte));
+        } else {
+            let _ = write!(escaped, "%{byte:02X}");
+        }
+        escaped
+    })
+}

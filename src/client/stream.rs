@@ -1,0 +1,110 @@
+//! Responses that are read as they arrive: NDJSON and server-sent events.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::stream::{self, BoxStream};
+use http::StatusCode;
+use http_body_util::BodyExt;
+use serde::de::DeserializeOwned;
+
+use crate::error::{Error, Result};
+use crate::sender::{Sender, TooLarge, no_response, within};
+use crate::transport::Body;
+
+/// A stream that is silent for this long is broken: an idle node sends a comment every 15 seconds.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// A stream of results. Read it with `futures_util::TryStreamExt::try_next`.
+pub type Stream<T> = BoxStream<'static, Result<T>>;
+
+/// The lines of a response body.
+pub(crate) struct Lines {
+    url: String,
+    body: Body,
+    buffer: BytesMut,
+    line_bytes_max: usize,
+    idle_timeout: Option<Duration>,
+}
+
+impl Lines {
+    pub(crate) fn new(url: String, body: Body, sender: &Sender) -> Self {
+        Self {
+            url,
+            body,
+            buffer: BytesMut::new(),
+            line_bytes_max: sender.response_bytes_max,
+            idle_timeout: sender.timeout.map(|timeout| timeout.max(IDLE_TIMEOUT)),
+        }
+    }
+
+    /// The next line without its line ending, or `None` at the end of the body.
+    async fn next(&mut self) -> Result<Option<Bytes>> {
+        let mut searched = 0;
+        loop {
+            let end = self.buffer[searched..].iter().position(|byte| *byte == b'\n');
+            searched = end.map_or(self.buffer.len(), |end| searched + end);
+            if searched > self.line_bytes_max {
+                return Err(no_response(&self.url, TooLarge));
+            }
+            if end.is_some() {
+                let line = self.buffer.split_to(searched + 1).freeze();
+                return Ok(Some(line.slice(..line.trim_ascii_end().len())));
+            }
+            match within(self.idle_timeout, &self.url, self.body.frame()).await? {
+                Some(Ok(frame)) => self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default()),
+                Some(Err(source)) => return Err(no_response(&self.url, source)),
+                None if self.buffer.is_empty() => return Ok(None),
+                None => return Err(no_response(&self.url, "the last line is incomplete")),
+            }
+        }
+    }
+
+    /// Exactly `count` values, one on each line.
+    pub(crate) fn values<T: DeserializeOwned + Send + 'static>(self, count: usize) -> Stream<T> {
+        Box::pin(stream::try_unfold((self, count), |(mut lines, left)| async move {
+            match lines.next().await? {
+                Some(line) => Ok(Some((decode_line(&lines.url, &line)?, (lines, left.saturating_sub(1))))),
+                None if left == 0 => Ok(None),
+                None => Err(no_response(&lines.url, format!("{left} results are missing"))),
+            }
+        }))
+    }
+
+    /// Server-sent events. `decode` gets an event's name and data, and returns `None` for an event to skip.
+    pub(crate) fn events<T: Send + 'static>(
+        self,
+        decode: fn(&str, &str) -> serde_json::Result<Option<T>>,
+    ) -> Stream<T> {
+        Box::pin(stream::try_unfold(self, move |mut lines| async move {
+            let mut name = String::new();
+            while let Some(line) = lines.next().await? {
+                // Nodes write an event's data on one line.
+                match String::from_utf8_lossy(&line).split_once(':') {
+                    Some(("event", value)) => value.trim().clone_into(&mut name),
+                    Some(("data", data)) => {
+                        let event = decode(&std::mem::take(&mut name), data.trim());
+                        if let Some(event) = event.map_err(|error| undecodable(&lines.url, &line, error))? {
+                            return Ok(Some((event, lines)));
+                        }
+                    }
+                    _ => {}
+                }
+            }
+            Ok(None)
+        }))
+    }
+}
+
+pub(crate) fn decode_line<T: DeserializeOwned>(url: &str, line: &[u8]) -> Result<T> {
+    serde_json::from_slice(line).map_err(|error| undecodable(url, line, error))
+}
+
+fn undecodable(url: &str, line: &[u8], error: serde_json::Error) -> Error {
+    Error::UnexpectedResponse {
+        url: url.to_owned(),
+        status: StatusCode::OK,
+        body: Bytes::copy_from_slice(line),
+        source: Some(error),
+    }
+}

@@ -1,0 +1,199 @@
+//! The operations on tasks and their runs.
+
+use http::Method;
+use http::header::CONTENT_TYPE;
+use serde::de::DeserializeOwned;
+
+use crate::client::{Client, segment};
+use crate::error::{Error, Result};
+use crate::request::Request;
+use crate::sender::Repeat;
+use crate::stream::Stream;
+use xcron_types::events::{Event, EventsQuery};
+use xcron_types::explain::{ExplainQuery, Explanation, Preview, PreviewRequest};
+use xcron_types::fires::{FailedFilter, FailedPage, FirePage, RedriveRequest, RedriveResponse};
+use xcron_types::forecast::Forecast;
+use xcron_types::operations::{BulkPreview, BulkRequest, Operation, OperationList};
+use xcron_types::task::{BatchItem, Definition, DefinitionPatch, NewTask};
+use xcron_types::tasks::{
+    BackfillRequest, BackfillResponse, BatchResponse, BatchResult, Filter, PauseRequest, Task, TaskDeleted, TaskPage,
+    TaskRevision, TouchRequest,
+};
+
+/// Single tasks.
+impl Client {
+    /// Creates a task. If an identical task has this id, the request succeeds with status 200 instead of 201.
+    pub fn create_task(&self, task: &NewTask) -> Request<TaskRevision> {
+        (self.scoped(Method::POST, "/v1/tasks").body(task)).repeat(Repeat::WithKey)
+    }
+
+    /// Reads a task: its definition, its next run and its latest outcomes.
+    pub fn get_task(&self, id: &str) -> Request<Task> {
+        self.task(Method::GET, id, "").repeat(Repeat::Always)
+    }
+
+    /// Creates a task, or replaces its whole definition.
+    pub fn replace_task(&self, id: &str, definition: &Definition) -> Request<TaskRevision> {
+        self.task(Method::PUT, id, "").body(definition)
+    }
+
+    /// Changes the fields that `patch` sets or resets. A JSON `callback.body` is merged into the existing one.
+    pub fn update_task(&self, id: &str, patch: &DefinitionPatch) -> Request<TaskRevision> {
+        self.task(Method::PATCH, id, "").body(patch)
+    }
+
+    /// Deletes a task. No attempt starts after the response.
+    pub fn delete_task(&self, id: &str) -> Request<TaskDeleted> {
+        self.task(Method::DELETE, id, "").repeat(Repeat::Always)
+    }
+
+    /// Pauses a task.
+    pub fn pause_task(&self, id: &str, pause: &PauseRequest) -> Request<TaskRevision> {
+        self.task(Method::POST, id, "/pause").body(pause)
+    }
+
+    /// Ends the pause of a task.
+    pub fn resume_task(&self, id: &str) -> Request<TaskRevision> {
+        self.task(Method::POST, id, "/resume")
+    }
+
+    /// Runs a task now, in addition to its schedule.
+    pub fn run_task(&self, id: &str) -> Request<TaskRevision> {
+        self.task(Method::POST, id, "/run")
+    }
+
+    /// Skips the next run.
+    pub fn skip_next(&self, id: &str) -> Request<TaskRevision> {
+        self.task(Method::POST, id, "/skip-next")
+    }
+
+    /// Reschedules the next run.
+    pub fn touch_task(&self, id: &str, touch: &TouchRequest) -> Request<TaskRevision> {
+        self.task(Method::POST, id, "/touch").body(touch)
+    }
+
+    /// Queues the runs of a past time range. If the response has `next_from`, repeat the request from there.
+    pub fn backfill(&self, id: &str, range: &BackfillRequest) -> Request<BackfillResponse> {
+        self.task(Method::POST, id, "/backfill").body(range)
+    }
+
+    /// Explains in sentences when a task runs, or what happened to one of its runs.
+    pub fn explain_task(&self, id: &str, query: &ExplainQuery) -> Request<Explanation> {
+        (self.task(Method::GET, id, "/explain").query(query)).repeat(Repeat::Always)
+    }
+
+    /// Lists the past runs of a task, with their attempts.
+    pub fn list_fires(&self, id: &str) -> Request<FirePage> {
+        self.task(Method::GET, id, "/fires").repeat(Repeat::Always)
+    }
+
+    /// Shows the next runs of a schedule, without creating a task.
+    pub fn preview_schedule(&self, preview: &PreviewRequest) -> Request<Preview> {
+        (self.scoped(Method::POST, "/v1/schedules:preview").body(preview)).read_only()
+    }
+
+    fn task<T: DeserializeOwned>(&self, method: Method, id: &str, action: &str) -> Request<T> {
+        let path = format!("/v1/tasks/{}{action}", segment(id));
+        self.scoped(method, &path).repeat(Repeat::WithKey)
+    }
+}
+
+impl Request<TaskRevision> {
+    /// Validates a create, replace or update, and explains its result without applying it. Nodes reject it on other actions.
+    pub fn dry_run(self) -> Request<Explanation> {
+        self.param("dry_run", true).read_only().decode_as()
+    }
+}
+
+/// Many tasks.
+impl Client {
+    /// Lists the tasks that match. Await it for one page, or use [`items`](Request::items) for all.
+    pub fn list_tasks(&self, filter: &Filter) -> Request<TaskPage> {
+        self.scoped(Method::GET, "/v1/tasks").query(filter)
+    }
+
+    /// Creates and deletes many tasks. Each item has its own result, and is not retried: check `problem`.
+    pub fn batch(&self, items: &[BatchItem]) -> Request<BatchResponse> {
+        (self.scoped(Method::POST, "/v1/tasks:batch").body(items)).repeat(Repeat::WithKey)
+    }
+
+    /// Like [`batch`](Self::batch), but as NDJSON: there is no size limit, and results arrive while the node works.
+    ///
+    /// The items are encoded in memory first. If the stream fails, items without a result may or may not have been applied.
+    pub async fn batch_stream(&self, items: impl IntoIterator<Item = BatchItem>) -> Result<Stream<BatchResult>> {
+        let (mut body, mut count) = (Vec::new(), 0);
+        for item in items {
+            serde_json::to_writer(&mut body, &item)
+                .map_err(|error| Error::Invalid(format!("invalid item: {error}")))?;
+            body.push(b'\n');
+            count += 1;
+        }
+        let request = self.batch(&[]).json(body).header(CONTENT_TYPE, "application/x-ndjson");
+        Ok(request.open().await?.values(count))
+    }
+
+    /// Counts the tasks that a bulk action would change. The response has the `confirm` value for [`bulk`](Self::bulk).
+    pub fn bulk_preview(&self, bulk: &BulkRequest) -> Request<BulkPreview> {
+        let mut bulk = bulk.clone();
+        bulk.dry_run = Some(true);
+        self.scoped(Method::POST, "/v1/tasks:bulk").body(&bulk).read_only()
+    }
+
+    /// Starts one action on all tasks that match a filter. The operation runs on the node that accepts it.
+    pub fn bulk(&self, bulk: &BulkRequest) -> Request<Operation> {
+        self.scoped(Method::POST, "/v1/tasks:bulk").body(bulk)
+    }
+
+    /// Lists the bulk operations of the current node.
+    pub fn list_operations(&self) -> Request<OperationList> {
+        self.scoped(Method::GET, "/v1/operations").node_local()
+    }
+
+    /// Reads the progress of a bulk operation on the current node.
+    pub fn get_operation(&self, id: &str) -> Request<Operation> {
+        self.operation(Method::GET, id)
+    }
+
+    /// Cancels a bulk operation on the current node. What it has done stays.
+    pub fn cancel_operation(&self, id: &str) -> Request<Operation> {
+        self.operation(Method::DELETE, id)
+    }
+
+    fn operation(&self, method: Method, id: &str) -> Request<Operation> {
+        let request = self.scoped(method, &format!("/v1/operations/{}", segment(id)));
+        request.repeat(Repeat::Always).node_local()
+    }
+}
+
+/// The runs of all tasks.
+impl Client {
+    /// Lists the failed runs that can be redriven.
+    pub fn list_failed(&self, filter: &FailedFilter) -> Request<FailedPage> {
+        self.scoped(Method::GET, "/v1/fires").query(filter)
+    }
+
+    /// Sends failed runs again.
+    pub fn redrive(&self, redrive: &RedriveRequest) -> Request<RedriveResponse> {
+        let request = self.scoped(Method::POST, "/v1/fires:redrive").body(redrive);
+        match (redrive.dry_run, &redrive.fires) {
+            (Some(true), _) => request.read_only(),
+            (_, Some(_)) => request.repeat(Repeat::WithKey),
+            // A filter would select other runs the second time.
+            (_, None) => request,
+        }
+    }
+
+    /// Counts the runs of the next 24 hours, by minute.
+    pub fn forecast(&self) -> Request<Forecast> {
+        self.scoped(Method::GET, "/v1/forecast")
+    }
+
+    /// Subscribes to the events of one node. Events of a kind that this release does not know are skipped.
+    ///
+    /// A node reports only the runs of the groups that it leads, so to see all runs, use one client for each node. The stream ends when
+    /// the node stops, and does not reconnect.
+    pub async fn events(&self, query: &EventsQuery) -> Result<Stream<Event>> {
+        let request = self.scoped::<()>(Method::GET, "/v1/events").query(query);
+        Ok(request.open().await?.events(Event::parse))
+    }
+}
