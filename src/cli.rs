@@ -34,6 +34,7 @@ mod signals;
 mod systemd;
 mod task;
 mod terminal;
+mod tls;
 mod token;
 
 use std::ffi::OsString;
@@ -134,7 +135,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> anyhow::Result<Exit
     };
     match start(command) {
         // With --curl there is nothing more to do.
-        Err(error) if error.is::<online::OnlyPrinted>() => Ok(ExitCode::SUCCESS),
+        Err(error) if online::is_only_printed(&error) => Ok(ExitCode::SUCCESS),
         ended => ended,
     }
 }

@@ -34,14 +34,14 @@ Examples:
   xcron backup verify /backups/monday
   xcron backup restore /backups/monday --data /var/lib/xcron --groups 128
 
-A backup has neither the cluster's secret nor the keys of headers: keep those files too.";
+A backup does not contain the cluster secret or the header keys: keep those files too.";
 
 const RESTORED: &str = "\
 The directory has the same digest, and is the only node of a new cluster.
-  next: stop the old cluster, or both fire. Start this node with the old secret, and the others with empty directories and --join.
+  next: stop the old cluster, or both will run the tasks. Start this node with the old secret, and the others with empty directories and --join.
 ";
-const FIRES: &str = "        What was due since the backup fires then, also if it has fired before.\n";
-const HELD: &str = "        Firing is held until you run 'xcron cluster resume-firing'.\n";
+const FIRES: &str = "        Tasks that were due since the backup run then, even if they have already run.\n";
+const HELD: &str = "        Runs are on hold until you run 'xcron cluster resume-firing'.\n";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -52,35 +52,35 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Save tasks, their histories, tokens, flows and quotas of a running cluster
+    /// Back up a running cluster's tasks, run history, tokens, flows and quotas
     Create {
-        #[arg(help = "A directory or s3://BUCKET/PATH that has no backup yet")]
+        #[arg(help = "Directory or s3://BUCKET/PATH that does not contain a backup yet")]
         location: String,
-        /// Save under the current time inside LOCATION, verify, and then remove all but the newest N backups of this cluster there
+        /// Save to a timestamped directory in LOCATION, verify it, and keep only this cluster's newest N backups there
         #[arg(long, value_name = "N", value_parser = parse_keep)]
         keep: Option<NonZeroUsize>,
         #[command(flatten)]
         online: Online,
     },
-    /// Read a whole backup, and check its checksums and digests
+    /// Verify a backup's checksums and digests
     Verify { location: String },
-    /// Make the first data directory of a new cluster
+    /// Restore a backup into the first data directory of a new cluster
     Restore {
         location: String,
-        /// An empty directory; made when missing
+        /// Empty directory; created if missing
         #[arg(long, value_name = "DIR")]
         data: PathBuf,
-        /// Raft groups of the new cluster, if not as many as before
+        /// Number of Raft groups [default: as in the backup]
         #[arg(long, value_name = "COUNT", value_parser = parse_groups)]
         groups: Option<GroupCount>,
-        /// Fire nothing until 'xcron cluster resume-firing'
+        /// Run no tasks until 'xcron cluster resume-firing'
         #[arg(long)]
         hold_firing: bool,
     },
 }
 
 fn parse_keep(text: &str) -> Result<NonZeroUsize, &'static str> {
-    text.parse().map_err(|_| "give a whole number, at least 1")
+    text.parse().map_err(|_| "must be a whole number, at least 1")
 }
 
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
@@ -149,7 +149,7 @@ async fn restore(
     if hold_firing {
         restoring.hold_firing();
     }
-    let unusable = || format!("not restored; empty {} before the next try", config.data.display());
+    let unusable = || format!("not restored; empty {} before trying again", config.data.display());
     let read = read_all(location, &manifest, |part| Ok(restoring.add(part)?)).await;
     restoring
         .finish(read.with_context(unusable)?)
@@ -178,7 +178,7 @@ async fn read_all(
         check.add(&part).context(UNUSABLE)?;
         ensure!(
             part.head.groups.get() == manifest.groups,
-            "{UNUSABLE}: manifest.json has another number of groups"
+            "{UNUSABLE}: manifest.json has a different number of groups"
         );
         take(part)?;
         progress.inc(1);
@@ -186,7 +186,7 @@ async fn read_all(
     let found = check.finish().context(UNUSABLE)?;
     ensure!(
         manifest.describes(found),
-        "{UNUSABLE}: its parts are not what manifest.json says"
+        "{UNUSABLE}: its parts do not match manifest.json"
     );
     Ok(found)
 }

@@ -114,7 +114,7 @@ async fn reach_all(settings: &Settings) -> anyhow::Result<()> {
         let reached = client::reach(node).await.map_err(anyhow::Error::msg);
         reached.with_context(|| {
             let authority = &node.authority;
-            format!("no node takes connections at {authority}; start one, or name another with --api")
+            format!("cannot reach a node at {authority}; start one, or choose another with --api")
         })?;
     }
     Ok(())

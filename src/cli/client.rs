@@ -120,15 +120,6 @@ impl Client {
     }
 }
 
-/// Sends a request without a token, for the nodes of `xcron dev`. An error status is an error.
-pub(super) async fn send(url: &str, method: Method, body: Bytes) -> anyhow::Result<Bytes> {
-    Client::new(url, &Credentials::default())?.send(url, method, body).await
-}
-
-pub(super) async fn call(url: &str, method: Method) -> anyhow::Result<Bytes> {
-    send(url, method, Bytes::new()).await
-}
-
 /// The error for a request without an answer.
 fn unanswered(url: &str, error: legacy::Error) -> anyhow::Error {
     let complaint = if !error.is_connect() {
@@ -151,12 +142,6 @@ fn is_tls(error: &(dyn std::error::Error + 'static)) -> bool {
         Some(wrapped) => is_tls(wrapped),
         None => error.is::<rustls::Error>() || error.source().is_some_and(is_tls),
     }
-}
-
-/// For libraries that make their own TLS clients.
-pub(super) fn choose_ciphers() {
-    // It fails only if it was done before.
-    drop(crypto::ring::default_provider().install_default());
 }
 
 /// TLS that trusts the certificates of this machine, and those in the file.
@@ -233,22 +218,6 @@ fn advice(code: &str) -> Option<&'static str> {
     })
 }
 
-/// Reads a file that holds nothing but a token.
-pub(super) fn read_token(path: &Path) -> anyhow::Result<String> {
-    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read the token in {}", path.display()))?;
-    Ok(text.trim().to_owned())
-}
-
-/// The base of an API's URLs. `text` may have no scheme.
-pub(super) fn base(text: &str) -> String {
-    let text = text.trim_end_matches('/');
-    if text.contains("://") {
-        text.to_owned()
-    } else {
-        format!("http://{text}")
-    }
-}
-
 /// The first line of a text that no node writes.
 fn first_line(body: &[u8]) -> String {
     let text = String::from_utf8_lossy(body);
@@ -267,17 +236,6 @@ mod tests {
         let status = StatusCode::from_u16(status).expect("a status");
         let body = Bytes::copy_from_slice(body.as_bytes());
         explain(&success("http://a", status, &HeaderMap::new(), body).expect_err("refused"))
-    }
-
-    #[test]
-    fn a_scheme_may_be_left_out() {
-        for (text, url) in [
-            ("127.0.0.1:8001", "http://127.0.0.1:8001"),
-            ("http://a:1/", "http://a:1"),
-            ("[::1]:8000", "http://[::1]:8000"),
-        ] {
-            assert_eq!(base(text), url);
-        }
     }
 
     #[test]

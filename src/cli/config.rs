@@ -17,9 +17,9 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Print every setting as TOML, with where its value came from
+    /// Print all settings as TOML, with the source of each value
     Show(Flags),
-    /// Check a file of settings; exit code 2 when it cannot be used
+    /// Check a configuration file; exits with 2 if it is invalid
     Check { file: PathBuf },
 }
 

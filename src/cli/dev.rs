@@ -1,6 +1,6 @@
 //! `xcron dev`: a cluster to play with. Starts nodes on this machine, prints every callback, kills and restarts on demand.
 //!
-//! Owns the order of things and what is printed. Called by the command line.
+//! Owns the order of things and what is printed.
 
 mod command;
 mod load;
@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use hyper::Method;
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
@@ -30,7 +29,7 @@ use self::nodes::DevNodes;
 use self::proxy::TypedLine;
 use self::receiver::Receiver;
 use self::tally::DemoTally;
-use crate::cli::{client, cluster, print};
+use crate::cli::{cluster, print};
 use xcron_cluster::admin::status::ClusterStatus;
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_types::limits::REPLICAS_DEFAULT;
@@ -46,22 +45,22 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   xcron dev                  three nodes, APIs on 127.0.0.1:8000 to 8002
   xcron dev --port 0         the same on free ports
-  xcron dev --dir play       keeps data and logs in ./play, and goes on from there the next time";
+  xcron dev --dir play       keep data and logs in ./play, and resume from there next time";
 
 /// Arguments of `xcron dev`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Args {
-    /// How many nodes
+    /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=i64::from(NODES_MAX)))]
     nodes: u8,
-    /// Port of the first node's API, the others follow; 0 for free ones
+    /// API port of the first node; the others use the next ports. 0 picks free ports
     #[arg(long, value_name = "PORT", default_value_t = 8000)]
     port: u16,
-    /// Where data and logs are [default: a temporary directory that is removed at the end]
+    /// Directory for data and logs [default: a temporary directory, removed on exit]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Do not open the pages in a browser
+    /// Do not open the dashboard in a browser
     #[arg(long)]
     no_open: bool,
 }
@@ -72,10 +71,10 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         (directory.clone(), None)
     } else {
         let temporary = tempfile::Builder::new().prefix("xcron-dev-").tempdir();
-        let temporary = temporary.context("cannot make a temporary directory")?;
+        let temporary = temporary.context("cannot create a temporary directory")?;
         (temporary.path().to_owned(), Some(temporary))
     };
-    std::fs::create_dir_all(&directory).with_context(|| format!("--dir: cannot make {}", directory.display()))?;
+    std::fs::create_dir_all(&directory).with_context(|| format!("--dir: cannot create {}", directory.display()))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let ended = runtime.block_on(async {
         let mut dev = Dev::new(args, &directory)?;
@@ -148,7 +147,7 @@ impl Dev {
                             print(&format!("{error:#}\n"))?;
                         }
                     }
-                    Err(told) => print(&told)?,
+                    Err(message) => print(&message)?,
                 }
                 if let Some(reply) = line.reply {
                     drop(reply.send(self.state()));
@@ -164,14 +163,14 @@ impl Dev {
 
     async fn start(&mut self) -> anyhow::Result<()> {
         for number in 1..=self.nodes.count() {
-            print(&format!("node {number} starts on {} ... ", self.nodes.api(number)))?;
+            print(&format!("starting node {number} on {} ... ", self.nodes.api(number)))?;
             if self.nodes.start(number)? {
                 self.nodes.found(number).await?;
             }
             self.nodes.ready(number).await?;
             print("ready\n")?;
         }
-        print("every group gets its copies ... ")?;
+        print("waiting for replicas ... ")?;
         while !self.is_settled().await? {
             sleep(POLL_INTERVAL).await;
         }
@@ -190,15 +189,15 @@ impl Dev {
     fn greeting(&self, pages: &str) -> String {
         let (api, target) = (self.nodes.api(self.nodes.count()), &self.target);
         format!(
-            "\n{target} prints every callback. A task of your own, due in five seconds:\n  \
+            "\n{target} prints every callback. To create a task that runs in five seconds:\n  \
              curl {api}/v1/tasks -d '{{\"schedule\":{{\"after\":\"5s\"}},\
              \"callback\":{{\"url\":\"{target}\",\"body\":{{\"hello\":\"world\"}}}}}}'\n\n\
-             In a browser, with buttons that kill nodes: {pages}\n\nType a command and return:\n{HELP}\n"
+             Dashboard, with buttons to kill nodes: {pages}\n\nType a command and press Enter:\n{HELP}\n"
         )
     }
 
     async fn carry_out(&mut self, command: Command) -> anyhow::Result<()> {
-        let said = match command {
+        let message = match command {
             Command::Kill(number) => self.kill(number)?,
             Command::Restart(number) => self.restart(number)?,
             Command::Status => self.status().await?,
@@ -206,25 +205,25 @@ impl Dev {
             Command::Help => HELP.to_owned(),
             Command::Nothing | Command::Quit => String::new(),
         };
-        Ok(print(&said)?)
+        Ok(print(&message)?)
     }
 
     fn kill(&mut self, number: usize) -> anyhow::Result<String> {
         if !self.nodes.kill(number)? {
-            bail!("node {number} does not run; 'r {number}' starts it");
+            bail!("node {number} is not running; 'r {number}' starts it");
         }
         let (running, count) = (self.nodes.running().len(), self.nodes.count());
         let warning = if count.saturating_sub(running) * 2 > voters(count) {
-            ". Some groups have lost the majority of their copies: until a node is back, calls for them are answered as unknown"
+            ". Some groups have lost their quorum: until a node is back, requests to them have an unknown outcome"
         } else {
             ""
         };
-        Ok(format!("node {number} is killed; {running} of {count} run{warning}\n"))
+        Ok(format!("killed node {number}; {running} of {count} running{warning}\n"))
     }
 
     fn restart(&mut self, number: usize) -> anyhow::Result<String> {
         if self.nodes.running().contains(&number) {
-            bail!("node {number} runs; 'k {number}' kills it");
+            bail!("node {number} is already running; 'k {number}' kills it");
         }
         self.nodes.start(number)?;
         let (running, needed) = (self.nodes.running().len(), voters(self.nodes.count()) / 2 + 1);
@@ -232,21 +231,21 @@ impl Dev {
             let more = needed - running;
             // Another one that is started makes this one ready as well.
             return Ok(format!(
-                "node {number} is started; it is not ready until {more} more {}\n",
-                if more == 1 { "runs" } else { "run" }
+                "started node {number}; it is not ready until {more} more {} running\n",
+                if more == 1 { "is" } else { "are" }
             ));
         }
         // What is typed next is carried out meanwhile.
         let ready = self.nodes.watch(number);
         tokio::spawn(async move {
-            let said = match ready.until_ready().await {
+            let message = match ready.until_ready().await {
                 Some(Ok(())) => format!("node {number} is back\n"),
                 Some(Err(why)) => format!("node {number} is not ready: {why}\n"),
                 None => return,
             };
-            drop(print(&said));
+            drop(print(&message));
         });
-        Ok(format!("node {number} is started\n"))
+        Ok(format!("started node {number}\n"))
     }
 
     async fn status(&mut self) -> anyhow::Result<String> {
@@ -258,10 +257,9 @@ impl Dev {
     async fn cluster(&mut self) -> anyhow::Result<ClusterStatus> {
         let running = self.nodes.running();
         let Some(number) = running.first() else {
-            bail!("no node runs; 'r 1' starts the first");
+            bail!("no node is running; 'r 1' starts the first");
         };
-        let url = format!("{}/v1/cluster", self.nodes.api(*number));
-        cluster::read(&client::call(&url, Method::GET).await?)
+        Ok(self.nodes.client(*number).cluster().await?)
     }
 
     /// Begins to create tasks; callbacks are printed meanwhile.
@@ -273,7 +271,7 @@ impl Dev {
             .map(|number| self.nodes.api(*number))
             .collect();
         if apis.is_empty() {
-            bail!("no node runs; 'r 1' starts the first");
+            bail!("no node is running; 'r 1' starts the first");
         }
         self.loads += 1;
         let load = Load {
@@ -285,14 +283,14 @@ impl Dev {
         };
         let tally = self.tally.clone();
         tokio::spawn(async move {
-            let said = match load.create(tally).await {
-                (0, _) => format!("{tasks} tasks are created\n"),
+            let message = match load.create(tally).await {
+                (0, _) => format!("created {tasks} tasks\n"),
                 (failed, why) => format!(
-                    "{failed} of {tasks} tasks were not acknowledged (they may exist all the same): {}\n",
+                    "{failed} of {tasks} tasks were not acknowledged (they may still exist): {}\n",
                     why.unwrap_or_default()
                 ),
             };
-            drop(print(&said));
+            drop(print(&message));
         });
         Ok(String::new())
     }

@@ -1,12 +1,14 @@
 //! How a command ends: the exit codes, and errors that have one.
 //!
-//! The codes are a promise to scripts (doc/command-line.md). An error without a code of its own ends with 1. Used by all commands
-//! that call a node.
+//! The codes are a promise to scripts (doc/command-line.md). An error without a code of its own exits with 1.
 
-use std::fmt;
 use std::process::ExitCode;
+use std::{fmt, io};
 
 use hyper::StatusCode;
+
+use xcron_client::Error;
+use xcron_types::problem::Code;
 
 /// The exit codes besides 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +27,7 @@ pub(super) enum Exit {
 }
 
 impl Exit {
-    /// The code for an answer that is no success.
+    /// The exit code for an error status.
     pub(super) fn of(status: StatusCode) -> Self {
         match status.as_u16() {
             400 | 413 | 415 | 422 => Self::Usage,
@@ -39,9 +41,14 @@ impl Exit {
     }
 
     pub(super) fn of_error(error: &anyhow::Error) -> Self {
-        error
-            .downcast_ref::<CliError>()
-            .map_or(Self::Failed, |complaint| complaint.exit)
+        if let Some(error) = cli_error(error) {
+            return error.exit;
+        }
+        match error.downcast_ref::<Error>() {
+            None => Self::Failed,
+            Some(Error::Invalid(_)) => Self::Usage,
+            Some(error) => error.status().map_or(Self::Unavailable, Self::of),
+        }
     }
 }
 
@@ -89,10 +96,78 @@ pub(super) fn usage(text: impl Into<String>) -> anyhow::Error {
 
 /// What is printed of an error, and its exit code.
 pub(super) fn explain(error: &anyhow::Error) -> (String, ExitCode) {
-    let complaint = error.downcast_ref::<CliError>();
-    let next = complaint.and_then(|complaint| complaint.next.as_ref());
+    let next = match cli_error(error) {
+        Some(error) => error.next.clone(),
+        None => error.downcast_ref().and_then(advice),
+    };
     let next = next.map_or(String::new(), |next| format!("\n  next: {next}"));
     (format!("xcron: {error:#}{next}"), Exit::of_error(error).into())
+}
+
+/// The outermost [`CliError`], whether it is a context or a cause.
+fn cli_error(error: &anyhow::Error) -> Option<&CliError> {
+    let cause = || error.chain().find_map(|cause| cause.downcast_ref());
+    error.downcast_ref().or_else(cause)
+}
+
+/// What to do after a failed request, in terms of the command line.
+fn advice(error: &Error) -> Option<String> {
+    let advice = match error {
+        Error::Rejected {
+            retry_after: Some(wait),
+            ..
+        } => return Some(format!("wait {} s, and try again", wait.as_secs())),
+        Error::Unknown {
+            idempotency_key: Some(key),
+            ..
+        } => {
+            return Some(format!(
+                "repeat the command with --idempotency-key {key} to apply it exactly once"
+            ));
+        }
+        Error::Unknown { source, .. } => return advice(source),
+        Error::Rejected { problem, .. } => problem_advice(&problem.code)?,
+        Error::NotSent { source, .. } if is_tls(source.as_ref()) => {
+            "check that the node serves https with a certificate for this name; to trust its CA, pass --ca-file"
+        }
+        Error::NotSent { .. } => "is a node running there? Start one with 'xcron', or choose another with --api",
+        Error::NoResponse { .. } => "run 'xcron cluster status' with the --api of another node",
+        _ if error.is_foreign() => "is that the API of a node? Choose another with --api",
+        _ => return None,
+    };
+    Some(advice.to_owned())
+}
+
+fn problem_advice(code: &Code) -> Option<&'static str> {
+    Some(match code {
+        Code::Unauthorised => {
+            "set XCRON_TOKEN or pass --token-file; on a node's machine, 'xcron token operator' prints a token"
+        }
+        Code::NotAllowed => "'xcron token whoami' shows what your token allows",
+        Code::TokenNotFound => "'xcron token list' lists the tokens",
+        Code::TaskNotFound => "'xcron task list' lists the tasks",
+        Code::IdTaken => {
+            "see that task with 'xcron task show ID', change it with 'xcron task update ID', or choose another --id"
+        }
+        Code::Deleted => "choose another --id: this one is reserved until the deleted task's retention ends",
+        Code::Finished => "'xcron task run ID' runs it once more; 'xcron task update ID' gives it a new schedule",
+        Code::Firing => "try again when the run has finished; 'xcron task explain ID' shows its progress",
+        Code::Past => "--after 5s is relative to now; a timestamp needs an offset, or Z for UTC",
+        Code::BadSchedule => "'xcron cron next EXPRESSION --human' checks a cron expression without a node",
+        Code::NodeNotFound => "'xcron cluster status' lists the nodes",
+        Code::Unavailable => "'xcron cluster status' shows what is wrong",
+        _ => return None,
+    })
+}
+
+/// Whether the server was reached, and its certificate or its TLS is the problem.
+fn is_tls(error: &(dyn std::error::Error + 'static)) -> bool {
+    // The source of an I/O error leaves out the error that it wraps.
+    let wrapped = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+    match wrapped {
+        Some(wrapped) => is_tls(wrapped),
+        None => error.is::<rustls::Error>() || error.source().is_some_and(is_tls),
+    }
 }
 
 #[cfg(test)]
@@ -123,9 +198,9 @@ mod tests {
     }
 
     #[test]
-    fn a_complaint_keeps_its_code_and_advice_under_a_context() {
-        let complaint = CliError::new(Exit::NotFound, "no such task").next("look at the list");
-        let error = Err::<(), _>(complaint).context("line 3").expect_err("an error");
+    fn an_error_keeps_its_code_and_advice_under_a_context() {
+        let cause = CliError::new(Exit::NotFound, "no such task").next("look at the list");
+        let error = Err::<(), _>(cause).context("line 3").expect_err("an error");
         let (text, code) = explain(&error);
         assert_eq!(text, "xcron: line 3: no such task\n  next: look at the list");
         assert_eq!(code, ExitCode::from(3));

@@ -1,14 +1,14 @@
 //! `xcron export`: writes tasks as lines of JSON, for `xcron import` and for people. It reads a running cluster through `GET
 //! /v1/export`, or the data directory of a stopped node under its lock.
 //!
-//! `core/export.rs` owns the form of a line. Called by `cli.rs`.
+//! `core/export.rs` owns the form of a line.
 
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use serde_json::Value;
+use futures_util::TryStreamExt;
 
 use crate::cli::complain;
 use crate::cli::exit::{CliError, Exit, usage};
@@ -30,19 +30,19 @@ Examples:
 pub(super) struct Args {
     #[command(flatten)]
     online: Online,
-    /// Read the data directory of a node that does not run, and not a cluster: the tasks of the groups that it holds
+    /// Read a stopped node's data directory instead of a cluster; it has only the groups that the node holds
     #[arg(long, value_name = "DIR", conflicts_with_all = ["api", "profile", "curl"])]
     data: Option<PathBuf>,
-    /// The file of keys with which that node has encrypted the headers of tasks
+    /// Key file with which that node encrypted the tasks' headers
     #[arg(long, value_name = "FILE", requires = "data")]
     header_key_file: Option<PathBuf>,
-    /// Finished tasks as well, as long as they are kept
+    /// Include finished tasks that are still retained
     #[arg(long)]
     finished: bool,
-    /// Flows with their pauses, and quotas as well. Tokens are never exported
+    /// Include flows, their pauses, and quotas. Tokens are never exported
     #[arg(long)]
     all: bool,
-    /// Only the tasks of these groups, such as 0-3,7 or 'none'; 'xcron recover' names the groups that it lacks
+    /// Export only these groups, such as 0-3,7 or 'none'; 'xcron recover' lists the missing ones
     #[arg(long, value_name = "LIST", requires = "data")]
     only_groups: Option<GroupSet>,
 }
@@ -89,11 +89,9 @@ async fn of_cluster(args: &Args, out: &mut impl Write) -> anyhow::Result<()> {
             Err(_) => are_limits_known = false,
         }
     }
-    let mut next = Some(format!("/v1/export?finished={}", args.finished));
-    while let Some(path) = next {
-        let (lines, following) = api.page(&path).await?;
-        out.write_all(&lines)?;
-        next = following;
+    let mut pages = api.sdk().export(args.finished).pages();
+    while let Some(page) = pages.try_next().await? {
+        out.write_all(&page.body)?;
     }
     if !are_limits_known {
         complain("not exported: any flows with their pauses, quotas and tokens. The node did not list them");
@@ -103,9 +101,8 @@ async fn of_cluster(args: &Args, out: &mut impl Write) -> anyhow::Result<()> {
 
 /// The lines of flows and quotas, and the number of tokens.
 async fn limits_of_cluster(api: &Api) -> anyhow::Result<(String, usize)> {
-    let lines = String::from_utf8(api.get("/v1/export/limits").await?.into())?;
-    let listed: Value = serde_json::from_slice(&api.get("/v1/tokens").await?)?;
-    Ok((lines, listed["tokens"].as_array().map_or(0, Vec::len)))
+    let lines = String::from_utf8(api.sdk().export_limits().await?.0.into())?;
+    Ok((lines, api.narrowed(api.sdk().list_tokens()).await?.tokens.len()))
 }
 
 /// Writes the lines of flows and quotas if they are wanted, and names what is left out. They come before the tasks, so that an import
@@ -121,7 +118,7 @@ fn write_limits(lines: &str, tokens: usize, is_wanted: bool, out: &mut impl Writ
         let paused = flows().filter(|flow| flow.paused.is_some()).count();
         let quotas = limits.iter().filter(|line| line.quota.is_some()).count();
         let effect = if paused > 0 {
-            ". Without it, the tasks of paused flows fire after an import"
+            ". Without it, the tasks of paused flows will run after an import"
         } else {
             ""
         };
@@ -150,7 +147,7 @@ async fn of_directory(data: PathBuf, args: &Args, out: &mut impl Write) -> anyho
     if let Some(group) = wanted.iter().find(|group| group.0 >= groups.get()) {
         let last = groups.get() - 1;
         return Err(usage(format!(
-            "--only-groups has {}, but this cluster has the groups 0 to {last}",
+            "--only-groups includes {}, but this cluster has groups 0 to {last}",
             group.0
         )));
     }
@@ -167,7 +164,7 @@ async fn of_directory(data: PathBuf, args: &Args, out: &mut impl Write) -> anyho
         if is_exported(state.life, args.finished) && wanted.contains(groups.group_of(task.id.key().shard())) {
             anyhow::ensure!(
                 !task.definition.callback.has_sealed(),
-                "the export is not whole: the headers of task {} are encrypted with a key that --header-key-file must have",
+                "the export is incomplete: the headers of task {} are encrypted; pass their key with --header-key-file",
                 task.id
             );
             out.write_all(text(&task, &state)?.as_bytes())?;
@@ -175,13 +172,12 @@ async fn of_directory(data: PathBuf, args: &Args, out: &mut impl Write) -> anyho
         Ok(())
     })?;
     if let Some(damage) = damage {
-        let text =
-            "the export may not be whole: the state cannot be read, so it has only the tasks that the log still has";
+        let text = "the export may be incomplete: the state cannot be read, so it has only the tasks that are still in the log";
         return Err(anyhow::Error::new(damage).context(text));
     }
     replayed.context(
-        "the export is not whole: the log cannot be applied, and what it holds beyond the state is missing. If another node of the \
-         cluster has its directory yet, export that one as well",
+        "the export is incomplete: the log cannot be applied, so its latest changes are missing. If another node's data directory \
+         still exists, export it too",
     )?;
     limits
         .map(drop)

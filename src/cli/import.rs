@@ -1,10 +1,8 @@
 //! `xcron import`: creates the tasks, flows and quotas of an export through the public API. It changes no existing task.
-//! `import/foreign.rs` does
-//! the same for the jobs of another scheduler.
+//! `import/foreign.rs` does the same for the jobs of another scheduler.
 //!
 //! Reads lines of `xcron export` from standard input or a file (`import/parts.rs`). A task that the node refuses, for example
 //! because another task has its id, is reported on standard error, and the exit code is 1. Counts and outcomes are not imported.
-//! Called by `cli.rs`.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,15 +15,16 @@ use anyhow::{Context, ensure};
 use futures_util::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::cli::online::{Api, Online};
+use crate::cli::online::Online;
 use crate::cli::{complain, print};
+use xcron_client::Client;
 use xcron_core::export::{Loss, Overdue, QuotaLine};
 use xcron_runtime::clock::Clock;
 use xcron_types::limits::QUOTAS_MAX;
+use xcron_types::problem::{Code, Problem};
 
 use foreign::Foreign;
 use parts::{Part, Parts};
-use requests::Refused;
 
 mod crontab;
 mod dkron;
@@ -44,7 +43,7 @@ Examples:
   xcron export --all --data old/xcron-data | xcron import --overdue fire
   xcron import --from crontab crontab.txt --to http://127.0.0.1:9000/run/{id}
 
-Safe to repeat: a task that is there is left as it is. Periodic runs that were missed since the export are not made up for.";
+An import is safe to repeat: existing tasks are left unchanged. Recurring runs missed since the export are not backfilled.";
 
 /// Arguments of `xcron import`.
 #[derive(Debug, clap::Args)]
@@ -54,10 +53,10 @@ pub(super) struct Args {
     online: Online,
     #[command(flatten)]
     foreign: Foreign,
-    /// What to do with a one-shot whose instant has passed: skip it [default], or fire it now. It may have fired since the export
+    /// What to do with an overdue one-shot task: skip it [default], or run it now. It may have run since the export
     #[arg(long, value_name = "WHAT", value_parser = ["skip", "fire"], conflicts_with = "from")]
     overdue: Option<String>,
-    /// Lines of 'xcron export', or the jobs of another scheduler (--from) [default: standard input]
+    /// Output of 'xcron export', or another scheduler's jobs (see --from) [default: standard input]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -96,7 +95,7 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
         _ => Overdue::Skip,
     };
     let tally = runtime.block_on(import(
-        &api,
+        api.lookup(),
         Parts::new(BufReader::new(input), overdue, clock),
         &progress,
     ));
@@ -110,8 +109,8 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
     }
     if tally.past > 0 {
         complain(match overdue {
-            Overdue::Skip => "next: import again with --overdue fire to fire the one-shots whose instant is past",
-            Overdue::Fire => "one-shots that are later than their misfire.grace are not fired",
+            Overdue::Skip => "next: import again with --overdue fire to run the overdue one-shot tasks",
+            Overdue::Fire => "one-shot tasks that are overdue by more than their misfire.grace do not run",
         });
     }
     print(&summary(&tally))?;
@@ -133,7 +132,7 @@ fn progress() -> ProgressBar {
 
 /// Flows come before the tasks that follow them, so that none of these passes a limit. Quotas come last, because they would refuse
 /// tasks that the old cluster had before its quotas were set.
-async fn import(api: &Api, parts: Parts<'_, impl BufRead>, progress: &ProgressBar) -> anyhow::Result<Tally> {
+async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &ProgressBar) -> anyhow::Result<Tally> {
     let (mut tally, mut quotas) = (Tally::default(), BTreeMap::new());
     // stderr may be closed; the counts at the end are enough then.
     let refuse = |name: &str, why: &str| progress.suspend(|| complain(&format!("not imported: {name}: {why}")));
@@ -144,14 +143,14 @@ async fn import(api: &Api, parts: Parts<'_, impl BufRead>, progress: &ProgressBa
             refuse(&name, &why);
         }
     };
-    let parts = stream::iter(parts).then(|part| async { with_flows(api, part?).await });
+    let parts = stream::iter(parts).then(|part| async { with_flows(client, part?).await });
     // Nothing follows a part whose flows have failed.
     let parts = parts.scan(false, |has_failed, part| {
         ready((!std::mem::replace(has_failed, part.is_err())).then_some(part))
     });
     let parts = parts.map(|part| async {
         let (mut part, flows) = part?;
-        let tasks = requests::create_tasks(api, std::mem::take(&mut part.tasks)).await?;
+        let tasks = requests::create_tasks(client, std::mem::take(&mut part.tasks)).await?;
         anyhow::Ok((part, flows, tasks))
     });
     let mut parts = std::pin::pin!(parts.buffered(PARTS_AT_ONCE));
@@ -176,24 +175,24 @@ async fn import(api: &Api, parts: Parts<'_, impl BufRead>, progress: &ProgressBa
         quotas.extend(part.quotas.into_iter().map(|line| (line.namespace.clone(), line)));
         ensure!(
             quotas.len() - usize::from(quotas.contains_key(QuotaLine::DEFAULT)) <= QUOTAS_MAX,
-            "the input has more than {QUOTAS_MAX} quotas, which no cluster can hold"
+            "the input has more than {QUOTAS_MAX} quotas, the limit of a cluster"
         );
     }
     for (namespace, line) in quotas {
         count_limit(
             &mut tally,
             format!("the quota of {namespace}"),
-            limits::import_quota(api, &line).await?,
+            limits::import_quota(client, &line).await?,
         );
     }
     Ok(tally)
 }
 
 /// Imports the flows of a part, and waits until every node knows them.
-async fn with_flows(api: &Api, part: Part) -> anyhow::Result<(Part, Vec<limits::Outcome>)> {
+async fn with_flows(client: &Client, part: Part) -> anyhow::Result<(Part, Vec<limits::Outcome>)> {
     let mut outcomes = Vec::new();
     for flow in &part.flows {
-        outcomes.push(limits::import_flow(api, flow).await?);
+        outcomes.push(limits::import_flow(client, flow).await?);
     }
     if !outcomes.is_empty() {
         tokio::time::sleep(limits::SPREAD).await;
@@ -203,9 +202,9 @@ async fn with_flows(api: &Api, part: Part) -> anyhow::Result<(Part, Vec<limits::
 
 fn in_words(loss: Loss) -> &'static str {
     match loss {
-        Loss::OpenRuns => "retries and queued runs that were open at the export are not imported",
+        Loss::OpenRuns => "retries and queued runs that were pending at export time are not imported",
         Loss::MissedRun => {
-            "periodic runs that were due before the import are not made up for; 'xcron task backfill' runs them"
+            "recurring runs that were due before the import are skipped; run them with 'xcron task backfill'"
         }
         Loss::DisplacedRun => "a postponed run replaces the next regular run of its schedule",
         Loss::EndedInPause => "paused tasks whose schedule has ended are not imported",
@@ -213,12 +212,12 @@ fn in_words(loss: Loss) -> &'static str {
 }
 
 /// Counts the result of a task. Returns the reason if it was not created.
-fn count(tally: &mut Tally, result: &Result<(), Refused>) -> Option<String> {
+fn count(tally: &mut Tally, result: &Result<(), Problem>) -> Option<String> {
     let counter = match result {
         Ok(()) => &mut tally.created,
-        Err(refused) => match refused.code.as_str() {
-            "id_taken" | "deleted" => &mut tally.taken,
-            "past" => &mut tally.past,
+        Err(refused) => match refused.code {
+            Code::IdTaken | Code::Deleted => &mut tally.taken,
+            Code::Past => &mut tally.past,
             _ => &mut tally.refused,
         },
     };
@@ -255,19 +254,15 @@ mod tests {
     async fn import(input: &[u8]) -> anyhow::Result<Tally> {
         let clock = xcron_runtime::clock::SystemClock::default();
         let parts = Parts::new(input, Overdue::Skip, &clock);
-        super::import(&Api::at("http://127.0.0.1:1"), parts, &ProgressBar::hidden()).await
+        super::import(&Client::new("http://127.0.0.1:1")?, parts, &ProgressBar::hidden()).await
     }
 
     #[test]
     fn every_refused_task_has_a_reason() {
         let mut tally = Tally::default();
-        let codes = ["id_taken", "deleted", "past", "bad_url"];
+        let codes = [Code::IdTaken, Code::Deleted, Code::Past, Code::BadUrl];
         for code in codes {
-            let refused = Refused {
-                code: code.to_owned(),
-                detail: format!("because {code}"),
-                retry: "never".to_owned(),
-            };
+            let refused = Problem::new(code.clone(), format!("because {code}"));
             assert_eq!(count(&mut tally, &Err(refused)), Some(format!("because {code}")));
         }
         assert_eq!(count(&mut tally, &Ok(())), None);

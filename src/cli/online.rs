@@ -3,6 +3,8 @@
 //! A new command flattens [`Online`], and [`Show`](crate::cli::output::Show) if it prints what a node answers. It speaks only the
 //! public API. Used by `task.rs`, `cluster.rs` and the other online commands.
 
+mod curl;
+
 use std::path::PathBuf;
 
 use anyhow::Context;
@@ -10,19 +12,22 @@ use bytes::Bytes;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue, LINK};
 use hyper::{Method, StatusCode};
 
+use self::curl::Curl;
+pub(super) use self::curl::{OnlyPrinted, is_only_printed};
 use crate::cli::client::{Client, Credentials};
 use crate::cli::exit::{CliError, Exit, usage};
-use crate::cli::profile::{Profile, Profiles};
-use crate::cli::{client, print};
+use crate::cli::profile::{Profile, Profiles, read_token};
+use crate::cli::{client, print, tls};
+use xcron_client::Request;
 use xcron_runtime::entropy::{Entropy, SystemEntropy};
 use xcron_types::id::Namespace;
 use xcron_types::text::shell_word;
 
 const DEFAULT_URL: &str = "http://127.0.0.1:8000";
 const API_HELP: &str =
-    "API of any node of the cluster [env: XCRON_API] [default: that of the profile in use, or http://127.0.0.1:8000]";
+    "API URL of any node [env: XCRON_API] [default: from the current profile, or http://127.0.0.1:8000]";
 const API_VARIABLE: &str = "XCRON_API";
-const NAMESPACE_HELP: &str = "Namespace of the tasks [env: XCRON_NAMESPACE] [default: that of the token, or default]";
+const NAMESPACE_HELP: &str = "Namespace to work in [env: XCRON_NAMESPACE] [default: the token's, or default]";
 const NAMESPACE_VARIABLE: &str = "XCRON_NAMESPACE";
 const TOKEN_VARIABLE: &str = "XCRON_TOKEN";
 const CA_VARIABLE: &str = "XCRON_CA_FILE";
@@ -50,21 +55,21 @@ pub(super) struct Online {
     // A global flag shares its id with every subcommand.
     #[arg(id = "api", long, global = true, value_name = "URL", help = API_HELP)]
     url: Option<String>,
-    /// Ask the cluster of this profile ('xcron profile list')
+    /// Use this profile (see 'xcron profile list')
     #[arg(long, global = true, value_name = "NAME", conflicts_with = "api")]
     profile: Option<String>,
     #[arg(long, global = true, value_name = "NAME", value_parser = Namespace::parse, help = NAMESPACE_HELP)]
     namespace: Option<Namespace>,
-    /// File with your token; the variable `XCRON_TOKEN` holds the token itself
+    /// Read the API token from this file instead of `XCRON_TOKEN`
     #[arg(long, global = true, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// Certificates to trust besides those of this machine, in PEM; also `XCRON_CA_FILE`
+    /// PEM file of additional certificates to trust (or set `XCRON_CA_FILE`)
     #[arg(long, global = true, value_name = "FILE")]
     ca_file: Option<PathBuf>,
-    /// Print the request as a curl command, and do not send it
+    /// Print the request as a curl command instead of sending it
     #[arg(long, global = true)]
     curl: bool,
-    /// A name for this one request: if it is repeated with the same name, it is done once
+    /// Idempotency key: a request that is repeated with the same key is applied once
     #[arg(long = "idempotency-key", global = true, value_name = "KEY")]
     key: Option<String>,
 }
@@ -72,6 +77,8 @@ pub(super) struct Online {
 /// The API of a node.
 #[derive(Debug)]
 pub(super) struct Api {
+    sdk: xcron_client::Client,
+    lookup: xcron_client::Client,
     client: Client,
     base: String,
     namespace: Namespace,
@@ -84,11 +91,6 @@ pub(super) struct Api {
     /// Certificates that the commands of `--curl` trust too.
     ca_file: Option<PathBuf>,
 }
-
-/// The "error" of a request that was printed instead of sent: the command has nothing more to do. Its exit code is 0.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the request is printed, and not sent")]
-pub(super) struct OnlyPrinted;
 
 impl Online {
     /// The node that the flags, the environment or the profile in use name, in this order.
@@ -106,7 +108,7 @@ impl Online {
                 .in_use()
                 .unwrap_or_else(|| of_url(DEFAULT_URL.to_owned())),
         };
-        let base = client::base(&profile.api);
+        let base = xcron_client::endpoint_url(&profile.api);
         let credentials = Credentials {
             token: self.token()?.or(profile.token),
             ca_file: (self.ca_file.clone())
@@ -121,7 +123,29 @@ impl Online {
             }
             (None, None) => None,
         };
+        let mut builder = xcron_client::Client::builder().endpoint(&base).retries(0);
+        if base.starts_with("https://") {
+            builder = builder.tls(tls::config(credentials.ca_file.as_deref())?);
+        }
+        if let Some(token) = &credentials.token {
+            builder = builder.token(token);
+        }
+        if let Some(namespace) = &told {
+            builder = builder.namespace(namespace.clone());
+        }
+        let lookup = builder.clone().no_idempotency_keys().build()?;
+        if let Some(key) = self.key.clone() {
+            builder = builder.idempotency_keys(move || key.clone());
+        } else if self.curl {
+            builder = builder.no_idempotency_keys();
+        }
+        if self.curl {
+            let ca_file = credentials.ca_file.clone();
+            builder = builder.transport(Curl { ca_file });
+        }
         Ok(Api {
+            sdk: builder.build()?,
+            lookup,
             client: Client::new(&base, &credentials)?,
             base,
             is_namespace_told: told.is_some(),
@@ -145,7 +169,7 @@ impl Online {
         let Some(path) = &self.token_file else {
             return Ok(variable_of(TOKEN_VARIABLE));
         };
-        client::read_token(path).map(Some)
+        read_token(path).map(Some)
     }
 }
 
@@ -158,6 +182,8 @@ impl Api {
     #[cfg(test)]
     pub(super) fn at(base: &str) -> Self {
         Self {
+            sdk: xcron_client::Client::new(base).expect("a URL"),
+            lookup: xcron_client::Client::new(base).expect("a URL"),
             client: Client::new(base, &Credentials::default()).expect("no token and no certificates"),
             base: base.to_owned(),
             namespace: Namespace::default(),
@@ -166,6 +192,31 @@ impl Api {
             is_only_printed: false,
             key: None,
             ca_file: None,
+        }
+    }
+
+    /// The client for the command's own request. With `--curl`, it prints the request and fails: see [`is_only_printed`].
+    ///
+    /// It never retries: the exit code tells a script whether to.
+    pub(super) fn sdk(&self) -> &xcron_client::Client {
+        &self.sdk
+    }
+
+    /// The client for what a command needs besides its own request. It ignores `--curl` and `--idempotency-key`.
+    pub(super) fn lookup(&self) -> &xcron_client::Client {
+        &self.lookup
+    }
+
+    pub(super) fn has_token(&self) -> bool {
+        self.client.has_token()
+    }
+
+    /// Limits a request about the whole cluster to the namespace in `--namespace`. The variable does not count here: it is often set
+    /// once, for the commands on tasks.
+    pub(super) fn narrowed<T>(&self, request: Request<T>) -> Request<T> {
+        match &self.flagged_namespace {
+            Some(namespace) => request.namespace(namespace),
+            None => request,
         }
     }
 
@@ -208,7 +259,7 @@ impl Api {
     pub(super) fn refuse_namespace(&self) -> anyhow::Result<()> {
         if self.is_namespace_told {
             return Err(usage(
-                "--namespace does not go with this command: it has the tasks of all namespaces",
+                "--namespace cannot be used with this command: it covers all namespaces",
             ));
         }
         Ok(())
@@ -216,14 +267,16 @@ impl Api {
 
     /// For commands on the default quota.
     pub(super) fn refuse_namespace_for_default(&self) -> anyhow::Result<()> {
-        let why = "--namespace does not go with the default quota, which is for all namespaces: use 'set NAME' or 'show NAME'";
+        let why = "--namespace cannot be used with the default quota, which applies to all namespaces: use 'set NAME' or 'show NAME'";
         self.refuse_namespace().map_err(|_| usage(why))
     }
 
     /// For commands whose requests depend on the answers before them.
     pub(super) fn refuse_curl(&self) -> anyhow::Result<()> {
         if self.is_only_printed {
-            return Err(usage("--curl cannot print this: what is sent depends on the answers"));
+            return Err(usage(
+                "--curl cannot be used with this command: its requests depend on earlier responses",
+            ));
         }
         Ok(())
     }
@@ -332,7 +385,7 @@ fn random_key() -> String {
 pub(super) fn segment<'a>(name: &'a str, of: &str) -> anyhow::Result<&'a str> {
     let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"._:-".contains(&b);
     if name.is_empty() || !name.bytes().all(is_plain) {
-        return Err(usage(format!("{name:?} cannot be the name of a {of}")));
+        return Err(usage(format!("{name:?} is not a valid {of} name")));
     }
     Ok(name)
 }

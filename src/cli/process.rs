@@ -70,7 +70,7 @@ pub(super) fn fit(config: &mut Config, limit: u64) -> Result<(), TooFew> {
                 from = *value,
                 to = share,
                 open_files = limit,
-                "lowered: the process may not have so many files open; raise the hard limit of open files \
+                "setting lowered to fit the open file limit; raise the hard limit \
                  (LimitNOFILE= in a systemd unit, ulimit -Hn in a shell), or lower the setting"
             );
             *value = share;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
@@ -12,16 +12,16 @@ use clap::Subcommand;
 use serde::{Deserialize, Serialize};
 
 use crate::cli::exit::{CliError, Exit, usage};
-use crate::cli::{client, print};
+use crate::cli::print;
 
 const EXAMPLES: &str = "\
 Examples:
   xcron profile add production http://10.0.0.1:8000
   xcron profile add secured https://10.0.0.1:8000 --token-file token --ca-file ca.pem
-  xcron profile use production       from now on, commands ask this cluster
-  xcron task list --profile test     one command for another cluster
+  xcron profile use production       use this cluster by default
+  xcron task list --profile test     use another cluster for one command
 
---api and XCRON_API go before the profile in use.";
+--api and XCRON_API override the current profile.";
 
 /// Arguments of `xcron profile`.
 #[derive(Debug, clap::Args)]
@@ -33,23 +33,23 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Give the API of a cluster a name; replaces what had the name
+    /// Add a profile, or replace the one with this name
     Add {
         name: String,
         #[arg(value_name = "URL")]
         api: String,
-        /// File with the token to use there; the profile keeps the token
+        /// File with the API token; the token is stored in the profile
         #[arg(long, value_name = "FILE")]
         token_file: Option<PathBuf>,
-        /// Certificates to trust there, in PEM
+        /// PEM file of additional certificates to trust
         #[arg(long, value_name = "FILE")]
         ca_file: Option<PathBuf>,
     },
-    /// Let commands ask the cluster with this name; without a name: the node on this machine again
+    /// Set the current profile; without a name, use the local node again
     Use { name: Option<String> },
-    /// Show the names; a star marks the one in use
+    /// List the profiles; a star marks the current one
     List,
-    /// Forget a name
+    /// Remove a profile
     Remove { name: String },
 }
 
@@ -73,8 +73,8 @@ pub(super) struct Profile {
 /// Runs the command.
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let mut profiles = Profiles::read()?;
-    let told = profiles.apply(args.command)?;
-    print(&told)?;
+    let message = profiles.apply(args.command)?;
+    print(&message)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -96,7 +96,7 @@ impl Profiles {
         };
         match std::fs::read(&path) {
             Ok(text) => serde_json::from_slice(&text)
-                .with_context(|| format!("{} is damaged: mend it, or delete it", path.display())),
+                .with_context(|| format!("{} is damaged: fix or delete it", path.display())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
         }
@@ -104,8 +104,7 @@ impl Profiles {
 
     /// Replaces the file as a whole. A temporary file is readable by its owner alone.
     fn write(&self) -> anyhow::Result<()> {
-        let path =
-            path().ok_or_else(|| usage("neither XDG_CONFIG_HOME nor HOME is set: there is no place for profiles"))?;
+        let path = path().ok_or_else(|| usage("cannot store profiles: neither XDG_CONFIG_HOME nor HOME is set"))?;
         let directory = path.parent().expect("the path ends with a file");
         let written = || -> anyhow::Result<()> {
             std::fs::create_dir_all(directory)?;
@@ -125,9 +124,9 @@ impl Profiles {
         self.profiles.get(name).cloned().ok_or_else(|| unknown(name))
     }
 
-    /// Does what the command says, and returns what is told.
+    /// Does what the command says, and returns the message.
     fn apply(&mut self, command: Command) -> anyhow::Result<String> {
-        let told = match command {
+        let message = match command {
             Command::List => return Ok(self.list()),
             Command::Add {
                 name,
@@ -136,21 +135,21 @@ impl Profiles {
                 ca_file,
             } => {
                 check_name(&name)?;
-                let api = client::base(&api);
+                let api = xcron_client::endpoint_url(&api);
                 check_url(&api)?;
-                let told = format!("{name} is {api}: 'xcron profile use {name}' makes it the default\n");
+                let message = format!("{name} is {api}: 'xcron profile use {name}' makes it the default\n");
                 let profile = Profile {
                     api,
-                    token: token_file.as_deref().map(client::read_token).transpose()?,
+                    token: token_file.as_deref().map(read_token).transpose()?,
                     ca_file: ca_file.map(std::path::absolute).transpose()?,
                 };
                 self.profiles.insert(name, profile);
-                told
+                message
             }
             Command::Use { name: Some(name) } => {
                 let api = self.find(&name)?.api;
                 self.current = Some(name);
-                format!("commands ask {api} from now on\n")
+                format!("commands now use {api}\n")
             }
             Command::Use { name: None } => {
                 self.current = None;
@@ -159,16 +158,16 @@ impl Profiles {
             Command::Remove { name } => {
                 self.profiles.remove(&name).ok_or_else(|| unknown(&name))?;
                 self.current.take_if(|current| *current == name);
-                format!("{name} is forgotten\n")
+                format!("removed profile {name}\n")
             }
         };
         self.write()?;
-        Ok(told)
+        Ok(message)
     }
 
     fn list(&self) -> String {
         if self.profiles.is_empty() {
-            return "no profiles: 'xcron profile add NAME URL' makes one\n".to_owned();
+            return "no profiles: 'xcron profile add NAME URL' adds one\n".to_owned();
         }
         let longest = self.profiles.keys().map(|name| name.chars().count()).max();
         let width = longest.unwrap_or_default();
@@ -180,11 +179,17 @@ impl Profiles {
     }
 }
 
+/// Reads a file that contains nothing but a token.
+pub(super) fn read_token(path: &Path) -> anyhow::Result<String> {
+    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read the token in {}", path.display()))?;
+    Ok(text.trim().to_owned())
+}
+
 fn check_name(name: &str) -> anyhow::Result<()> {
     let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"._-".contains(&b);
     if name.is_empty() || name.starts_with('-') || !name.bytes().all(is_plain) {
         return Err(usage(format!(
-            "{name:?} is no name for a profile: use letters, digits and . _ -"
+            "{name:?} is not a valid profile name: use letters, digits and . _ -"
         )));
     }
     Ok(())
@@ -195,7 +200,7 @@ fn check_url(api: &str) -> anyhow::Result<()> {
         .is_ok_and(|url| matches!(url.scheme(), "http" | "https") && url.has_host() && url.path() == "/");
     if !is_api {
         return Err(usage(format!(
-            "{api:?} is not the API of a node: give its address, such as http://10.0.0.1:8000"
+            "{api:?} is not the URL of a node's API, such as http://10.0.0.1:8000"
         )));
     }
     Ok(())
@@ -203,7 +208,7 @@ fn check_url(api: &str) -> anyhow::Result<()> {
 
 fn unknown(name: &str) -> anyhow::Error {
     CliError::new(Exit::NotFound, format!("there is no profile {name:?}"))
-        .next("'xcron profile list' shows the names")
+        .next("'xcron profile list' lists the profiles")
         .into()
 }
 

@@ -17,11 +17,11 @@ use xcron_types::id::GroupId;
 
 const EXAMPLES: &str = "\
 Examples:
-  xcron recover --as-sole-voter --data /var/lib/xcron          says what is there and asks
+  xcron recover --as-sole-voter --data /var/lib/xcron          show what survived, and confirm
   xcron recover --as-sole-voter --data /var/lib/xcron --yes --hold-firing
 
-Only when the other nodes are lost for good. What they acknowledged and this directory has not is lost. Never start one of them
-again with its old data: its tasks would fire beside those of this one.";
+Use this only when the other nodes are permanently lost. Writes that did not reach this directory are lost.
+Never restart another node with its old data: its tasks would run twice.";
 
 /// Arguments of `xcron recover`.
 #[derive(Debug, clap::Args)]
@@ -33,10 +33,10 @@ pub(super) struct Args {
     /// The surviving data directory
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// Do not ask
+    /// Skip the confirmation
     #[arg(long)]
     yes: bool,
-    /// Fire nothing until 'xcron cluster resume-firing', so that missing flows and their pauses can be imported first
+    /// Run no tasks until 'xcron cluster resume-firing', so that missing flows and their pauses can be imported first
     #[arg(long)]
     hold_firing: bool,
 }
@@ -66,7 +66,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
         let cluster = directory.become_sole_voter().await?;
         print(&done(cluster, &survey))?;
         if args.hold_firing {
-            print("Firing is held until you run 'xcron cluster resume-firing'\n")?;
+            print("Runs are on hold until you run 'xcron cluster resume-firing'\n")?;
         }
         Ok(ExitCode::SUCCESS)
     })
@@ -79,7 +79,7 @@ fn done(cluster: u128, survey: &Survey) -> String {
     } else {
         "; add the others with empty directories, and with --join to this one"
     };
-    format!("cluster {cluster:032x}: this directory is its only node. Start it with its usual line{others}\n")
+    format!("cluster {cluster:032x}: this directory is its only node. Start it as usual{others}\n")
 }
 
 /// What is there, and what may be lost.
@@ -114,7 +114,7 @@ fn summary(survey: &Survey) -> String {
         ),
         (
             learns > 0,
-            format!("of {learns} groups this node held a copy without a vote: more may be missing there"),
+            format!("in {learns} groups this node was a non-voting replica: more may be missing there"),
         ),
         (
             survey.is_superseded,
@@ -152,7 +152,7 @@ fn lacks(survey: &Survey, holds_firing: bool) -> String {
         );
         if !holds_firing {
             lines.push(
-                "  Tasks of paused flows fire as soon as this node starts, unless you add --hold-firing.".to_owned(),
+                "  Tasks of paused flows run as soon as this node starts, unless you add --hold-firing.".to_owned(),
             );
         }
         lines.push(
@@ -161,7 +161,7 @@ fn lacks(survey: &Survey, holds_firing: bool) -> String {
     }
     let all = if has_directory { "" } else { " --all" };
     lines.extend([
-        "To bring what is missing, start this node, and run this for each other node's data directory that can still be read:".to_owned(),
+        "To restore what is missing, start this node, and run this for each other node's data directory that can still be read:".to_owned(),
         format!("  xcron export --data DIR --only-groups {to_import}{all} | xcron import --overdue fire"),
     ]);
     lines.join("\n") + "\n"

@@ -28,7 +28,7 @@ const BLOCKING_END_TIMEOUT: Duration = Duration::from_secs(1);
 const _: () = assert!(BLOCKING_END_TIMEOUT.as_millis() < signals::END_GRACE.as_millis());
 
 pub(super) const EXAMPLES: &str = "\
-Every setting can be given as a flag, as a variable, or in the file; flags win over variables, variables over the file.
+Each setting can be a flag, an environment variable, or an entry in the configuration file, in that order of precedence.
 
 Examples:
   xcron serve
@@ -45,10 +45,10 @@ xcron.toml:
 pub(super) struct Args {
     #[command(flatten)]
     flags: Flags,
-    /// Give up a data directory that a start found damaged or superseded: set it aside and come back as a new node
+    /// Set aside a damaged or superseded data directory, and rejoin as a new node
     #[arg(long)]
     rejoin: bool,
-    /// Stop when standard input ends: with a pipe there, when the process that holds its other end ends
+    /// Stop when standard input closes, for example when the parent process exits
     #[arg(long)]
     until_stdin_ends: bool,
 }
@@ -91,7 +91,7 @@ fn start(mut config: Config, until_stdin_ends: bool) -> anyhow::Result<()> {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let names = names.filter(|name| !VARIABLES.contains(&name.as_str()));
     for variable in Flags::unknown_variables(names) {
-        warn!(variable, "no setting has this variable: it is ignored");
+        warn!(variable, "ignoring unknown environment variable");
     }
     let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
     let start = |name: &str| {
@@ -190,5 +190,5 @@ async fn stdin_end() {
         drop(ended);
     });
     drop(end.await);
-    info!("standard input has ended: stopping");
+    info!("standard input closed; stopping");
 }

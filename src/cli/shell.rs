@@ -34,7 +34,7 @@ impl Completion {
 /// Arguments of `xcron man`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Man {
-    /// Directory for the pages, one for each command, such as /usr/local/share/man/man1
+    /// Output directory for the man pages, such as /usr/local/share/man/man1
     #[arg(value_name = "DIR")]
     directory: PathBuf,
 }
@@ -44,6 +44,8 @@ impl Man {
         let name = self.directory.display();
         std::fs::create_dir_all(&self.directory).with_context(|| format!("cannot create {name}"))?;
         clap_mangen::generate_to(command, &self.directory).with_context(|| format!("cannot write to {name}"))?;
-        Ok(print(&format!("the pages are in {name}: man {name}/xcron.1\n"))?)
+        Ok(print(&format!(
+            "wrote the man pages to {name}; try: man {name}/xcron.1\n"
+        ))?)
     }
 }

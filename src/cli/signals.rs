@@ -1,4 +1,4 @@
-//! How a node handles signals. Called by `cli/serve.rs`.
+//! How a node handles signals.
 //!
 //! | signal | effect |
 //! |---|---|
@@ -69,15 +69,18 @@ pub(super) fn stop(stop_timeout: Duration) -> io::Result<impl Future<Output = ()
     let (stop, stopped) = oneshot::channel();
     tokio::spawn(async move {
         let signal = ends.next().await;
-        info!(signal, "stopping; another signal after a second stops the node at once");
+        info!(
+            signal,
+            "stopping; another signal after a second stops the node immediately"
+        );
         // If the node has ended by itself, there is no receiver.
         let _ = stop.send(());
         let ignored_for = REPEAT_IGNORED_FOR.min(stop_timeout);
         let left = (stop_timeout + END_GRACE).saturating_sub(ignored_for);
         let _ = timeout(ignored_for, repeated(&mut ends)).await;
         tokio::select! {
-            signal = ends.next() => warn!(signal, "stopped at once"),
-            () = sleep(left) => warn!("stopped at once: stop_timeout_ms has passed, and some work has not ended"),
+            signal = ends.next() => warn!(signal, "stopped immediately"),
+            () = sleep(left) => warn!("stopped immediately: stop_timeout_ms expired with work still running"),
         }
         logging::flush();
         std::process::exit(0);

@@ -1,6 +1,6 @@
-//! Tells systemd how the node is, and feeds its watchdog as long as the loops run that look for due tasks.
+//! Notifies systemd of the node's state, and feeds its watchdog while the firing loops run.
 //!
-//! Without systemd it does nothing. Called by `serve.rs`.
+//! Without systemd it does nothing.
 
 use std::time::Duration;
 
@@ -12,25 +12,25 @@ use xcron_runtime::metrics::Counter;
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn ready() {
-    tell(&[NotifyState::Ready, NotifyState::Status("in its cluster")]);
+    notify(&[NotifyState::Ready, NotifyState::Status("running")]);
 }
 
 pub(super) fn stopping() {
-    tell(&[NotifyState::Stopping, NotifyState::Status("handing its tasks over")]);
+    notify(&[NotifyState::Stopping, NotifyState::Status("handing over its tasks")]);
 }
 
 /// `rounds` rises while all firing loops run. It is 0 while the node waits for a cluster.
 pub(super) async fn report(rounds: Counter) {
-    tell(&[NotifyState::Status(
-        "starting, or waiting for its cluster: 'xcron check' says why",
+    notify(&[NotifyState::Status(
+        "starting, or waiting for its cluster: see 'xcron check'",
     )]);
     let started = async {
         tokio::time::sleep(START_TIMEOUT).await;
-        tell(&[NotifyState::Ready]);
+        notify(&[NotifyState::Ready]);
     };
     let fed = async {
         if let Some(timeout) = sd_notify::watchdog_enabled() {
-            feed(&rounds, timeout / 4, || tell(&[NotifyState::Watchdog])).await;
+            feed(&rounds, timeout / 4, || notify(&[NotifyState::Watchdog])).await;
         }
     };
     tokio::join!(started, fed);
@@ -46,9 +46,9 @@ async fn feed(rounds: &Counter, interval: Duration, mut ping: impl FnMut()) {
     }
 }
 
-fn tell(states: &[NotifyState<'_>]) {
+fn notify(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
-        tracing::warn!(%error, "cannot tell systemd how this node is");
+        tracing::warn!(%error, "sd_notify failed");
     }
 }
 

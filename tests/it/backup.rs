@@ -166,7 +166,7 @@ async fn nothing_is_written_over_and_no_damaged_backup_is_used() {
         format!("{create} --api {}", node.address()),
         format!("{restore} --data {}", data.display()),
     );
-    ends(&verify, 3, "no backup");
+    ends(&verify, 3, "not a backup");
     ends(&create, 0, "saved");
     ends(&verify, 0, "verified");
     for (wrong, why) in [("s3:/a".as_ref(), "two slashes"), (data.as_path(), "data directory")] {
@@ -176,7 +176,7 @@ async fn nothing_is_written_over_and_no_damaged_backup_is_used() {
             why,
         );
     }
-    ends(&create, 4, "has a backup already");
+    ends(&create, 4, "already contains a backup");
     node.kill();
     ends(&restore, 1, "is not empty");
     let manifest = fs::read_to_string(path.join("manifest.json")).expect("there");

@@ -164,7 +164,7 @@ fn crontab(user: &User, place: &Place) {
     ];
     let (code, told, error) = user.gives(&import);
     assert!(
-        code == 1 && error.ends_with("nothing is created\n"),
+        code == 1 && error.ends_with("nothing was created\n"),
         "nobody has agreed: {error}"
     );
     assert!(
@@ -173,7 +173,7 @@ fn crontab(user: &User, place: &Place) {
     );
     for _ in 0..2 {
         let (code, told, error) = user.gives(&[&import[..], &["--yes"]].concat());
-        assert!(code == 0 && told.contains("1 tasks are there"), "{told} {error}");
+        assert!(code == 0 && told.contains("1 tasks imported"), "{told} {error}");
     }
     let (_, listed, _) = user.types("task list --prefix backup- -o json");
     assert_eq!(listed.lines().count(), 1, "{listed}");

@@ -87,18 +87,18 @@ fn a_killed_node_loses_no_task() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let name = directory.path().to_str().expect("it is plain text").to_owned();
     let mut dev = Running::start(&["dev", "--port", "0", "--dir", &name]);
-    let line = dev.wait_for("In a browser");
+    let line = dev.wait_for("Dashboard, with");
     let pages = line.rsplit(' ').next().expect("a last word").trim_end_matches('/');
     let press = |line, origin| curl(&[&format!("{pages}/dev"), "-d", line, "-H", &format!("origin: {origin}")]);
-    assert!(press("kill 1", "http://a.example").starts_with("Only the page"));
+    assert!(press("kill 1", "http://a.example").starts_with("Only the dashboard"));
     assert!(curl(&[&format!("{pages}/cluster")]).contains("Kill node"));
     assert_eq!(processes(&name).iter().filter(|line| line.contains("serve")).count(), 3);
     dev.type_line("l 40");
-    dev.wait_for("40 tasks are created");
+    dev.wait_for("created 40 tasks");
     assert_eq!(press("kill 2", pages).matches("\"runs\":true").count(), 2);
-    dev.wait_for("node 2 is killed; 2 of 3 run");
+    dev.wait_for("killed node 2; 2 of 3 running");
     dev.type_line("k 2");
-    dev.wait_for("node 2 does not run; 'r 2' starts it");
+    dev.wait_for("node 2 is not running; 'r 2' starts it");
     let log_of_one = directory.path().join("node-1.log");
     wait_for_line(&log_of_one, "node is down");
     dev.type_line("r 2");
@@ -119,11 +119,14 @@ fn a_killed_node_loses_no_task() {
     // A node that cannot become ready alone does not block the others.
     for node in 1..=3 {
         dev.type_line(&format!("k {node}"));
-        dev.wait_for(&format!("node {node} is killed"));
-        assert_eq!(curl(&[&format!("{pages}/healthz")]).contains("No node runs"), node == 3);
+        dev.wait_for(&format!("killed node {node}"));
+        assert_eq!(
+            curl(&[&format!("{pages}/healthz")]).contains("No node is running"),
+            node == 3
+        );
     }
     dev.type_line("r 1");
-    dev.wait_for("node 1 is started; it is not ready until 1 more runs");
+    dev.wait_for("started node 1; it is not ready until 1 more is running");
     dev.type_line("q");
     assert!(dev.process.wait().expect("it ends").success());
     assert_eq!(processes(&name), Vec::<String>::new());

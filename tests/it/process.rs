@@ -266,7 +266,7 @@ async fn every_signal_has_a_defined_effect() {
             ended.stderr.contains("stopping") && ended.stderr.contains("stopped"),
             "{ended}"
         );
-        assert!(!ended.stderr.contains("stopped at once"), "{signal}: {ended}");
+        assert!(!ended.stderr.contains("stopped immediately"), "{signal}: {ended}");
     }
 }
 
@@ -339,7 +339,7 @@ async fn a_second_signal_stops_the_node_immediately() {
     node.signal("TERM");
     let ended = node.ended().await;
     assert_eq!(ended.status.code(), Some(0));
-    assert!(ended.stderr.contains("stopped at once"), "{ended}");
+    assert!(ended.stderr.contains("stopped immediately"), "{ended}");
 }
 
 #[tokio::test]

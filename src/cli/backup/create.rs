@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use hyper::Method;
+use http::StatusCode;
 use indicatif::ProgressBar;
 
 use crate::cli::backup::location::{FORMAT, Location, Manifest};
 use crate::cli::complain;
 use crate::cli::exit::Exit;
 use crate::cli::online::Api;
-use xcron_cluster::admin::status::ClusterStatus;
 use xcron_core::backup::{BackupCheck, BackupPart};
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_types::id::{GroupCount, GroupId};
@@ -24,8 +23,7 @@ pub(super) async fn create(api: &Api, location: &str) -> anyhow::Result<Manifest
     api.refuse_namespace()?;
     api.refuse_curl()?;
     let began_at = rfc3339_ms(SystemClock::default().wall_ms());
-    let status: ClusterStatus =
-        serde_json::from_slice(&api.get("/v1/cluster").await?).context("the answer is not that of a node")?;
+    let status = api.sdk().cluster().await?;
     let groups = GroupCount::new(status.groups.len().try_into()?).context("the node knows no groups")?;
     let location = Location::create(location).await?;
     let (mut check, mut parts) = (BackupCheck::default(), Vec::new());
@@ -42,10 +40,10 @@ pub(super) async fn create(api: &Api, location: &str) -> anyhow::Result<Manifest
                 Err(error)
                     if tries < TRIES_MAX && matches!(Exit::of_error(&error), Exit::Unavailable | Exit::Usage) =>
                 {
-                    progress.suspend(|| complain(&format!("group {} is read again: {error}", group.0)));
+                    progress.suspend(|| complain(&format!("retrying group {}: {error}", group.0)));
                     tokio::time::sleep(PAUSE).await;
                 }
-                Err(error) => return Err(error.context(format!("no backup was made: group {}", group.0))),
+                Err(error) => return Err(error.context(format!("backup failed: group {}", group.0))),
             }
         }
         progress.inc(1);
@@ -67,8 +65,7 @@ pub(super) async fn create(api: &Api, location: &str) -> anyhow::Result<Manifest
 
 /// Notifies the cluster of a finished backup, for its metric. The backup is good without that, so a failure is only a warning.
 pub(super) async fn record(api: &Api) {
-    let url = api.url("/v1/backup/complete");
-    let why = match api.client().send(&url, Method::POST, bytes::Bytes::new()).await {
+    let why = match api.lookup().complete_backup().await.map_err(anyhow::Error::new) {
         Ok(_) => return,
         Err(error) if Exit::of_error(&error) == Exit::NotFound => "that needs release 0.2.0 or later".to_owned(),
         Err(error) => format!("{error:#}"),
@@ -85,22 +82,20 @@ async fn save_group(
     group: GroupId,
     mut check: BackupCheck,
 ) -> anyhow::Result<(BackupCheck, Vec<String>)> {
-    let (mut next, mut names) = (Some(format!("/v1/backup?group={}", group.0)), Vec::new());
-    while let Some(path) = next {
-        let mut page = api.page(&path).await;
+    let (mut next, mut names) = (Some(api.sdk().backup_group(group.0)), Vec::new());
+    let is_throttled = |error: &xcron_client::Error| error.status() == Some(StatusCode::TOO_MANY_REQUESTS);
+    while let Some(request) = next {
+        let mut response = request.clone().send().await;
         for _ in 0..TRIES_MAX {
-            if page
-                .as_ref()
-                .is_err_and(|error| Exit::of_error(error) == Exit::Throttled)
-            {
+            if response.as_ref().is_err_and(is_throttled) {
                 tokio::time::sleep(PAUSE).await;
-                page = api.page(&path).await;
+                response = request.clone().send().await;
             }
         }
-        let (part, following) = page?;
-        check.add(&BackupPart::decode(&part)?)?;
-        names.push(location.add(&part).await?);
-        next = following;
+        let part = response?;
+        check.add(&BackupPart::decode(&part.value)?)?;
+        names.push(location.add(&part.value).await?);
+        next = part.next;
     }
     Ok((check, names))
 }

@@ -16,7 +16,7 @@ use sha2::{Digest, Sha256};
 
 use crate::cli::backup::s3::{self, Credentials, Variables};
 use crate::cli::exit::{CliError, Exit, usage};
-use crate::cli::{client, complain};
+use crate::cli::{complain, tls};
 use xcron_core::backup::{BackupPart, Inventory};
 use xcron_storage::identity::DataDirectory;
 use xcron_types::limits::{PEER_MESSAGE_BYTES_MAX, PEER_PARTS_BYTES_MAX};
@@ -95,12 +95,12 @@ impl Location {
                 })
             }
             Some(("s3", rest)) => Self::in_bucket(text, rest).await,
-            Some(_) => Err(usage(format!("{text}: give a directory, or s3://BUCKET/PATH"))),
+            Some(_) => Err(usage(format!("{text}: must be a directory or s3://BUCKET/PATH"))),
         }
     }
 
     async fn in_bucket(text: &str, rest: &str) -> anyhow::Result<Self> {
-        client::choose_ciphers();
+        tls::install_provider();
         let (name, path) = rest.split_once('/').unwrap_or((rest, ""));
         let variables = Variables::new(std::env::vars_os())?;
         let bucket = variables.open(name)?;
@@ -136,15 +136,17 @@ impl Location {
     pub(super) async fn create(text: &str) -> anyhow::Result<Self> {
         Self::refuse_data_directory(text)?;
         if !text.contains("://") && !text.starts_with("s3:") {
-            std::fs::create_dir_all(text).with_context(|| format!("cannot make {text}"))?;
+            std::fs::create_dir_all(text).with_context(|| format!("cannot create {text}"))?;
         }
         let location = Self::open(text).await?;
         match location.store.head(&MANIFEST.into()).await {
             Err(object_store::Error::NotFound { .. }) => Ok(location),
             Err(error) => Err(location.failed(&error)),
-            Ok(_) => Err(CliError::new(Exit::Conflict, format!("{text} has a backup already"))
-                .next("give each backup a location of its own")
-                .into()),
+            Ok(_) => Err(
+                CliError::new(Exit::Conflict, format!("{text} already contains a backup"))
+                    .next("use a separate location for each backup")
+                    .into(),
+            ),
         }
     }
 
@@ -181,8 +183,8 @@ impl Location {
                 // Stores refuse a condition that they do not know in many ways.
                 object_store::Error::Generic { .. } if mode == PutMode::Create && self.bucket.is_some() => {
                     complain(&format!(
-                        "warning: a conditional write of {MANIFEST} has failed, so a plain one is tried; \
-                         if the store has none, set AWS_CONDITIONAL_PUT=disabled"
+                        "warning: a conditional write of {MANIFEST} failed; trying a plain write; \
+                         if the store does not support them, set AWS_CONDITIONAL_PUT=disabled"
                     ));
                     mode = PutMode::Overwrite;
                 }
@@ -193,12 +195,12 @@ impl Location {
 
     /// Whether the manifest is this file. Another one is an error.
     async fn has_manifest(&self, file: &Bytes) -> anyhow::Result<bool> {
-        let unknown = "it is not known whether the backup is complete; 'xcron backup verify' tells";
+        let unknown = "the backup may be incomplete; check it with 'xcron backup verify'";
         match self.read(MANIFEST).await.context(unknown)? {
             Some(there) if there != file => {
-                let text = format!("{}: another backup was made there meanwhile", self.text);
+                let text = format!("{}: another backup was written there concurrently", self.text);
                 Err(CliError::new(Exit::Failed, text)
-                    .next("give each backup a location of its own")
+                    .next("use a separate location for each backup")
                     .into())
             }
             there => Ok(there.is_some()),
@@ -212,14 +214,14 @@ impl Location {
             let newest = inside
                 .filter(|name| name.starts_with(|first: char| first.is_ascii_digit()))
                 .max();
-            let mut complaint = no_backup(&self.text);
-            complaint.next = newest.map(|name| {
+            let mut cli_error = no_backup(&self.text);
+            cli_error.next = newest.map(|name| {
                 format!(
-                    "name one of the backups inside it; the newest is {}",
+                    "choose one of the backups inside it; the newest is {}",
                     name.escape_debug()
                 )
             });
-            return Err(complaint.into());
+            return Err(cli_error.into());
         };
         let Checked::<Manifest> {
             manifest,
@@ -227,7 +229,7 @@ impl Location {
         } = serde_json::from_slice(&file).with_context(|| format!("{MANIFEST} is damaged"))?;
         ensure!(
             manifest.format == FORMAT,
-            "a later release has made this backup: use that one"
+            "this backup was created by a later release: use that release"
         );
         ensure!(
             stored == checksum(&serde_json::to_vec(&manifest)?),
@@ -278,18 +280,18 @@ impl Location {
     async fn read(&self, name: &str) -> anyhow::Result<Option<Bytes>> {
         match async { self.store.get(&name.into()).await?.bytes().await }.await {
             Ok(file) => Ok(Some(file)),
-            Err(error) if s3::lacks_bucket(&error) => Err(self.complaint(Exit::NotFound, &error).into()),
+            Err(error) if s3::lacks_bucket(&error) => Err(self.cli_error(Exit::NotFound, &error).into()),
             Err(object_store::Error::NotFound { .. }) => Ok(None),
             Err(error) => Err(self.failed(&error)),
         }
     }
 
     fn failed(&self, error: &object_store::Error) -> anyhow::Error {
-        self.complaint(Exit::Failed, error).into()
+        self.cli_error(Exit::Failed, error).into()
     }
 
     /// The library's text has all causes already.
-    fn complaint(&self, exit: Exit, error: &object_store::Error) -> CliError {
+    fn cli_error(&self, exit: Exit, error: &object_store::Error) -> CliError {
         let (text, next) = match &self.bucket {
             Some((bucket, credentials)) => s3::explain(error, bucket, *credentials),
             None => (
@@ -323,7 +325,7 @@ fn is_missing<T>(result: &object_store::Result<T>) -> bool {
 fn no_backup(text: &str) -> CliError {
     CliError::new(
         Exit::NotFound,
-        format!("{text} has no {MANIFEST}: it is no backup, or one that was not finished"),
+        format!("{text} has no {MANIFEST}: it is not a backup, or the backup is unfinished"),
     )
 }
 

@@ -82,7 +82,7 @@ impl Variables {
         // Ceph has buckets such as `tenant:name`.
         let is_plain = |text: &str| is_host_part(text) || has_endpoint && text.split(':').all(is_host_part);
         if !is_plain(bucket) {
-            let text = format!("{bucket:?} is not the name of a bucket");
+            let text = format!("{bucket:?} is not a valid bucket name");
             return Err(CliError::new(Exit::Usage, text).next("write s3://BUCKET/PATH"));
         }
         let is_region_in_url = !has_endpoint || self.credentials() == Credentials::WebIdentity;
@@ -90,7 +90,7 @@ impl Variables {
             && is_region_in_url
             && !is_host_part(&region.value)
         {
-            return Err(wrong(&region.name, "write a region such as eu-central-1"));
+            return Err(wrong(&region.name, "must be a region such as eu-central-1"));
         }
         if let Some(file) = self.get(Key::ContainerAuthorizationTokenFile)
             && self.credentials() == Credentials::PodIdentity
@@ -128,7 +128,7 @@ fn wrong(variable: &str, why: &str) -> CliError {
 }
 
 fn check(key: Key, value: &str) -> Result<(), &'static str> {
-    const URL: &str = "write a URL such as https://host:9000";
+    const URL: &str = "must be a URL such as https://host:9000";
     if key != Key::Client(ClientConfigKey::ProxyCaCertificate) && value.contains(char::is_control) {
         return Err("it has a line break or another control character");
     }
@@ -139,7 +139,7 @@ fn check(key: Key, value: &str) -> Result<(), &'static str> {
         }
         Key::StsEndpoint | Key::ContainerCredentialsFullUri if !is_url(value) => Err(URL),
         Key::ContainerCredentialsRelativeUri if !value.starts_with('/') || !is_url(&format!("http://host{value}")) => {
-            Err("write the path of a URL, with a slash in front")
+            Err("must be a URL path that starts with a slash")
         }
         _ => Ok(()),
     }
@@ -165,7 +165,7 @@ fn is_host_part(text: &str) -> bool {
 /// can carry, such as one with `..`.
 pub(super) fn prefixes(path: &str) -> Result<Vec<Path>, CliError> {
     if path.len() > KEY_BYTES_MAX {
-        let text = format!("the path is longer than a key of S3 can be: {KEY_BYTES_MAX} bytes");
+        let text = format!("the path is longer than the S3 key limit of {KEY_BYTES_MAX} bytes");
         return Err(CliError::new(Exit::Usage, text));
     }
     let segments: Vec<_> = path.split('/').filter(|segment| !segment.is_empty()).collect();
@@ -214,7 +214,7 @@ pub(super) fn explain(error: &object_store::Error, bucket: &str, credentials: Cr
         )
     } else {
         format!(
-            "check the bucket, {source}, AWS_REGION and AWS_ENDPOINT; http needs AWS_ALLOW_HTTP=true, a company's CA SSL_CERT_FILE"
+            "check the bucket, {source}, AWS_REGION and AWS_ENDPOINT; http needs AWS_ALLOW_HTTP=true, and a private CA needs SSL_CERT_FILE"
         )
     };
     (text, next)

@@ -30,7 +30,7 @@ impl<'a> Envelope<'a> {
     pub fn parse(answer: &'a [u8]) -> Result<Self, String> {
         serde_json::from_slice(answer).map_err(|error| {
             let start = String::from_utf8_lossy(&answer[..answer.len().min(80)]).into_owned();
-            format!("the answer is not an xcron envelope ({error}): {start:?}")
+            format!("the response is not an xcron envelope ({error}): {start:?}")
         })
     }
 }

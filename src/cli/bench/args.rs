@@ -33,22 +33,21 @@ Examples:
   xcron bench -n 20000 -c 256 --delay 10         a burst of 20,000
   xcron bench -n 30000 --rate 500 --delay 2      a minute of steady load
   xcron bench -n 1000000 --pending -c 256        a million tasks that stay pending
-  xcron bench -n 1000000 --pending --batch 1000  the same with a thousand tasks in each request
+  xcron bench -n 1000000 --pending --batch 1000  the same, 1,000 tasks per request
   xcron bench --api http://10.0.0.1:8000,http://10.0.0.2:8000 --sink 10.0.0.9:0
-  xcron bench --json > run.json                  for a script; the exit code says whether it passed
-  xcron bench --compare run.json                 this run beside that one
+  xcron bench --json > run.json                  for scripts; the exit code shows whether it passed
+  xcron bench --compare run.json                 compare with an earlier run
   xcron bench --rate 500 --exact --beside 2      due times to the millisecond, with updates, lists and deletes
 
-How to read it:
-  Without --exact a due is a whole second, so steady load of R/s falls due as R tasks once a second:
-  its lateness is that of a small burst.
-  With --rate a create's latency counts from the moment it was planned for, so a stalled server cannot hide.
-  Lateness and 'early' compare this machine's clock with the due: run it on the node's machine, or trust NTP.
-  Compare ratios, not rates: the two probes tell what the disk and the sink gave in the same minute.
+Reading the results:
+  Without --exact, due times are whole seconds: a steady load of R/s is a burst of R tasks every second.
+  With --rate, a create's latency counts from its planned start, so server stalls are included.
+  Lateness and 'early' use this machine's clock: run the benchmark on the node's machine, or use NTP.
+  Compare ratios, not rates: the two probes measure the disk and the sink in the same minute.
   The tasks that --pending creates stay on the node.
   Exit code: 0 passed, 1 callbacks missing or early or nothing created, 130 interrupted.";
 
-/// Measure nodes from outside: create tasks, wait for their callbacks, report rates and lateness.
+/// Benchmark a cluster: create tasks, wait for their callbacks, and report throughput and lateness.
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = EXAMPLES)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
@@ -61,47 +60,47 @@ pub struct BenchArgs {
         default_value = "http://127.0.0.1:8000"
     )]
     api: Vec<String>,
-    /// How many tasks to create.
+    /// Number of tasks to create.
     #[arg(short = 'n', long, value_name = "N", default_value_t = 10_000)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(TASKS_MAX)))]
     tasks: u32,
-    /// How many requests are in flight at once, each on a connection of its own.
+    /// Number of concurrent requests, each on its own connection.
     #[arg(short, long, value_name = "C", default_value_t = 64)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=4_096))]
     concurrency: u16,
-    /// How many tasks one request creates, over /v1/tasks:batch; 1: single requests to createTask.
+    /// Tasks per request, through /v1/tasks:batch; 1 uses createTask.
     #[arg(long, value_name = "N", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(BATCH_MAX)))]
     batch: u32,
-    /// Creates per second; without it as many as the nodes take. Each task is then due --delay after its own
+    /// Creates per second [default: unlimited]. Each task is then due --delay after its own
     /// creation, unless --spread is given too.
     #[arg(long, value_name = "PER_SECOND")]
     rate: Option<f64>,
-    /// How many seconds from now the first task is due. Must be longer than the creates take.
+    /// Seconds until the first task is due. Must be longer than the creates take.
     #[arg(long, value_name = "SECONDS", default_value_t = 5)]
     delay: u64,
-    /// Over how many seconds the dues are spread evenly; 0: all in one second [default: 0, or see --rate].
+    /// Spread the due times evenly over this many seconds; 0 puts all in one second [default: 0, or see --rate].
     #[arg(long, value_name = "SECONDS")]
     spread: Option<u64>,
-    /// Due times are spread to the millisecond, over /v1/tasks; otherwise they are whole seconds.
+    /// Use millisecond due times, through /v1/tasks, instead of whole seconds.
     #[arg(long)]
     exact: bool,
-    /// How many further connections put, update, list and delete tasks while the creates run.
+    /// Number of extra connections that put, update, list and delete tasks during the creates.
     #[arg(long, value_name = "C", default_value_t = 0, value_parser = clap::value_parser!(u16).range(..=1_024))]
     beside: u16,
-    /// Show the figures beside those of an earlier run, which --json has printed into this file.
+    /// Compare with an earlier run, saved in this file with --json.
     #[arg(long, value_name = "FILE", conflicts_with = "json")]
     pub(super) compare: Option<PathBuf>,
     /// Size of the callback's JSON body, in bytes; fewer than 10 give `{}`.
     #[arg(long, value_name = "BYTES", default_value_t = 64)]
     body_bytes: usize,
-    /// How the tasks are delivered; at most once: a callback that may have been sent is never sent again.
+    /// Delivery guarantee of the tasks.
     #[arg(long, value_name = "HOW", default_value = AT_LEAST_ONCE, value_parser = [AT_LEAST_ONCE, AT_MOST_ONCE])]
     delivery: String,
     /// Create tasks due in a day or later and do not wait for them.
     #[arg(long)]
     pending: bool,
-    /// How many seconds after the last due to wait for callbacks that have not come.
+    /// Seconds to wait for missing callbacks after the last due time.
     #[arg(long, value_name = "SECONDS", default_value_t = 15)]
     wait: u64,
     /// Where to listen for callbacks; nodes must be able to reach this address.
@@ -116,7 +115,7 @@ pub struct BenchArgs {
     /// Print one JSON object on stdout instead of the tables.
     #[arg(long)]
     pub(super) json: bool,
-    /// After the creates, ask for this many of the tasks with queryTask. Raise --delay to keep it before the dues.
+    /// After the creates, read this many tasks with queryTask. Raise --delay so that this ends before they are due.
     #[arg(long, value_name = "N", default_value_t = 0)]
     query: u32,
 }
@@ -215,7 +214,7 @@ impl TryFrom<BenchArgs> for Settings {
         let ahead_s = delay_s.saturating_add(args.spread.unwrap_or(0));
         ensure!(
             ahead_s <= AHEAD_S_MAX,
-            "--delay and --spread: at most a year ahead in all"
+            "--delay and --spread: together they must not exceed a year"
         );
         Ok(Self {
             nodes,
@@ -243,15 +242,13 @@ impl TryFrom<BenchArgs> for Settings {
 }
 
 fn node(api: &str) -> anyhow::Result<Node> {
-    let url = Url::parse(&super::super::client::base(api)).with_context(|| format!("--api: `{api}` is not a URL"))?;
+    let url = Url::parse(&xcron_client::endpoint_url(api)).with_context(|| format!("--api: `{api}` is not a URL"))?;
     if url.scheme() != "http" || !matches!(url.path(), "" | "/") {
         bail!("--api: `{api}` must be http://host:port, without a path");
     }
-    let host = url
-        .host_str()
-        .with_context(|| format!("--api: `{api}` names no host"))?;
+    let host = url.host_str().with_context(|| format!("--api: `{api}` has no host"))?;
     let authority = format!("{host}:{}", url.port_or_known_default().unwrap_or(80));
-    let host = HeaderValue::from_str(&authority).with_context(|| format!("--api: `{api}` names no valid host"))?;
+    let host = HeaderValue::from_str(&authority).with_context(|| format!("--api: `{api}` has an invalid host"))?;
     Ok(Node { authority, host })
 }
 

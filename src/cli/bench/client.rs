@@ -33,7 +33,7 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     /// The request was not sent.
-    #[error("no node took a connection in {max} attempts: {0}", max = RECONNECTS_MAX)]
+    #[error("no node accepted a connection in {max} attempts: {0}", max = RECONNECTS_MAX)]
     NotSent(String),
     /// The request was sent, but its result is unknown.
     #[error("{0}")]
@@ -113,7 +113,7 @@ impl Slot {
             let error = match answer {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(error)) => error,
-                Err(_) => HttpError::Lost(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs())),
+                Err(_) => HttpError::Lost(format!("no response within {} s", ANSWER_TIMEOUT.as_secs())),
             };
             self.sender = None;
             match error {

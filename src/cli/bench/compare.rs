@@ -29,7 +29,7 @@ pub fn read(path: &Path) -> anyhow::Result<Value> {
     let report: Value = serde_json::from_slice(&text).unwrap_or_default();
     ensure!(
         report["creates"].is_object(),
-        "--compare: {} is no report; make one with `xcron bench --json > FILE`",
+        "--compare: {} is not a report; create one with `xcron bench --json > FILE`",
         path.display()
     );
     Ok(report)

@@ -225,7 +225,7 @@ fn contradiction(callback: &ReceivedCallback<'_>, due_ms: u64) -> Option<&'stati
     } else if callback.attempt.is_none_or(|attempt| attempt == 0) {
         Some("no number in header xcron-attempt")
     } else if callback.due_ms != Some(due_ms) {
-        Some("header xcron-due is not the due that was asked for")
+        Some("header xcron-due is not the requested due time")
     } else {
         None
     }

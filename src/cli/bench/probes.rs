@@ -102,7 +102,7 @@ async fn posts_per_s(settings: &Settings, sink: &Sink, clock: &Arc<dyn Clock>) -
     }
     while let Some(slot) = slots.join_next().await {
         slot.context("the sink probe stopped")?
-            .context("the sink does not answer")?;
+            .context("the sink does not respond")?;
     }
     Ok(f64::from(posts.get()) / clock.monotonic().saturating_sub(start).as_secs_f64())
 }

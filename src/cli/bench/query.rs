@@ -119,7 +119,7 @@ impl QueryTally {
         }
         match envelope.data.and_then(|data| data.task_id) {
             Some(found) if found == id => self.found += 1,
-            other => self.fail(format!("asked for task {id}, answered with {other:?}")),
+            other => self.fail(format!("requested task {id}, but got {other:?}")),
         }
     }
 

@@ -62,14 +62,14 @@ pub fn verdict(figures: &Figures) -> String {
     let creates = &figures.creates;
     if !failures.is_empty() {
         let hint = if creates.refused.contains_key(&CODE_PAST) {
-            " (creates arrived after their due: raise --delay)"
+            " (creates arrived after their due time: raise --delay)"
         } else {
             ""
         };
         return format!("FAIL: {}{hint}", failures.join(", "));
     }
     if figures.interrupted {
-        return "INTERRUPTED: the figures cover what was done until then".to_owned();
+        return "INTERRUPTED: the figures are partial".to_owned();
     }
     let (created, asked) = (thousands(creates.acked), thousands(u64::from(figures.tasks)));
     match &figures.callbacks {

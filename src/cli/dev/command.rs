@@ -25,9 +25,9 @@ pub enum Command {
 }
 
 /// What to say to somebody who asks, or who typed something else.
-pub const HELP: &str = "  k N   kill -9 node N            r N   start it again
-  l [N] create N tasks (60) that fall due in the next 20 s, through all nodes in turn
-  s     status: the nodes, and which callbacks came
+pub const HELP: &str = "  k N   kill -9 node N            r N   restart it
+  l [N] create N tasks (60) that run in the next 20 s, spread over all nodes
+  s     show the nodes and the callbacks received
   q     quit                      h     this help
 ";
 
@@ -40,7 +40,7 @@ pub fn parse(line: &str, nodes: usize) -> Result<Command, String> {
     let argument = words.next();
     if words.next().is_some() {
         return Err(format!(
-            "'{}': one command a line, with one number at most\n{HELP}",
+            "'{}': one command per line, with at most one number\n{HELP}",
             line.trim()
         ));
     }
@@ -52,9 +52,7 @@ pub fn parse(line: &str, nodes: usize) -> Result<Command, String> {
     };
     let plain = |command: Command| match argument {
         None => Ok(command),
-        Some(argument) => Err(format!(
-            "'{word}' takes nothing after it, and '{argument}' stands there\n"
-        )),
+        Some(argument) => Err(format!("'{word}' takes no argument, but got '{argument}'\n")),
     };
     match word {
         "k" | "kill" => node().map(Command::Kill),
@@ -66,7 +64,7 @@ pub fn parse(line: &str, nodes: usize) -> Result<Command, String> {
         "s" | "status" => plain(Command::Status),
         "h" | "help" | "?" => plain(Command::Help),
         "q" | "quit" | "exit" => plain(Command::Quit),
-        _ => Err(format!("there is no command '{word}':\n{HELP}")),
+        _ => Err(format!("unknown command '{word}':\n{HELP}")),
     }
 }
 
@@ -99,12 +97,12 @@ mod tests {
             ("k 0", "1 to 3"),
             ("k 4", "1 to 3"),
             ("r x", "1 to 3"),
-            ("k 1 2", "one command a line"),
+            ("k 1 2", "one command per line"),
             ("l 0", "1 to 10000"),
             ("l 10001", "1 to 10000"),
             ("l -1", "1 to 10000"),
-            ("q now", "nothing after it"),
-            ("start 1", "there is no command 'start'"),
+            ("q now", "takes no argument"),
+            ("start 1", "unknown command 'start'"),
         ] {
             let error = parse(line, 3).expect_err(line);
             assert!(error.contains(told), "{line}: {error}");

@@ -2,22 +2,19 @@
 
 use std::sync::Arc;
 
-use anyhow::bail;
-use futures_util::StreamExt;
-use futures_util::stream;
-use hyper::Method;
+use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::cli::client;
 use crate::cli::dev::tally::DemoTally;
+use xcron_client::Client;
+use xcron_types::json::Timestamp;
+use xcron_types::task::{Callback, NewTask, Schedule};
 
 /// The first of the tasks is due after so many seconds, the last after so many.
 const DUE_SECS: (u64, u64) = (3, 20);
 /// Creates that are on their way at the same time.
 const IN_FLIGHT: usize = 8;
-/// Attempts to create one task, each at another node. Its id makes a repeat harmless.
-const ATTEMPTS_MAX: usize = 6;
 
 /// What is created.
 pub struct Load {
@@ -36,42 +33,28 @@ pub struct Load {
 impl Load {
     /// Creates all of them. Returns how many no node acknowledged, and why the last of them was not.
     pub async fn create(self, tally: Arc<Mutex<DemoTally>>) -> (usize, Option<String>) {
-        let creates = (0..self.tasks).map(|number| self.create_one(number, &tally));
+        // One client for each node, which fails over to the others.
+        let client = |first| {
+            let apis = self.apis.iter().cycle().skip(first).take(self.apis.len());
+            Client::builder().endpoints(apis).build().expect("the URLs are valid")
+        };
+        let clients: Vec<Client> = (0..self.apis.len()).map(client).collect();
+        let create = |number: u32| self.create_one(&clients[number as usize % clients.len()], number, &tally);
+        let creates = (0..self.tasks).map(create);
         let results: Vec<anyhow::Result<()>> = stream::iter(creates).buffer_unordered(IN_FLIGHT).collect().await;
         let failures = results.into_iter().filter_map(Result::err);
         failures.fold((0, None), |(count, _), error| (count + 1, Some(format!("{error:#}"))))
     }
 
-    async fn create_one(&self, number: u32, tally: &Mutex<DemoTally>) -> anyhow::Result<()> {
+    async fn create_one(&self, client: &Client, number: u32, tally: &Mutex<DemoTally>) -> anyhow::Result<()> {
         let id = format!("demo-{}-{number}", self.batch);
         let (first, last) = DUE_SECS;
         let due_secs = self.now_secs + first + u64::from(number) * (last - first + 1) / u64::from(self.tasks);
-        let task = json!({
-            "type": 2, "format": due_secs.to_string(), "task_id": id,
-            "callback": { "url": self.target, "body": { "number": number } },
-        });
+        let callback = Callback::new(&self.target).with_body(json!({ "number": number }));
+        let task = NewTask::new(Schedule::at(Timestamp::from_millis(due_secs * 1_000)), callback).with_id(&id);
         tally.lock().creating(&id, due_secs * 1_000);
-        let mut failure = None;
-        for attempt in 0..ATTEMPTS_MAX {
-            let api = &self.apis[(number as usize + attempt) % self.apis.len()];
-            match create(api, &task).await {
-                Ok(()) => {
-                    tally.lock().created(&id);
-                    return Ok(());
-                }
-                Err(error) => failure = Some(error),
-            }
-        }
-        Err(failure.expect("there was an attempt"))
+        client.create_task(&task).await?;
+        tally.lock().created(&id);
+        Ok(())
     }
-}
-
-async fn create(api: &str, task: &Value) -> anyhow::Result<()> {
-    let url = format!("{api}/xcron/createTask");
-    let answer = client::send(&url, Method::POST, task.to_string().into()).await?;
-    let answer: Value = serde_json::from_slice(&answer)?;
-    if answer["code"] != 0 {
-        bail!("{api} answered {}: {}", answer["code"], answer["message"]);
-    }
-    Ok(())
 }

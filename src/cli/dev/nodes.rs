@@ -15,10 +15,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use hyper::Method;
 use tokio::time::{sleep, timeout};
 
-use crate::cli::client;
+use xcron_client::Client;
 use xcron_runtime::entropy::{Entropy, SystemEntropy};
 use xcron_storage::identity::{DataDirectory, IdentityError, IdentityStore};
 
@@ -36,6 +35,7 @@ const PORT_ATTEMPTS_MAX: usize = 100;
 const PORTS: Range<u16> = 10_240..32_768;
 
 struct Node {
+    client: Client,
     api: SocketAddr,
     peer: SocketAddr,
     data: PathBuf,
@@ -46,7 +46,7 @@ struct Node {
 
 /// Waits for a node to serve, beside everything else.
 pub struct Watch {
-    url: String,
+    client: Client,
     log: PathBuf,
     changes: Arc<AtomicU64>,
 }
@@ -57,9 +57,9 @@ impl Watch {
         let began = self.changes.load(Ordering::SeqCst);
         let mut why = String::new();
         for _ in 0..READY.as_millis() / POLL_INTERVAL.as_millis() {
-            match client::call(&self.url, Method::GET).await {
+            match self.client.ready().await {
                 Ok(_) => return Some(Ok(())),
-                Err(error) => why = format!("{error:#}"),
+                Err(error) => why = format!("{:#}", anyhow::Error::new(error)),
             }
             sleep(POLL_INTERVAL).await;
             if self.changes.load(Ordering::SeqCst) != began {
@@ -81,8 +81,10 @@ impl DevNodes {
         let (mut nodes, mut taken) = (Vec::with_capacity(count), BTreeSet::new());
         for index in 0..count {
             let name = format!("node-{}", index + 1);
+            let api = api_address(port, index, &mut taken)?;
             nodes.push(Node {
-                api: api_address(port, index, &mut taken)?,
+                client: Client::builder().endpoint(&api.to_string()).retries(0).build()?,
+                api,
                 peer: free_address(&mut taken)?,
                 data: directory.join(name),
                 process: None,
@@ -104,6 +106,11 @@ impl DevNodes {
     /// The API of a node.
     pub fn api(&self, number: usize) -> String {
         format!("http://{}", self.nodes[number - 1].api)
+    }
+
+    /// A client for that node alone.
+    pub fn client(&self, number: usize) -> Client {
+        self.nodes[number - 1].client.clone()
     }
 
     /// The numbers of those that run.
@@ -134,9 +141,9 @@ impl DevNodes {
         let secret = self.nodes[0].data.join(SECRET);
         let node = &mut self.nodes[index];
         let is_founder = index == 0 && !node.data.exists();
-        std::fs::create_dir_all(&node.data).with_context(|| format!("cannot make {}", node.data.display()))?;
+        std::fs::create_dir_all(&node.data).with_context(|| format!("cannot create {}", node.data.display()))?;
         let log = File::options().create(true).append(true).open(log_path(&node.data))?;
-        let mut command = Command::new(std::env::current_exe().context("cannot find this program's own file")?);
+        let mut command = Command::new(std::env::current_exe().context("cannot find the xcron executable")?);
         command
             .arg("serve")
             .arg("--until-stdin-ends")
@@ -172,11 +179,10 @@ impl DevNodes {
 
     /// Tells a node that waits to found the cluster.
     pub async fn found(&mut self, number: usize) -> anyhow::Result<()> {
-        let url = format!("{}/v1/cluster/init", self.api(number));
         let founding = async {
-            while let Err(error) = client::call(&url, Method::POST).await {
+            while let Err(error) = self.client(number).init_cluster().await {
                 if !self.running().contains(&number) {
-                    return Err(error.context(self.end_of(number)));
+                    return Err(error).context(self.end_of(number));
                 }
                 sleep(POLL_INTERVAL).await;
             }
@@ -184,26 +190,25 @@ impl DevNodes {
         };
         timeout(READY, founding)
             .await
-            .with_context(|| format!("node {number} founds no cluster within {} s", READY.as_secs()))?
+            .with_context(|| format!("node {number} did not found a cluster within {} s", READY.as_secs()))?
     }
 
     /// Why a node has ended, as its log says.
     fn end_of(&self, number: usize) -> String {
         let said = std::fs::read_to_string(log_path(&self.nodes[number - 1].data)).unwrap_or_default();
-        let last = said.lines().last().unwrap_or("it said nothing");
-        format!("node {number} has ended: {last}")
+        let last = said.lines().last().unwrap_or("its log is empty");
+        format!("node {number} exited: {last}")
     }
 
     /// Waits until a node that was started serves.
     pub async fn ready(&mut self, number: usize) -> anyhow::Result<()> {
-        let url = format!("{}/readyz", self.api(number));
         let log = log_path(&self.nodes[number - 1].data);
         let serving = async {
             loop {
                 if !self.running().contains(&number) {
                     bail!(self.end_of(number));
                 }
-                if client::call(&url, Method::GET).await.is_ok() {
+                if self.client(number).ready().await.is_ok() {
                     return Ok(());
                 }
                 sleep(POLL_INTERVAL).await;
@@ -211,7 +216,7 @@ impl DevNodes {
         };
         timeout(READY, serving).await.with_context(|| {
             format!(
-                "node {number} does not serve after {} s; see {}",
+                "node {number} is not ready after {} s; see {}",
                 READY.as_secs(),
                 log.display()
             )
@@ -222,7 +227,7 @@ impl DevNodes {
     pub fn watch(&self, number: usize) -> Watch {
         let node = &self.nodes[number - 1];
         Watch {
-            url: format!("{}/readyz", self.api(number)),
+            client: node.client.clone(),
             log: log_path(&node.data),
             changes: node.changes.clone(),
         }
@@ -274,7 +279,7 @@ fn api_address(port: u16, index: usize, taken: &mut BTreeSet<u16>) -> anyhow::Re
         return free_address(taken);
     }
     let wanted = u16::try_from(index).ok().and_then(|index| port.checked_add(index));
-    let wanted = wanted.context("--port: there are not enough ports above it")?;
+    let wanted = wanted.context("--port: not enough ports above it")?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, wanted)).with_context(|| {
         format!("cannot listen on 127.0.0.1:{wanted}: choose another first port with --port, or --port 0 for free ones")
     })?;

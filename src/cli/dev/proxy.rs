@@ -28,7 +28,7 @@ pub struct TypedLine {
     pub reply: Option<oneshot::Sender<String>>,
 }
 
-type Answer = anyhow::Result<Response<Either<Incoming, Full<Bytes>>>>;
+type ProxyResponse = anyhow::Result<Response<Either<Incoming, Full<Bytes>>>>;
 
 struct Proxy {
     port: u16,
@@ -48,7 +48,7 @@ pub fn start(nodes: Vec<SocketAddr>, lines: mpsc::Sender<TypedLine>) -> anyhow::
     tokio::spawn(accept(listener, move |stream| {
         let proxy = proxy.clone();
         async move {
-            let service = service_fn(|request| proxy.answer(request));
+            let service = service_fn(|request| proxy.respond(request));
             // The page notices a broken connection, and makes another.
             drop(
                 server::conn::http1::Builder::new()
@@ -61,7 +61,7 @@ pub fn start(nodes: Vec<SocketAddr>, lines: mpsc::Sender<TypedLine>) -> anyhow::
 }
 
 impl Proxy {
-    async fn answer(&self, mut request: Request<Incoming>) -> Answer {
+    async fn respond(&self, mut request: Request<Incoming>) -> ProxyResponse {
         if request.uri().path() == "/dev" {
             return self.press(request).await;
         }
@@ -77,24 +77,24 @@ impl Proxy {
             tokio::spawn(connection);
             return Ok(sender.send_request(request).await?.map(Either::Left));
         }
-        let told = "No node runs. Type 'r 1' in the terminal of xcron dev.\n";
+        let message = "No node is running. Type 'r 1' in the terminal of xcron dev.\n";
         let response = Response::builder()
             .status(StatusCode::SERVICE_UNAVAILABLE)
             .header(REFRESH, 2);
-        Ok(response.body(Either::Right(told.into()))?)
+        Ok(response.body(Either::Right(message.into()))?)
     }
 
-    async fn press(&self, request: Request<Incoming>) -> Answer {
+    async fn press(&self, request: Request<Incoming>) -> ProxyResponse {
         let own = ["127.0.0.1", "localhost"].map(|host| format!("http://{host}:{}", self.port));
         if !request
             .headers()
             .get(ORIGIN)
             .is_some_and(|origin| own.iter().any(|own| own == origin))
         {
-            let told = "Only the page of xcron dev may press its buttons.\n";
+            let message = "Only the dashboard of xcron dev may send commands.\n";
             return Ok(Response::builder()
                 .status(StatusCode::FORBIDDEN)
-                .body(Either::Right(told.into()))?);
+                .body(Either::Right(message.into()))?);
         }
         let body = Limited::new(request.into_body(), LINE_BYTES_MAX).collect().await;
         let text = String::from_utf8(body.map_err(anyhow::Error::from_boxed)?.to_bytes().into())?;

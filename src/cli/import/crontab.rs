@@ -33,7 +33,7 @@ pub(super) fn read(text: &str, has_users: bool, setting: &Setting<'_>) -> Found 
                 "MAILTO" | "MAILFROM" => {
                     found.leave(
                         &place,
-                        format!("{name}: xcron sends no mail; 'xcron task history' has what failed"),
+                        format!("{name}: xcron does not send mail; 'xcron task history' shows failures"),
                     );
                 }
                 _ => drop(variables.insert(name, value)),
@@ -43,7 +43,7 @@ pub(super) fn read(text: &str, has_users: bool, setting: &Setting<'_>) -> Found 
         let job = split(line, has_users).and_then(|line| job(&place, &line, &variables, &timezone, setting));
         match job {
             Ok(job) if found.jobs.iter().any(|other| other.id == job.id) => {
-                found.leave(&place, format!("the same line stands above: it is the task {}", job.id));
+                found.leave(&place, format!("duplicate of an earlier line (task {})", job.id));
             }
             Ok(job) => found.jobs.push(job),
             Err(why) => found.leave(&place, why),
@@ -73,7 +73,7 @@ fn split(line: &str, has_users: bool) -> Result<Line<'_>, String> {
     };
     let first = next();
     if first == "@reboot" {
-        return Err("@reboot: it runs when a machine starts, and xcron knows times alone".to_owned());
+        return Err("@reboot: it runs when a machine starts, but xcron schedules only by time".to_owned());
     }
     let schedule = if first.starts_with('@') {
         first.to_owned()
@@ -82,7 +82,7 @@ fn split(line: &str, has_users: bool) -> Result<Line<'_>, String> {
     };
     let user = has_users.then(&mut next);
     if rest.is_empty() {
-        return Err("it has no command: is the column of the user missing, or is there one (--users)?".to_owned());
+        return Err("it has no command: check whether the crontab has a user column (--users)".to_owned());
     }
     Ok(Line {
         schedule,
@@ -205,9 +205,9 @@ mod tests {
         let reasons = [
             "when a machine starts",
             "minute",
-            "never fires",
-            "no mail",
-            "stands above",
+            "never runs",
+            "not send mail",
+            "duplicate",
             "no command",
         ];
         assert_eq!(found.left.len(), reasons.len(), "{:?}", found.left);

@@ -37,11 +37,11 @@ pub(super) fn read(text: &str, setting: &Setting<'_>) -> anyhow::Result<Found> {
                 if exported.processors.is_some_and(|processors| !processors.is_empty()) {
                     found.leave(
                         &exported.name,
-                        "its processors: xcron keeps the status of an answer, not its text",
+                        "its processors: xcron records a response's status, not its body",
                     );
                 }
                 if exported.executor_config.contains_key("expectBody") {
-                    found.leave(&exported.name, "expectBody: the status of an answer alone decides");
+                    found.leave(&exported.name, "expectBody: xcron checks only the response status");
                 }
                 found.jobs.push(job);
             }
@@ -120,7 +120,7 @@ fn schedule(text: &str, timezone: &str, setting: &Setting<'_>) -> Result<(Value,
         && [day, weekday].iter().any(|field| field.starts_with('*'))
     {
         return Err(format!(
-            "{text:?}: dkron fires on days that match either day field, and xcron on those that match both"
+            "{text:?}: dkron runs on days that match either day field, and xcron on those that match both"
         ));
     }
     // dkron has seconds before the five fields.
@@ -150,11 +150,11 @@ fn request(config: &BTreeMap<String, String>) -> Result<Value, String> {
     if let Some(codes) = config.get("expectCode") {
         let codes = codes.split(',').map(|code| code.trim().parse::<u16>());
         let codes = codes.collect::<Result<Vec<_>, _>>();
-        let codes = codes.map_err(|_| "expectCode is no list of statuses")?;
+        let codes = codes.map_err(|_| "expectCode must be a list of status codes")?;
         callback.insert("success".to_owned(), json!(codes));
     }
     let headers: Vec<String> = match config.get("headers") {
-        Some(text) => serde_json::from_str(text).map_err(|_| "headers is no JSON list of texts")?,
+        Some(text) => serde_json::from_str(text).map_err(|_| "headers must be a JSON array of strings")?,
         None => Vec::new(),
     };
     let mut named = Map::new();

@@ -1,7 +1,7 @@
 //! `xcron import --from crontab|dkron`: makes tasks of the jobs of another scheduler.
 //!
 //! Shows each job's next due times, as the other scheduler has them and as the cluster would have them, and creates the tasks when
-//! the user agrees. `crontab.rs` and `dkron.rs` read. Called by `import.rs`.
+//! the user agrees. `crontab.rs` and `dkron.rs` read.
 
 use std::io::{self, BufRead, Write};
 use std::path::Path;
@@ -10,34 +10,34 @@ use std::process::ExitCode;
 use anyhow::Context;
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
-use hyper::Method;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::cli::exit::{Exit, explain, usage};
 use crate::cli::import::found::{Found, Job, SHOWN_DUES, Setting};
 use crate::cli::import::{crontab, dkron};
-use crate::cli::online::{Api, OnlyPrinted};
+use crate::cli::online::{Api, is_only_printed};
 use crate::cli::{complain, print};
 use xcron_runtime::clock::Clock;
+use xcron_types::explain::{Preview, PreviewRequest};
 use xcron_types::instant::rfc3339_ms;
+use xcron_types::task::NewTask;
 
 /// The flags for the jobs of another scheduler.
 #[derive(Debug, clap::Args)]
 pub(super) struct Foreign {
-    /// Take over the jobs of another scheduler: the lines of a crontab, or the JSON of dkron's /v1/jobs
+    /// Import another scheduler's jobs: a crontab, or the JSON from dkron's /v1/jobs
     #[arg(long, value_enum, value_name = "SCHEDULER")]
     from: Option<Scheduler>,
-    /// With --from: URL that gets the commands in the body of its callbacks; {id} stands for the id of the task
+    /// With --from: callback URL that receives each command in its body; {id} is replaced by the task id
     #[arg(long, value_name = "URL", requires = "from")]
     to: Option<String>,
-    /// With --from: zone of the machine that ran the jobs [default: that of this machine]
+    /// With --from: time zone of the machine that ran the jobs [default: this machine's]
     #[arg(long, value_name = "ZONE", requires = "from")]
     timezone: Option<String>,
-    /// The crontab has a column with users, as /etc/crontab and the files in /etc/cron.d have
+    /// The crontab has a user column, like /etc/crontab and the files in /etc/cron.d
     #[arg(long, requires = "from")]
     users: bool,
-    /// Create the tasks without asking
+    /// Create the tasks without confirmation
     #[arg(long, requires = "from")]
     yes: bool,
 }
@@ -46,19 +46,6 @@ pub(super) struct Foreign {
 pub(super) enum Scheduler {
     Crontab,
     Dkron,
-}
-
-/// A due time in the answer of `/v1/schedules:preview`.
-#[derive(Debug, Deserialize)]
-struct Due {
-    at: String,
-    /// In the zone of a crontab line.
-    local: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Preview {
-    next: Vec<Due>,
 }
 
 impl Foreign {
@@ -89,20 +76,20 @@ impl Foreign {
         };
         let mut found = match scheduler {
             Scheduler::Crontab => crontab::read(&text, self.users || file.is_some_and(is_system), &setting),
-            Scheduler::Dkron => dkron::read(&text, &setting).context("this is not the JSON of dkron's /v1/jobs")?,
+            Scheduler::Dkron => dkron::read(&text, &setting).context("the input is not JSON from dkron's /v1/jobs")?,
         };
         if api.only_prints() {
             // Standard output has nothing but the commands.
             found
                 .left
                 .iter()
-                .for_each(|(place, why)| complain(&format!("not taken over: {place}: {why}")));
+                .for_each(|(place, why)| complain(&format!("not imported: {place}: {why}")));
             return create(api, &found.jobs).await;
         }
         let previews = preview(api, &mut found).await?;
         print(&plan(&found, &previews))?;
         if found.jobs.is_empty() || !(self.yes || agrees(file.is_some(), found.jobs.len())?) {
-            complain("nothing is created");
+            complain("nothing was created");
             return Ok(Exit::Failed.into());
         }
         create(api, &found.jobs).await
@@ -124,21 +111,22 @@ fn machine_timezone() -> anyhow::Result<String> {
     let target = std::fs::canonicalize(file).unwrap_or_default();
     let target = target.to_string_lossy();
     let name = target.split_once("/zoneinfo/").map(|(_, name)| name.to_owned());
-    name.ok_or_else(|| {
-        usage("the time zone of this machine has no name: give it with --timezone, such as Europe/Berlin")
-    })
+    name.ok_or_else(|| usage("cannot determine this machine's time zone: pass --timezone, such as Europe/Berlin"))
 }
 
 /// Asks the cluster for the next due times of each job. A job that it refuses is left out.
 async fn preview(api: &Api, found: &mut Found) -> anyhow::Result<Vec<Preview>> {
-    let (url, mut previews) = (api.url("/v1/schedules:preview"), Vec::new());
+    let mut previews = Vec::new();
     for job in std::mem::take(&mut found.jobs) {
-        let body = json!({ "schedule": job.task["schedule"], "count": SHOWN_DUES, "id": job.id }).to_string();
-        match api.client().send(&url, Method::POST, body.into()).await {
-            Ok(answer) => {
-                let preview = serde_json::from_slice(&answer);
-                previews
-                    .push(preview.context("the answer is not that of a preview: is it a node of another release?")?);
+        // The node judges the schedule, as it will when the task is created.
+        let body = json!({ "schedule": job.task["schedule"], "count": SHOWN_DUES, "id": job.id });
+        let request = api
+            .lookup()
+            .preview_schedule(&PreviewRequest::default())
+            .json(body.to_string());
+        match request.await.map_err(anyhow::Error::new) {
+            Ok(preview) => {
+                previews.push(preview);
                 found.jobs.push(job);
             }
             Err(error) if Exit::of_error(&error) == Exit::Usage => found.leave(&job.place, format!("{error:#}")),
@@ -150,22 +138,22 @@ async fn preview(api: &Api, found: &mut Found) -> anyhow::Result<Vec<Preview>> {
 
 /// What would be created, and what not.
 fn plan(found: &Found, previews: &[Preview]) -> String {
-    let mut told = String::new();
+    let mut text = String::new();
     let mut differing = 0;
     if !found.jobs.is_empty() {
         let mut table = Table::new();
         let header = ["from", "task", "schedule", "next until now", "next in xcron"];
         table.load_style(UTF8_FULL_CONDENSED).set_header(header);
-        for (job, Preview { next }) in found.jobs.iter().zip(previews) {
-            let new: Vec<&str> = next.iter().map(|due| due.at.as_str()).collect();
+        for (job, Preview { next, .. }) in found.jobs.iter().zip(previews) {
+            let new: Vec<String> = next.iter().map(|due| due.at.to_string()).collect();
             let old: Option<Vec<String>> = job
                 .dues_ms
                 .as_ref()
                 .map(|dues| dues.iter().map(|due| rfc3339_ms(*due)).collect());
             differing += usize::from(old.as_ref().is_some_and(|old| *old != new));
-            let local: Vec<&str> = next
+            let local: Vec<String> = next
                 .iter()
-                .map(|due| due.local.as_ref().unwrap_or(&due.at).as_str())
+                .map(|due| due.local.clone().unwrap_or_else(|| due.at.to_string()))
                 .collect();
             // The same instants are easier to read in their zone.
             let old = old.map_or("counted from its start".to_owned(), |old| {
@@ -173,16 +161,16 @@ fn plan(found: &Found, previews: &[Preview]) -> String {
             });
             table.add_row([&job.place, &job.id, &schedule(job), &old, &local.join("\n")]);
         }
-        told = format!("{table}\n");
+        text = format!("{table}\n");
     }
     if differing > 0 {
-        told = format!("{told}! {differing} of them would be due at other times than until now\n");
+        text = format!("{text}! {differing} of them would run at different times than before\n");
     }
     if !found.left.is_empty() {
-        told += "not taken over:\n";
+        text += "not imported:\n";
     }
-    let line = |told, (place, why): &(String, String)| format!("{told}  {place}: {why}\n");
-    found.left.iter().fold(told, line)
+    let line = |text, (place, why): &(String, String)| format!("{text}  {place}: {why}\n");
+    found.left.iter().fold(text, line)
 }
 
 fn schedule(job: &Job) -> String {
@@ -194,7 +182,7 @@ fn schedule(job: &Job) -> String {
 /// Asks the user. If the jobs came from standard input, nobody can answer there.
 fn agrees(is_answerable: bool, count: usize) -> anyhow::Result<bool> {
     if !is_answerable {
-        complain("--yes creates them");
+        complain("pass --yes to create them");
         return Ok(false);
     }
     let mut stderr = crate::cli::terminal::errors();
@@ -210,9 +198,14 @@ async fn create(api: &Api, jobs: &[Job]) -> anyhow::Result<ExitCode> {
     for job in jobs {
         let mut task = job.task.clone();
         task.insert("id".to_owned(), json!(job.id));
-        match api.send(Method::POST, "/v1/tasks", Value::from(task).to_string()).await {
+        let request = api.sdk().create_task(&NewTask::default());
+        match request
+            .json(Value::from(task).to_string())
+            .await
+            .map_err(anyhow::Error::new)
+        {
             Ok(_) => created += 1,
-            Err(error) if error.is::<OnlyPrinted>() => {}
+            Err(error) if is_only_printed(&error) => {}
             Err(error) => {
                 let (text, code) = explain(&error.context(job.place.clone()));
                 complain(&text);
@@ -222,7 +215,7 @@ async fn create(api: &Api, jobs: &[Job]) -> anyhow::Result<ExitCode> {
     }
     if created > 0 {
         print(&format!(
-            "{created} tasks are there: 'xcron task list --due' shows when they are due\n"
+            "{created} tasks imported; 'xcron task list --due' shows their next runs\n"
         ))?;
     }
     Ok(exit)
@@ -235,7 +228,8 @@ mod tests {
     use super::*;
 
     fn preview(at: &str) -> Preview {
-        serde_json::from_value(json!({ "text": "", "next": [{ "at": at }] })).expect("the answer for an interval")
+        serde_json::from_value(json!({ "text": "", "notes": [], "next": [{ "at": at }] }))
+            .expect("the answer for an interval")
     }
 
     #[test]
@@ -248,11 +242,11 @@ mod tests {
         };
         let mut found = Found::default();
         found.jobs.push(job);
-        let told = plan(&found, &[preview("2026-03-01T00:00:00.000Z")]);
-        assert!(told.contains("@daily") && !told.contains('!'), "{told}");
+        let text = plan(&found, &[preview("2026-03-01T00:00:00.000Z")]);
+        assert!(text.contains("@daily") && !text.contains('!'), "{text}");
         found.leave("line 8", "no reason");
-        let told = plan(&found, &[preview("2026-03-01T01:00:00.000Z")]);
-        assert!(told.contains("! 1 of them"), "{told}");
-        assert!(told.ends_with("not taken over:\n  line 8: no reason\n"), "{told}");
+        let text = plan(&found, &[preview("2026-03-01T01:00:00.000Z")]);
+        assert!(text.contains("! 1 of them"), "{text}");
+        assert!(text.ends_with("not imported:\n  line 8: no reason\n"), "{text}");
     }
 }

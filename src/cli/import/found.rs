@@ -49,7 +49,7 @@ impl Setting<'_> {
         let dues = std::iter::successors(cron.next_after(self.now_ms), |due_ms| cron.next_after(*due_ms));
         let dues: Vec<u64> = dues.take(SHOWN_DUES).collect();
         if dues.is_empty() {
-            return Err(format!("{line:?} never fires"));
+            return Err(format!("{line:?} never runs"));
         }
         Ok(dues)
     }
@@ -58,7 +58,7 @@ impl Setting<'_> {
     pub(super) fn callback(&self, id: &str, body: &Value) -> Result<Value, String> {
         let to = self
             .to
-            .ok_or("it runs a command, and xcron calls URLs: --to names the URL that is to run it")?;
+            .ok_or("it runs a command, but xcron calls URLs: pass --to with a URL that runs it")?;
         Ok(serde_json::json!({ "url": to.replace("{id}", id), "body": body }))
     }
 }

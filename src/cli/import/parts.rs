@@ -80,7 +80,7 @@ impl<'a, R: BufRead> Parts<'a, R> {
             }
         }
         let number = self.line;
-        let is_line = || format!("line {number} is no line of xcron export; those before it are imported");
+        let is_line = || format!("line {number} is not valid xcron export output; the lines before it were imported");
         let head = self.complete(&mut text)?.with_context(is_line)?;
         if head.v != LINE_V1 {
             bail!("line {number} has version {}: this release reads {LINE_V1}", head.v);
@@ -169,7 +169,7 @@ mod tests {
         );
         let error = parts.next().expect("an error").expect_err("no line").to_string();
         assert!(
-            error.starts_with(&format!("line {} is no line", LINES_MAX + 5)),
+            error.starts_with(&format!("line {} is not valid", LINES_MAX + 5)),
             "{error}"
         );
         assert!(parts.next().is_none());

@@ -28,7 +28,7 @@ static PROCESSOR: OnceLock<BatchSpanProcessor> = OnceLock::new();
 struct Spans(&'static BatchSpanProcessor, SystemClock);
 
 pub(super) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>() -> anyhow::Result<impl Layer<S>> {
-    client::choose_ciphers();
+    tls::install_provider();
     let mut processor = BatchSpanProcessor::builder(SpanExporter::builder().with_http().build()?).build();
     let name = std::env::var("OTEL_SERVICE_NAME").unwrap_or_else(|_| "xcron".to_owned());
     processor.set_resource(&Resource::builder().with_service_name(name).build());

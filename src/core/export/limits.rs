@@ -29,7 +29,7 @@ pub struct FlowLine {
 /// The body of `POST /v1/flows/{name}/pause`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct FlowPauseLine {
-    note: String,
+    pub note: String,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -79,7 +79,7 @@ async fn flows_and_quotas_are_exported_or_named() {
     eventually("both wait", async || (to.count(waiting).await == 2).then_some(())).await;
     assert_eq!(sink.count(), 0);
     call(&mut to, Method::PUT, &paced, json!({"rate": "1/s"})).await;
-    ends(&import, 1, "has other limits");
+    ends(&import, 1, "has different limits");
     assert_eq!(get(&mut to, &paced).await["rate"], "1/s");
 }
 

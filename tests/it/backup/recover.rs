@@ -69,7 +69,7 @@ async fn recover_names_what_its_node_lacks_and_its_advice_brings_it_back() {
     eventually("the survivor has no replica of the directory", has_none).await;
     cluster.kill_all();
     let recover = format!("recover --as-sole-voter --data {}", cluster.data(survivor).display());
-    ends(&recover, 1, "Tasks of paused flows fire");
+    ends(&recover, 1, "Tasks of paused flows run");
     let told = ends(
         &format!("{recover} --yes --hold-firing"),
         0,

@@ -230,7 +230,7 @@ async fn a_store_without_conditional_writes_takes_a_backup() {
     }
     let disabled = [("AWS_CONDITIONAL_PUT", "disabled")];
     assert!(!stage.ends("create s3://b/y", &disabled, 0, "saved").contains("warning"));
-    stage.ends("create s3://b/y", &disabled, 4, "has a backup already");
+    stage.ends("create s3://b/y", &disabled, 4, "already contains a backup");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -260,7 +260,7 @@ async fn keys_are_as_typed_and_backups_under_encoded_keys_are_read_and_rotated()
         .map(|(key, object)| (key.replace(typed, encoded), object))
         .collect();
     stage.ends(&format!("verify {first}"), &[], 0, "verified");
-    stage.ends(&format!("create {first}"), &[], 4, "has a backup already");
+    stage.ends(&format!("create {first}"), &[], 4, "already contains a backup");
     stage.ends(&create, &[], 0, &format!("removed {first}"));
     assert!(stage.all_keys_begin_with(typed));
 }

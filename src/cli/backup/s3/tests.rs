@@ -9,7 +9,7 @@ fn variables(pairs: &[(&str, &str)]) -> Result<Variables, CliError> {
 }
 
 fn refusal(pairs: &[(&str, &str)], bucket: &str) -> Option<String> {
-    crate::cli::client::choose_ciphers();
+    crate::cli::tls::install_provider();
     let opened = variables(pairs).and_then(|variables| variables.open(bucket));
     opened.err().map(|complaint| complaint.text)
 }
@@ -70,7 +70,7 @@ fn empty_and_foreign_variables_are_ignored() {
 fn a_bucket_must_fit_into_a_url() {
     for bucket in ["", "..", "a b", "a?b", "ä", "a:b"] {
         assert!(
-            refusal(&[], bucket).is_some_and(|text| text.contains("name of a bucket")),
+            refusal(&[], bucket).is_some_and(|text| text.contains("valid bucket name")),
             "{bucket}"
         );
     }

@@ -1,0 +1,33 @@
+//! TLS for commands: which certificates they trust.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Context;
+use rustls::{ClientConfig, crypto};
+
+use crate::cli::exit::usage;
+use xcron_runtime::trust::{Trust, certificates_in};
+
+/// Selects the crypto provider for libraries that create their own TLS clients.
+pub(super) fn install_provider() {
+    // It fails only if it was done before.
+    drop(crypto::ring::default_provider().install_default());
+}
+
+/// Trusts the system's certificates and those in the file, by the same rules as callbacks: a self-signed one is accepted too.
+pub(super) fn config(ca_file: Option<&Path>) -> anyhow::Result<ClientConfig> {
+    let extra = match ca_file {
+        None => Vec::new(),
+        Some(path) => {
+            let pem = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+            certificates_in(&pem).ok_or_else(|| usage(format!("{} contains no PEM certificate", path.display())))?
+        }
+    };
+    let provider = Arc::new(crypto::ring::default_provider());
+    let verifier = Trust::new(extra, provider.clone())
+        .context("no trusted certificates found: install ca-certificates, or pass --ca-file")?;
+    let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+    let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    Ok(config.with_no_client_auth())
+}
