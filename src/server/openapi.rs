@@ -19,6 +19,7 @@ mod normalize;
 mod operations;
 pub(crate) mod pages;
 pub(crate) mod schema;
+mod webhooks;
 
 /// One call of the API.
 #[derive(Debug)]

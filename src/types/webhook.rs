@@ -1,1 +1,37 @@
-//! The request that a receiver gets.
+//! The requests that xcron sends to a receiver: the callback, and the notification of its outcome.
+//!
+//! Both carry these headers. [`signature`](crate::signature) has the signatures.
+
+pub use crate::task::ResultNotification;
+
+macro_rules! headers {
+    ($(#[$doc:meta])* $all:ident: $($constant:ident $name:literal $description:literal;)*) => {
+        $(#[doc = $description] pub const $constant: &str = $name;)*
+
+        $(#[$doc])*
+        pub const $all: &[(&str, &str)] = &[$(($name, $description)),*];
+    };
+}
+
+headers! {
+    /// The names and descriptions of the request headers. All but [`SIGNATURE`] are always sent.
+    REQUEST_HEADERS:
+    ID "webhook-id" "Identifies the run, and is the same on every attempt. Deduplicate on it.";
+    TIMESTAMP "webhook-timestamp" "The start of the attempt, in Unix seconds.";
+    SIGNATURE "webhook-signature" "Standard Webhooks signatures, separated by spaces. Only with `callback.sign_with`.";
+    TASK_ID "xcron-task-id" "The id of the task.";
+    NAMESPACE "xcron-namespace" "The namespace of the task.";
+    DUE "xcron-due" "The time the run was due, in RFC 3339 and UTC.";
+    TRIGGER "xcron-trigger" "What started the run: `schedule`, `manual`, `backfill`, `redrive` or `result`.";
+    ATTEMPT "xcron-attempt" "The number of the attempt, from 1.";
+    RUN "xcron-run" "The number of the due time, counting skipped ones. 0 for a run outside the schedule.";
+    GENERATION "xcron-generation" "A fencing token, which increases when another node takes over the task.";
+    TRACEPARENT "traceparent" "W3C trace context, with one trace per run and one span per attempt.";
+}
+
+headers! {
+    /// The names and descriptions of the response headers with which a receiver controls xcron.
+    RESPONSE_HEADERS:
+    STOP "xcron-stop" "With `true`, the task ends after this attempt.";
+    DELIVERY "webhook-delivery" "With `abort-message`, this run is not retried.";
+}

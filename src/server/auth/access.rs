@@ -1,8 +1,8 @@
-//! Who has sent a request, and whether it may make its call.
+//! Who has sent a request, and whether it may use its endpoint.
 //!
-//! [`Access::identify`] reads the token once for each request. [`admit`] compares its scope with what the call needs. Every route has
-//! this step (`reference/routes.rs`), so no handler can forget it. A token of one namespace sees only that one: its name is written
-//! into the query string, which every call on tasks reads.
+//! [`Access::identify`] reads the token once for each request. [`admit`] compares its scope with what the operation needs. Every route has
+//! this step (`gate.rs`), so no handler can forget it. A token of one namespace sees only that one: its name is written
+//! into the query string, which every handler of tasks reads.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -18,8 +18,7 @@ use hyper::http::Extensions;
 use hyper::http::uri::PathAndQuery;
 use parking_lot::Mutex;
 
-use crate::http::error::{ApiError, Kind};
-use crate::http::input::{Incoming, Input};
+use crate::http::error::ApiError;
 use crate::http::operation::is_monitoring;
 use crate::http::rate::{RequestClient, RequestRate};
 use crate::http::signature::Endpoint;
@@ -29,6 +28,7 @@ use xcron_runtime::clock::Clock;
 use xcron_runtime::networks::Networks;
 use xcron_types::id::Namespace;
 use xcron_types::instant::rfc3339_ms;
+use xcron_types::problem::Code;
 
 pub(crate) mod party;
 
@@ -43,7 +43,7 @@ pub(crate) const COOKIE_NAME: &str = "xcron_token";
 /// Every callback has this header, in every release. A task can neither set it nor have a proxy remove it (`core/form/headers.rs`).
 const CALLBACK: &str = "xcron-task-id";
 
-/// How often the token of a request is checked again while its answer is made.
+/// How often the token of a request is checked again while its response is sent.
 const REVOKED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the settings say about requests without a token.
@@ -101,25 +101,19 @@ pub(crate) struct Caller {
 /// Why it is not known who has sent a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unidentified {
-    #[error("this call needs a token, in the header `Authorization: Bearer TOKEN`; 'xcron token create' makes one")]
+    #[error("missing token: send `Authorization: Bearer TOKEN`; 'xcron token create' creates one")]
     NoToken,
-    #[error(
-        "this request is the callback of a task, and needs a token wherever it comes from: give the task the header `authorization`"
-    )]
+    #[error("missing token: a callback to this API always needs one; add an `authorization` header to the task")]
     Callback,
-    #[error("no token of this cluster has this text, or it was revoked")]
+    #[error("invalid or revoked token")]
     Unknown,
-    #[error("the token {name:?} has expired at {at}")]
+    #[error("token {name:?} expired at {at}")]
     Expired { name: String, at: String },
     /// It may have been revoked.
-    #[error(
-        "this node has not heard from the cluster's directory for too long, and cannot check the token: ask another node"
-    )]
+    #[error("cannot verify the token, because this node has lost contact with the cluster; try another node")]
     Unconfirmed,
-    /// The caller may be known, but gets no answer now.
-    #[error(
-        "one token, or one address without a token, may make {per_second} requests in a second: `requests_per_second` of this node"
-    )]
+    /// The caller may be known, but is over its rate.
+    #[error("rate limit exceeded: `requests_per_second` allows {per_second} per token, or per address without a token")]
     TooFast { per_second: u32, wait: Duration },
 }
 
@@ -283,12 +277,6 @@ impl Access {
     }
 }
 
-impl Input for Caller {
-    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
-        Ok(Self::of(&request.parts.extensions)?.clone())
-    }
-}
-
 impl Caller {
     /// The caller that the server has put into the extensions of a request.
     pub(crate) fn of(extensions: &Extensions) -> Result<&Self, Unidentified> {
@@ -331,7 +319,7 @@ pub(crate) fn cookie<'h>(headers: &'h HeaderMap, wanted: &str) -> Option<&'h str
     pairs.find(|(name, _)| *name == wanted).map(|(_, value)| value)
 }
 
-/// Refuses a request whose caller may not make the call. Confines a caller of one namespace to it.
+/// Refuses a request whose caller may not use the endpoint. Confines a caller of one namespace to it.
 pub(crate) fn admit(endpoint: &Endpoint, request: &mut Request) -> Result<(), ApiError> {
     let Some(needed) = endpoint.operation.scope else {
         return Ok(());
@@ -340,18 +328,18 @@ pub(crate) fn admit(endpoint: &Endpoint, request: &mut Request) -> Result<(), Ap
     if caller.scope < needed {
         let (has, needed) = (caller.scope.name(), needed.name());
         let message = format!(
-            "the token {:?} has the scope {has:?}, and this call needs {needed:?}",
+            "token {:?} has the scope {has:?}, but this request needs {needed:?}",
             caller.name
         );
-        return Err(ApiError::new(Kind::NotAllowed, message));
+        return Err(ApiError::new(Code::NotAllowed, message));
     }
     let Some(own) = caller.namespace else { return Ok(()) };
     if !endpoint.signature.has_namespace() {
         let message = format!(
-            "the token {:?} is for the namespace {own} alone, and this call is about the whole cluster",
+            "token {:?} is limited to the namespace {own}, but this request covers the whole cluster",
             caller.name
         );
-        return Err(ApiError::new(Kind::NotAllowed, message));
+        return Err(ApiError::new(Code::NotAllowed, message));
     }
     confine(request, &own)
 }
@@ -366,8 +354,8 @@ fn confine(request: &mut Request, own: &Namespace) -> Result<(), ApiError> {
         is_there = true;
         name != own.as_str()
     }) {
-        let message = format!("the token is for the namespace {own} alone, and the request names {other:?}");
-        return Err(ApiError::new(Kind::NotAllowed, message));
+        let message = format!("the token is limited to the namespace {own}, but the request names {other:?}");
+        return Err(ApiError::new(Code::NotAllowed, message));
     }
     if is_there {
         return Ok(());
@@ -375,7 +363,7 @@ fn confine(request: &mut Request, own: &Namespace) -> Result<(), ApiError> {
     let separator = if query.is_empty() { "" } else { "&" };
     let whole = format!("{}?{query}{separator}namespace={own}", uri.path());
     let mut parts = uri.clone().into_parts();
-    let too_long = |_| ApiError::new(Kind::Malformed, "the path and the query string are too long");
+    let too_long = |_| ApiError::new(Code::Malformed, "the path and the query string are too long");
     parts.path_and_query = Some(PathAndQuery::try_from(whole).map_err(too_long)?);
     *request.uri_mut() = Uri::from_parts(parts).expect("only the query string has changed");
     Ok(())
@@ -384,11 +372,11 @@ fn confine(request: &mut Request, own: &Namespace) -> Result<(), ApiError> {
 impl From<Unidentified> for ApiError {
     fn from(why: Unidentified) -> Self {
         let kind = match why {
-            Unidentified::Unconfirmed => Kind::Unavailable,
+            Unidentified::Unconfirmed => Code::Unavailable,
             Unidentified::NoToken | Unidentified::Callback | Unidentified::Unknown | Unidentified::Expired { .. } => {
-                Kind::Unauthorised
+                Code::Unauthorised
             }
-            Unidentified::TooFast { .. } => Kind::TooMany,
+            Unidentified::TooFast { .. } => Code::TooManyRequests,
         };
         let retry_after_ms = match &why {
             Unidentified::TooFast { wait, .. } => u64::try_from(wait.as_millis()).ok(),

@@ -11,6 +11,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::auth::access::Caller;
 use crate::http::bodies::Reservation;
 use crate::http::body::{WholeBody, read_body};
 use crate::http::context::Context;
@@ -88,6 +89,12 @@ impl<T: Input> Input for Result<T, ApiError> {
 impl Input for Context {
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
         Ok(request.context.clone())
+    }
+}
+
+impl Input for Caller {
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        Ok(Self::of(&request.parts.extensions)?.clone())
     }
 }
 

@@ -1,11 +1,12 @@
 //! Runs the searches in schedules that a request needs, so that they hold up no thread of the API.
 
 use crate::ApiState;
-use crate::http::error::{ApiError, Kind};
+use crate::http::error::ApiError;
 use xcron_core::intent::too_many_steps;
 use xcron_core::schedule::steps;
 use xcron_runtime::searches::{LIMIT, WAIT_MAX};
 use xcron_types::limits::{REQUEST_STEPS_MAX, SEARCH_WAIT_MS_MAX};
+use xcron_types::problem::Code;
 
 /// Does `work` at once if it is short. If not, does it again when the namespace has its turn. It must bound its own steps.
 pub(crate) async fn searched<T: Send + 'static>(
@@ -20,7 +21,7 @@ pub(crate) async fn searched<T: Send + 'static>(
     let turn = turn.ok_or_else(|| ApiError {
         retry_after_ms: Some(SEARCH_WAIT_MS_MAX),
         ..ApiError::new(
-            Kind::TooMany,
+            Code::TooManyRequests,
             format!("too many requests: {LIMIT} is reached; try again after {SEARCH_WAIT_MS_MAX} ms"),
         )
     })?;
@@ -29,5 +30,5 @@ pub(crate) async fn searched<T: Send + 'static>(
 
 /// The result of `work`, if it takes no more steps than a request may.
 pub(crate) fn bounded<T>(advice: &str, work: impl FnOnce() -> T) -> Result<T, ApiError> {
-    steps::within(REQUEST_STEPS_MAX, work).ok_or_else(|| ApiError::new(Kind::BadSchedule, too_many_steps(advice)))
+    steps::within(REQUEST_STEPS_MAX, work).ok_or_else(|| ApiError::new(Code::BadSchedule, too_many_steps(advice)))
 }

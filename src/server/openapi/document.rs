@@ -12,6 +12,7 @@ use crate::compat::envelope::Envelope;
 use crate::http::operation::{BODIES, COMMON, Operation};
 use crate::http::signature::{Endpoint, JSON, NDJSON, Parameter, RequestBody, SchemaFn};
 use crate::openapi::normalize::{Normalize, without_null};
+use crate::openapi::webhooks::webhooks;
 use crate::routes;
 use xcron_types::problem::{self, Code, Problem, Retry};
 
@@ -65,9 +66,9 @@ pub(crate) static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
 });
 
 /// The named schemas. A type has two, because a field that a request may omit can be one that a response always has.
-pub(super) struct Schemas {
+struct Schemas {
     requests: SchemaGenerator,
-    pub(super) responses: SchemaGenerator,
+    responses: SchemaGenerator,
 }
 
 impl Schemas {
@@ -102,7 +103,7 @@ impl Schemas {
 }
 
 /// A schema that stands outside the components.
-pub(super) fn inline(schema: SchemaFn, generator: &mut SchemaGenerator) -> Value {
+fn inline(schema: SchemaFn, generator: &mut SchemaGenerator) -> Value {
     let mut schema = schema(generator);
     Normalize.transform(&mut schema);
     schema.to_value()
@@ -115,12 +116,13 @@ fn document(endpoints: &[Arc<Endpoint>]) -> Value {
         let Operation { path, method, .. } = endpoint.operation;
         paths[path][method.to_ascii_lowercase()] = operation(endpoint, &mut schemas);
     }
-    let responses = common_responses(&mut schemas);
+    let (responses, webhooks) = (common_responses(&mut schemas), webhooks(&mut schemas.responses));
     json!({
         "openapi": "3.1.0",
         "info": {"title": "xcron", "version": env!("CARGO_PKG_VERSION"), "description": DESCRIPTION},
         "servers": [{"url": "/"}],
         "paths": paths,
+        "webhooks": webhooks,
         "components": {"schemas": schemas.into_components(), "responses": responses, "securitySchemes": {TOKEN: {
             "type": "http",
             "scheme": "bearer",
@@ -155,7 +157,7 @@ fn operation(endpoint: &Endpoint, schemas: &mut Schemas) -> Value {
 }
 
 /// The parameter objects for one argument of a handler.
-pub(super) fn parameters(parameter: &Parameter, path: &str, generator: &mut SchemaGenerator) -> Vec<Value> {
+fn parameters(parameter: &Parameter, path: &str, generator: &mut SchemaGenerator) -> Vec<Value> {
     let object = |name: &str, place: &str, is_required: bool, description: Value, schema: Value, example: Value| {
         let mut object =
             json!({"name": name, "in": place, "required": is_required, "description": description, "schema": schema});
@@ -264,6 +266,11 @@ fn responses(endpoint: &Endpoint, schemas: &mut Schemas) -> Value {
             "application/octet-stream" => json!({"type": "string", "format": "binary"}),
             _ => json!({"type": "string"}),
         });
+        // Generators drop a response that has only media types that they do not know.
+        if response.media_type == NDJSON && object["content"].get(JSON).is_none() {
+            object["content"] =
+                json!({NDJSON: {"schema": {"type": "string"}}, "text/*": {"schema": {"type": "string"}}});
+        }
         for (name, description) in &response.headers {
             object["headers"][name] = json!({"description": description, "schema": {"type": "string"}});
         }

@@ -1,0 +1,45 @@
+//! The `webhooks` of the OpenAPI document: the requests that a node sends to receivers.
+
+use schemars::SchemaGenerator;
+use serde_json::{Map, Value, json};
+
+use crate::http::signature::JSON;
+use xcron_types::webhook::{REQUEST_HEADERS, RESPONSE_HEADERS, ResultNotification, SIGNATURE};
+
+pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
+    let parameters = REQUEST_HEADERS.iter().map(|(name, description)| {
+        json!({"name": name, "in": "header", "required": *name != SIGNATURE, "description": description, "schema": {"type": "string"}})
+    });
+    let parameters: Vec<_> = parameters.collect();
+    let headers = RESPONSE_HEADERS.iter().map(|(name, description)| {
+        let header = json!({"description": description, "schema": {"type": "string"}});
+        ((*name).to_owned(), header)
+    });
+    let headers: Map<_, _> = headers.collect();
+    json!({
+        "callback": {"post": {
+            "operationId": "callback",
+            "summary": "A task is due",
+            "description": "Sent to `callback.url`. The task chooses the method, the body and further headers. By default it is a `POST` of \
+                            JSON, delivered at least once.",
+            "parameters": parameters,
+            "requestBody": {"description": "`callback.body`, byte for byte.", "content": {JSON: {"schema": {}}}},
+            "responses": {
+                "2XX": {"description": "The run is delivered. `callback.success` can list other statuses.", "headers": headers},
+                "410": {"description": "The run has failed, and the task ends."},
+                "default": {"description": "The attempt is retried, honouring `Retry-After`.", "headers": headers},
+            },
+        }},
+        "result": {"post": {
+            "operationId": "result",
+            "summary": "A run has an outcome",
+            "description": "Sent to `callback.on_result.url`, with a `webhook-id` of its own and up to 3 attempts.",
+            "parameters": parameters,
+            "requestBody": {"required": true, "content": {JSON: {"schema": generator.subschema_for::<ResultNotification>()}}},
+            "responses": {
+                "2XX": {"description": "The notification is delivered."},
+                "default": {"description": "The attempt has failed."},
+            },
+        }},
+    })
+}
