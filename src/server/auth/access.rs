@@ -371,7 +371,7 @@ fn confine(request: &mut Request, own: &Namespace) -> Result<(), ApiError> {
 
 impl From<Unidentified> for ApiError {
     fn from(why: Unidentified) -> Self {
-        let kind = match why {
+        let code = match why {
             Unidentified::Unconfirmed => Code::Unavailable,
             Unidentified::NoToken | Unidentified::Callback | Unidentified::Unknown | Unidentified::Expired { .. } => {
                 Code::Unauthorised
@@ -384,7 +384,7 @@ impl From<Unidentified> for ApiError {
         };
         Self {
             retry_after_ms,
-            ..Self::new(kind, why.to_string())
+            ..Self::new(code, why.to_string())
         }
     }
 }

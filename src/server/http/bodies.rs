@@ -1,9 +1,9 @@
 //! The memory that the bodies of all requests may use together. `server.rs` gives each request a handle. `body.rs` reserves
-//! memory as the bytes arrive. The memory is released when the request is answered.
+//! memory as the bytes arrive. The memory is released when the request gets its response.
 //!
 //! Each namespace has a share (`shares.rs`). When that is used up, the upload that has stalled longest is aborted: one of the same
 //! namespace, or of one that uses more. If there is none, the request that asks for more memory is refused.
-//! `bodies/answers.rs` has the memory of answers.
+//! `bodies/responses.rs` has the memory of responses.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::http::shares::{Shares, Tenant};
-use responses::Answers;
+use responses::ResponseMemory;
 use xcron_runtime::clock::Clock;
 use xcron_types::limits::{REQUEST_BODIES_BYTES_MAX, REQUEST_BODIES_SHARE_PERCENT};
 
@@ -35,7 +35,7 @@ pub struct Bodies {
 struct Shared {
     inner: Mutex<Inner>,
     clock: Arc<dyn Clock>,
-    answers: Answers,
+    responses: ResponseMemory,
 }
 
 struct Inner {
@@ -84,7 +84,7 @@ impl Bodies {
         let shared = Shared {
             inner: Mutex::new(inner),
             clock,
-            answers: Answers::default(),
+            responses: ResponseMemory::default(),
         };
         Self {
             shared: Arc::new(shared),
@@ -92,8 +92,8 @@ impl Bodies {
         }
     }
 
-    pub(crate) fn answers(&self) -> Answers {
-        self.shared.answers.clone()
+    pub(crate) fn answers(&self) -> ResponseMemory {
+        self.shared.responses.clone()
     }
 
     /// The reservation of a request that has not sent any of its body.

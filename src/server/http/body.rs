@@ -12,8 +12,8 @@ use crate::http::error::ApiError;
 use xcron_types::limits::REQUEST_BYTES_MAX;
 use xcron_types::problem::Code;
 
-/// If a body is too large, up to this many of its bytes are read and dropped before the answer. Without this, the connection
-/// of a client that is still sending would be reset, and the client would not see the answer.
+/// If a body is too large, up to this many of its bytes are read and dropped before the response. Without this, the connection
+/// of a client that is still sending would be reset, and the client would not see the response.
 const DRAIN_BYTES_MAX: usize = 8 * REQUEST_BYTES_MAX;
 
 /// First allocation for a body that arrives in several pieces.
@@ -25,21 +25,20 @@ pub(crate) const RETRY_AFTER_MS: u64 = 1_000;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BodyError {
     /// The body has more bytes than this call takes.
-    #[error("the request must have at most {0} bytes")]
+    #[error("the request body must be at most {0} bytes")]
     TooLarge(usize),
     /// The bodies of all requests use all the memory that they may use.
     #[error(
-        "too many requests: request_bodies_bytes is reached, or this namespace's share of it; nothing was done, try again after {RETRY_AFTER_MS} ms"
+        "too many requests: request_bodies_bytes, or this namespace's share of it, is reached; nothing was done, retry in {RETRY_AFTER_MS} ms"
     )]
     NoRoom,
     /// The same limit is reached, and this upload had stalled. It was aborted to free memory for others.
     #[error(
-        "the request's body stalled while request_bodies_bytes was reached, so it was aborted; nothing was done, try \
-         again after {RETRY_AFTER_MS} ms"
+        "the upload stalled while request_bodies_bytes was reached, and was aborted; nothing was done, retry in {RETRY_AFTER_MS} ms"
     )]
     Stalled,
     /// The connection broke, or the transfer coding is invalid.
-    #[error("the request's body did not arrive completely: {0}")]
+    #[error("incomplete request body: {0}")]
     Broken(axum::Error),
 }
 

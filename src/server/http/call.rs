@@ -1,6 +1,4 @@
-//! The steps that all calls share: read the body within its limits of size and time, and bound the time of the work.
-//!
-//! Used by `compat.rs` and `v1.rs`.
+//! Reads and writes one task within the time limit of a request.
 
 use std::time::Duration;
 
@@ -10,7 +8,7 @@ use crate::ApiState;
 use crate::auth::audit::trail::Begun;
 use crate::http::body::WholeBody;
 use crate::http::context::Context;
-use crate::http::error::{ApiError, Kind, Words, read_error};
+use crate::http::error::{ApiError, Words, read_error};
 use crate::openapi::Parameter;
 use xcron_cluster::router::Consistency;
 use xcron_core::form::table::FieldKind;
@@ -20,6 +18,7 @@ use xcron_fire::throttle::ITEMS_PER_CREATE;
 use xcron_runtime::entropy::Entropy;
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::limits::REQUEST_BYTES_MAX;
+use xcron_types::problem::Code;
 
 pub(crate) use crate::http::body::read_body;
 pub(crate) use crate::http::context::within;
@@ -35,7 +34,7 @@ pub(crate) fn choice(query: &str, parameter: &Parameter) -> Result<Option<&'stat
     let Some((_, given)) = ::url::form_urlencoded::parse(query.as_bytes()).find(|(other, _)| other == name) else {
         return Ok(None);
     };
-    let unknown = || ApiError::new(Kind::Malformed, format!("`{name}` is {given:?}: give one of {known:?}"));
+    let unknown = || ApiError::new(Code::Malformed, format!("`{name}` is {given:?}: give one of {known:?}"));
     known
         .iter()
         .copied()
@@ -52,7 +51,7 @@ pub(crate) fn consistency(query: &str) -> Result<Consistency, ApiError> {
         Some((_, value)) if value == "linearizable" => Ok(Consistency::Linearizable),
         Some((_, value)) if value == "stale" => Ok(Consistency::Stale),
         Some(_) => Err(ApiError::new(
-            Kind::Malformed,
+            Code::Malformed,
             "`consistency` must be \"stale\" or \"linearizable\" (the default)",
         )),
     }
@@ -61,7 +60,7 @@ pub(crate) fn consistency(query: &str) -> Result<Consistency, ApiError> {
 /// The namespace that the query string names, or `default`.
 pub(crate) fn namespace(query: &str) -> Result<Namespace, ApiError> {
     let mut pairs = ::url::form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| name == "namespace");
-    let malformed = |message| ApiError::new(Kind::Malformed, message);
+    let malformed = |message| ApiError::new(Code::Malformed, message);
     match (pairs.next(), pairs.next()) {
         (None, _) => Ok(Namespace::default()),
         (Some((_, name)), None) => {
@@ -86,8 +85,8 @@ pub(crate) async fn read_up_to(request: Request, bytes_max: usize, context: &Con
 pub(crate) fn timed_out(limit: Option<Duration>, what: &str, retry: &str) -> ApiError {
     let within_ms = limit.unwrap_or_default().as_millis();
     ApiError::new(
-        Kind::Unknown,
-        format!("{what}: no outcome within {within_ms} ms; {retry}"),
+        Code::Unknown,
+        format!("{what}: timed out after {within_ms} ms; {retry}"),
     )
 }
 
@@ -106,7 +105,7 @@ pub(crate) fn random_id(api: &ApiState, namespace: &Namespace) -> TaskId {
     TaskId::generate(api.clock.wall_ms(), random).within(namespace)
 }
 
-/// Waits before so many items of a batch are created, if fires need the processors.
+/// Waits before so many items of a batch are created, if runs need the CPU.
 pub(crate) async fn throttle_creates(api: &ApiState, namespace: &str, items: usize) {
     let wait = api.pace.wait_in(namespace, items, api.clock.monotonic());
     // A timer cannot wait less than a millisecond. The time is not lost: later creates wait for it.
@@ -145,7 +144,7 @@ pub(crate) async fn write(
     };
     let written = within(limit, write).await;
     let written = written.ok_or_else(|| {
-        let what = format!("whether the task was {} is not known", words.done);
+        let what = format!("the task may or may not have been {}", words.done);
         timed_out(limit, &what, &words.if_unknown)
     })?;
     begun.end(written.map_err(|failed| words.error(failed)))

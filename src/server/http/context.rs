@@ -17,12 +17,12 @@ use crate::http::bodies::Bodies;
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::entropy::Entropy;
 
-/// The header of every answer with the id of its request.
+/// The header of every response with the id of its request.
 const REQUEST_ID: HeaderName = HeaderName::from_static("xcron-request-id");
 
 #[derive(Clone, Debug)]
 pub(crate) struct Context {
-    /// Identifies the request, in its answer and in logs.
+    /// Identifies the request, in its response and in logs.
     pub(crate) id: Uuid,
     /// The address of the client. With port 0 if a trusted proxy has told none.
     pub(crate) client: Option<SocketAddr>,
@@ -67,9 +67,9 @@ impl Context {
         }
     }
 
-    /// Adds the id of the request to its answer, and logs the answer.
+    /// Adds the id of the request to its response, and logs the response.
     pub(crate) fn finish(&self, response: &mut Response) {
-        tracing::debug!(request = %self.id, client = ?self.client, status = response.status().as_u16(), "answered");
+        tracing::debug!(request = %self.id, client = ?self.client, status = response.status().as_u16(), "responded");
         let id = HeaderValue::try_from(self.id.to_string()).expect("digits and hyphens");
         response.headers_mut().insert(REQUEST_ID, id);
     }

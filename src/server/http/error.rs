@@ -1,5 +1,6 @@
-//! The errors of the API, independent of the form of the answer. `envelope.rs` renders them for `/xcron/`, `problem.rs` for
-//! `/v1/`. Neither depends on the other.
+//! The errors of the API, independent of the form of the response. `problem.rs` renders them.
+
+use std::fmt::Display;
 
 use xcron_cluster::router::{Failed, NotDone};
 use xcron_core::form::invalid::{Fault, Invalid};
@@ -126,7 +127,7 @@ pub(crate) struct WrongField {
     pub(crate) meant: Option<String>,
 }
 
-/// An error answer, before it is rendered.
+/// An error response, before it is rendered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ApiError {
     pub(crate) kind: Kind,
@@ -162,6 +163,12 @@ impl ApiError {
     /// The most frequent error.
     pub(crate) fn malformed(message: impl Into<String>) -> Self {
         Self::new(Code::Malformed, message)
+    }
+
+    /// `limit` is the name of a setting or of a fixed limit.
+    pub(crate) fn limit_reached(limit: impl Display, retry_after_ms: u64) -> Self {
+        let message = format!("too many requests: {limit} is reached; retry in {retry_after_ms} ms");
+        Self::new(Code::TooManyRequests, message).retry_after(retry_after_ms)
     }
 
     /// The same error, with a `Retry-After`.
@@ -221,13 +228,12 @@ impl From<QueryError> for ApiError {
 
 impl From<Invalid> for ApiError {
     fn from(invalid: Invalid) -> Self {
-        let kind = match invalid.fault {
-            Fault::Malformed => Kind::Malformed,
-            Fault::TooLarge => Kind::TooLarge,
-            Fault::BadSchedule => Kind::BadSchedule,
-            Fault::NoUrl => Kind::NoUrl,
-            Fault::BadUrl => Kind::BadUrl,
-            Fault::OtherNamespace => Kind::OtherNamespace,
+        let code = match invalid.fault {
+            Fault::Malformed => Code::Malformed,
+            Fault::TooLarge => Code::TooLarge,
+            Fault::BadSchedule => Code::BadSchedule,
+            Fault::NoUrl | Fault::BadUrl => Code::BadUrl,
+            Fault::OtherNamespace => Code::OtherNamespace,
         };
         let field = invalid.field().map(|path| WrongField {
             path: path.to_owned(),
@@ -235,15 +241,23 @@ impl From<Invalid> for ApiError {
         });
         Self {
             field,
-            ..Self::new(kind, invalid.message)
+            original_code: (invalid.fault == Fault::NoUrl).then_some(1003),
+            //LEGACY-BEGIN
+            kind: if invalid.fault == Fault::NoUrl {
+                Kind::NoUrl
+            } else {
+                code.clone().split().1
+            },
+            //LEGACY-END
+            ..Self::new(code, invalid.message)
         }
     }
 }
 
-/// The words that a call uses in its error texts.
+/// The words that an operation uses in its error messages.
 #[derive(Clone, Debug)]
 pub(crate) struct Words {
-    /// What the call does to the task: `stored`, `changed`, `deleted`.
+    /// What the operation does to the task: `stored`, `changed`, `deleted`.
     pub(crate) done: &'static str,
     /// Name of the field with the task's id.
     pub(crate) id: &'static str,
@@ -259,35 +273,26 @@ impl Words {
     /// The error for a write that was rejected, not done, or has an unknown result.
     pub(crate) fn error(&self, failed: Failed) -> ApiError {
         let Self { done, if_unknown, .. } = self;
+        let not_done = |code, why: &dyn Display| ApiError::new(code, format!("the task was not {done}: {why}"));
         match failed {
             Failed::Rejected(rejection) => self.rejected(&rejection),
-            Failed::NotDone(NotDone::TooMany { limit, retry_after_ms }) => ApiError {
-                retry_after_ms: Some(retry_after_ms),
-                ..ApiError::new(
-                    Kind::TooMany,
-                    format!("too many requests: {limit} is reached; try again after {retry_after_ms} ms"),
-                )
-            },
-            Failed::NotDone(NotDone::DiskReserve) => ApiError::new(
-                Kind::DiskReserve,
-                format!(
-                    "the task was not {done}: the disk of the node that leads its group is nearly full, and what is left is kept for \
-                     deletes and outcomes. Make room on it, or try again later"
-                ),
+            Failed::NotDone(NotDone::TooMany { limit, retry_after_ms }) => {
+                ApiError::limit_reached(limit, retry_after_ms)
+            }
+            Failed::NotDone(NotDone::DiskReserve) => not_done(
+                Code::DiskReserve,
+                &"the disk of its group's leader is nearly full. Free some space, or retry later",
             ),
             Failed::NotDone(NotDone::Quota(exceeded @ Exceeded::TaskBytes { .. })) => {
-                ApiError::new(Kind::TooLarge, format!("the task was not {done}: {exceeded}"))
+                not_done(Code::TooLarge, &exceeded)
             }
-            Failed::NotDone(NotDone::Quota(exceeded)) => ApiError {
-                retry_after_ms: Some(BUSY_MS),
-                ..ApiError::new(Kind::Quota, format!("the task was not {done}: {exceeded}"))
-            },
+            Failed::NotDone(NotDone::Quota(exceeded)) => not_done(Code::QuotaExceeded, &exceeded).retry_after(BUSY_MS),
             Failed::NotDone(NotDone::Unavailable(why)) => {
-                ApiError::new(Kind::Unavailable, format!("the task was not {done}: {why}. Try again"))
+                not_done(Code::Unavailable, &format_args!("{why}. Try again"))
             }
             Failed::Unknown => ApiError::new(
-                Kind::Unknown,
-                format!("whether the task was {done} is not known. {if_unknown}"),
+                Code::Unknown,
+                format!("the task may or may not have been {done}. {if_unknown}"),
             ),
         }
     }
@@ -300,28 +305,28 @@ impl Words {
             ..
         } = self;
         match rejection {
-            Rejection::NotFound => ApiError::new(Kind::NotFound, format!("no task has this {id}")),
+            Rejection::NotFound => ApiError::new(Code::TaskNotFound, format!("no task has this {id}")),
             Rejection::Taken => ApiError::new(
-                Kind::Taken,
-                format!("{id} exists with a different content, or was deleted a short time ago: choose another {id}"),
+                Code::IdTaken,
+                format!("a different task with this {id} exists, or was deleted recently: choose another {id}"),
             ),
             Rejection::Past { now_ms } => ApiError::new(
-                Kind::Past,
-                format!("`{instant}` is before now, which is {}", format_instant(*now_ms)),
+                Code::Past,
+                format!(
+                    "`{instant}` is in the past: the time is now {}",
+                    format_instant(*now_ms)
+                ),
             )
             .about(instant),
-            Rejection::Deleted => ApiError::new(Kind::Deleted, rejection.to_string()),
-            Rejection::Exists { .. } => ApiError::new(Kind::Exists, rejection.to_string()),
-            Rejection::Outdated { .. } => ApiError::new(Kind::Outdated, rejection.to_string()),
-            Rejection::BadSchedule(_) => ApiError::new(Kind::BadSchedule, rejection.to_string()).about("schedule"),
-            Rejection::Finished => ApiError::new(Kind::Finished, rejection.to_string()),
-            Rejection::Firing => ApiError::new(Kind::Firing, rejection.to_string()),
-            Rejection::NotFailed => ApiError::new(Kind::NotFailed, rejection.to_string()),
+            Rejection::Deleted => ApiError::new(Code::Deleted, rejection.to_string()),
+            Rejection::Exists { .. } => ApiError::new(Code::Exists, rejection.to_string()),
+            Rejection::Outdated { .. } => ApiError::new(Code::Outdated, rejection.to_string()),
+            Rejection::BadSchedule(_) => ApiError::new(Code::BadSchedule, rejection.to_string()).about("schedule"),
+            Rejection::Finished => ApiError::new(Code::Finished, rejection.to_string()),
+            Rejection::Firing => ApiError::new(Code::Firing, rejection.to_string()),
+            Rejection::NotFailed => ApiError::new(Code::NotFailed, rejection.to_string()),
             Rejection::Invalid(invalid) => invalid.clone().into(),
-            Rejection::Busy { .. } => ApiError {
-                retry_after_ms: Some(BUSY_MS),
-                ..ApiError::new(Kind::TooMany, rejection.to_string())
-            },
+            Rejection::Busy { .. } => ApiError::new(Code::TooManyRequests, rejection.to_string()).retry_after(BUSY_MS),
         }
     }
 }
@@ -329,13 +334,13 @@ impl Words {
 /// The error for a read that failed.
 pub(crate) fn read_error(failed: Failed, id: &str) -> ApiError {
     match failed {
-        Failed::Rejected(_) => ApiError::new(Kind::NotFound, format!("no task has this {id}")),
+        Failed::Rejected(_) => ApiError::new(Code::TaskNotFound, format!("no task has this {id}")),
         Failed::NotDone(NotDone::Unavailable(why)) => ApiError::new(
-            Kind::Unavailable,
+            Code::Unavailable,
             format!("the task could not be read: {why}. Try again"),
         ),
         Failed::NotDone(_) | Failed::Unknown => {
-            ApiError::new(Kind::Unavailable, "the task could not be read. Try again")
+            ApiError::new(Code::Unavailable, "the task could not be read. Try again")
         }
     }
 }

@@ -46,7 +46,7 @@ enum Refused {
 }
 
 impl Guard {
-    /// The answer to a request that is refused. `None` if the request may pass. `is_proxied`: a trusted proxy has forwarded it.
+    /// The response to a request that is refused. `None` if the request may pass. `is_proxied`: a trusted proxy has forwarded it.
     pub(crate) fn refuse<B>(&self, request: &Request<B>, is_proxied: bool, id: Uuid) -> Option<Response> {
         let refused = self.check(request, is_proxied).err()?;
         let (code, message) = match refused {
@@ -84,7 +84,7 @@ impl Guard {
         if is_foreign_page(headers, host.as_deref(), is_proxied) && !is_visit(request) {
             return Err(Refused::Origin);
         }
-        // Balancers send these with the name of the service, and the answers tell nothing of tasks.
+        // Balancers send these with the name of the service, and the responses tell nothing of tasks.
         let is_probe = [ALIVE_PATH, READY_PATH].contains(&request.uri().path());
         match host {
             Some(host) if self.is_loopback && !is_probe && !self.is_own(&host) => Err(Refused::Name(host)),
@@ -140,7 +140,7 @@ fn knows_codings(headers: &HeaderMap) -> bool {
     })
 }
 
-/// Whether somebody follows a link to a page of this node. The page with the link learns nothing of the answer, and no `GET` changes
+/// Whether somebody follows a link to a page of this node. The page with the link learns nothing of the response, and no `GET` changes
 /// anything.
 fn is_visit<B>(request: &Request<B>) -> bool {
     let has = |name: HeaderName, value: &str| request.headers().get(name).is_some_and(|found| found == value);

@@ -18,13 +18,7 @@ pub(crate) async fn searched<T: Send + 'static>(
         return done;
     }
     let turn = api.searches.turn_within(namespace, WAIT_MAX).await;
-    let turn = turn.ok_or_else(|| ApiError {
-        retry_after_ms: Some(SEARCH_WAIT_MS_MAX),
-        ..ApiError::new(
-            Code::TooManyRequests,
-            format!("too many requests: {LIMIT} is reached; try again after {SEARCH_WAIT_MS_MAX} ms"),
-        )
-    })?;
+    let turn = turn.ok_or_else(|| ApiError::limit_reached(LIMIT, SEARCH_WAIT_MS_MAX))?;
     turn.run(work).await
 }
 

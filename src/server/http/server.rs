@@ -155,7 +155,7 @@ pub async fn serve<L: Listen>(mut listener: L, parts: ServerParts, shutdown: imp
     if timeout(limits.request_timeout, drained).await.is_err() {
         warn!(
             connections = connections.len(),
-            "requests did not end in time: their connections are closed"
+            "requests did not finish in time; closing their connections"
         );
         connections.shutdown().await;
     }
@@ -177,9 +177,9 @@ async fn next<L: Listen>(
         }
         match listener.accept().await {
             Ok(accepted) => *held = Some(accepted),
-            Err(error) if is_of_one_connection(&error) => debug!(%error, "a connection ended before it was accepted"),
+            Err(error) if is_of_one_connection(&error) => debug!(%error, "connection closed before it was accepted"),
             Err(error) => {
-                warn!(%error, "no connection can be accepted; trying again");
+                warn!(%error, "cannot accept connections; retrying");
                 sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -212,9 +212,9 @@ async fn secured<Io>(
         Ok(Ok(io)) => Box::pin(connection(io, client, door, slot, stopping)).await,
         Ok(Err(error)) => {
             door.parts.metrics.tls_failures.inc();
-            debug!(%error, %client, "a TLS handshake has failed");
+            debug!(%error, %client, "TLS handshake failed");
         }
-        Err(_) => debug!(%client, "a TLS handshake took too long"),
+        Err(_) => debug!(%client, "TLS handshake timed out"),
     }
 }
 
@@ -276,7 +276,7 @@ where
     let is_answered = match result {
         Ok(()) => true,
         Err(error) => {
-            debug!(%error, "a connection broke");
+            debug!(%error, "connection error");
             error.is_parse()
         }
     };
@@ -311,7 +311,7 @@ async fn linger<Io: AsyncRead + AsyncWrite + Unpin>(mut io: Io) {
 /// A panic in a handler ends only its own connection. The panic hook has logged where.
 fn report(ended: Result<(), JoinError>) {
     if let Err(error) = ended {
-        warn!(%error, "a panic in its handler has closed a connection");
+        warn!(%error, "a handler panicked; its connection was closed");
     }
 }
 

@@ -1,4 +1,4 @@
-//! How memory that all requests use is divided among namespaces. `bodies.rs` has such memory for requests and for answers.
+//! How memory that all requests use is divided among namespaces. `bodies.rs` has such memory for requests and for responses.
 //!
 //! A namespace may have a fixed part of what the others leave. So some always stays free, however many take all that they can, and
 //! the number of namespaces need not be known.

@@ -13,7 +13,7 @@ use tokio_rustls::server::TlsStream;
 
 /// The first byte of every TLS connection.
 const HANDSHAKE_RECORD: u8 = 0x16;
-const PLAIN_TEXT: &str = "this port speaks HTTPS: write https:// instead of http://\n";
+const PLAIN_TEXT: &str = "this port requires HTTPS: use https:// instead of http://\n";
 
 /// The certificate of the server. It may change while the server runs.
 pub type Certificate = Arc<dyn ResolvesServerCert>;

@@ -21,7 +21,7 @@ pub(super) const TAGS: [(&str, &str); 5] = [
     ("/v1/cluster", "Cluster"),
     ("/v1/clock", "Cluster"),
     ("/v1/", "Tasks"),
-    ("/xcron/", "The original API"),
+    ("/xcron/", "Original API"),
     ("/", "Node"),
 ];
 const DESCRIPTION: &str = "A timer service: it sends an HTTP request when a task is due. Any node of a cluster accepts any request. \

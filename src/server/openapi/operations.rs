@@ -1,4 +1,4 @@
-//! Shows the OpenAPI document as HTML: the calls, and the objects that they read and write.
+//! Shows the OpenAPI document as HTML: the operations, and the schemas that they read and write.
 
 use std::fmt::Write;
 
@@ -23,7 +23,7 @@ pub(super) fn html(document: &Value) -> String {
         calls.extend(members(methods).map(|(method, call)| (path.as_str(), method.as_str(), call)));
     }
     let mut page = format!(
-        "<h1>The API of xcron</h1>\n<p>{} Programs read this page as <a href=\"/openapi.json\">OpenAPI</a>.</p>\n",
+        "<h1>xcron API</h1>\n<p>{} This reference is also available as <a href=\"/openapi.json\">OpenAPI</a>.</p>\n",
         prose(text(&document["info"], "description"))
     );
     let mut parts: Vec<&str> = TAGS.iter().map(|(_, part)| *part).collect();
@@ -52,19 +52,21 @@ pub(super) fn html(document: &Value) -> String {
         let own = calls.iter().filter(|(_, _, call)| call["tags"][0] == *part);
         page.extend(own.map(|(path, method, call)| section(path, method, call)));
     }
+    page.push_str("<h2>Requests to your receiver</h2>\n");
+    page.extend(members(&document["webhooks"]).map(|(_, methods)| section("your URL", "post", &methods["post"])));
     let common = members(&document["components"]["responses"]);
     let (problems, refusals): (Vec<_>, Vec<_>) = common.partition(|(name, _)| name.starts_with("Problem"));
     let _ = write!(
         page,
-        "<h2>Answers of every call</h2>\n<p>Below <code>/v1/</code>:</p>\n{}<p>Elsewhere:</p>\n{}<h2>Objects</h2>\n",
-        answers(problems.into_iter()),
-        answers(refusals.into_iter())
+        "<h2>Common responses</h2>\n<p>Under <code>/v1/</code>:</p>\n{}<p>Elsewhere:</p>\n{}<h2>Schemas</h2>\n",
+        responses(problems.into_iter()),
+        responses(refusals.into_iter())
     );
     page.extend(members(&document["components"]["schemas"]).map(|(name, schema)| object(name, schema)));
     page
 }
 
-/// One call.
+/// One operation.
 fn section(path: &str, method: &str, call: &Value) -> String {
     let method = method.to_uppercase();
     let mut section = format!(
@@ -75,7 +77,7 @@ fn section(path: &str, method: &str, call: &Value) -> String {
         prose(text(call, "description"))
     );
     if let Some(scope) = call["security"][0]["token"][0].as_str() {
-        let _ = writeln!(section, "<p>Scope of the token: <code>{scope}</code></p>");
+        let _ = writeln!(section, "<p>Required scope: <code>{scope}</code></p>");
     }
     if let Some(parameters) = call["parameters"].as_array() {
         let row = |parameter: &Value| {
@@ -97,13 +99,13 @@ fn section(path: &str, method: &str, call: &Value) -> String {
             let _ = writeln!(section, "<pre><code>{}</code></pre>", escaped(&command));
         }
     }
-    // What every call can answer is told once.
+    // The common responses are shown once.
     let own = members(&call["responses"]).filter(|(_, response)| response["$ref"].is_null());
-    section + &answers(own)
+    section + &responses(own)
 }
 
-/// The answers by status.
-fn answers<'v>(responses: impl Iterator<Item = (&'v String, &'v Value)>) -> String {
+/// The responses by status.
+fn responses<'v>(all: impl Iterator<Item = (&'v String, &'v Value)>) -> String {
     let row = |(status, response): (&String, &Value)| {
         let mut about = prose(text(response, "description"));
         for (name, header) in members(&response["headers"]) {
@@ -119,7 +121,7 @@ fn answers<'v>(responses: impl Iterator<Item = (&'v String, &'v Value)>) -> Stri
         let status = status.trim_start_matches(|c: char| !c.is_ascii_digit());
         [status.to_owned(), content.unwrap_or_default(), about]
     };
-    table(["Status", "Body", "Meaning"], responses.map(row))
+    table(["Status", "Body", "Meaning"], all.map(row))
 }
 
 /// One of the named objects.
@@ -131,7 +133,7 @@ fn object(name: &str, schema: &Value) -> String {
     let required = schema["required"].as_array().cloned().unwrap_or_default();
     let row = |(field, schema): (&String, &Value)| {
         let must = if required.iter().any(|name| name == field) {
-            ", always there"
+            ", required"
         } else {
             ""
         };
@@ -164,7 +166,7 @@ fn kind(schema: &Value) -> String {
     if let Some(name) = text(schema, "$ref").rsplit('/').next().filter(|name| !name.is_empty()) {
         return format!("<a href=\"#{name}\">{name}</a>");
     }
-    for joined in ["anyOf", "allOf"] {
+    for joined in ["anyOf", "oneOf", "allOf"] {
         if let Some(kinds) = schema[joined].as_array() {
             return kinds.iter().map(kind).collect::<Vec<_>>().join(" or ");
         }
@@ -181,12 +183,12 @@ fn kind(schema: &Value) -> String {
         one => one.as_str().unwrap_or("any JSON").to_owned(),
     };
     match (types.as_str(), &schema["items"], &schema["additionalProperties"]) {
-        ("string", ..) if schema["format"] == "date-time" => "instant".to_owned(),
+        ("string", ..) if schema["format"] == "date-time" => "timestamp".to_owned(),
         ("integer", ..) if schema["maximum"].is_u64() => {
             format!("integer from {} to {}", schema["minimum"], schema["maximum"])
         }
-        ("array", items, _) if !items.is_null() => format!("list of {}", kind(items)),
-        ("object", _, values) if values.is_object() => format!("object of {}", kind(values)),
+        ("array", items, _) if !items.is_null() => format!("array of {}", kind(items)),
+        ("object", _, values) if values.is_object() => format!("map of {}", kind(values)),
         _ => types,
     }
 }

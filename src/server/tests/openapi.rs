@@ -8,13 +8,12 @@ use std::path::Path;
 use super::doc::clearing;
 use super::*;
 use crate::compat::request::{CALLBACK_FIELDS, CREATE_FIELDS, forms};
+use crate::http::Operation;
 use crate::openapi::document::DOCUMENT;
-use crate::openapi::{Call, Parameter, Place};
 use crate::routes;
-use xcron_core::access::Scope;
 use xcron_core::form::read::OPTIONS;
-use xcron_core::form::table::FieldKind;
 
+mod markdown;
 mod schema;
 
 /// If this variable is set, the test writes the golden file instead of reading it.
@@ -69,6 +68,12 @@ pub(super) fn check(method: &Method, path: &str, answer: &Answer) {
         !content.is_null(),
         "the description of the call lacks {media_type}: {shown}"
     );
+    if let Some(codes) = response["x-problem-codes"].as_array() {
+        assert!(
+            codes.contains(&answer.json()["code"]),
+            "the operation lacks this problem code: {shown}"
+        );
+    }
     if media_type.ends_with("/json") || media_type.ends_with("+json") {
         let wrong = schema::wrong(&DOCUMENT, &[&content["schema"]], &answer.json());
         assert!(
@@ -79,30 +84,58 @@ pub(super) fn check(method: &Method, path: &str, answer: &Answer) {
     }
 }
 
-#[test]
-fn the_document_is_the_one_in_doc() {
-    let mut text = serde_json::to_string_pretty(&*DOCUMENT).expect("it encodes");
-    text.push('\n');
-    let schemas = DOCUMENT["components"].to_string();
-    assert!(!schemas.contains(r#""properties":null"#), "that is no JSON Schema");
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../doc/openapi.json");
+/// Compares a generated file with the one in doc/.
+fn assert_current(name: &str, text: &str) {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../doc").join(name);
     if std::env::var_os(RENEW).is_some() {
-        std::fs::write(&file, &text).expect("the file can be written");
+        std::fs::write(&file, text).expect("the file can be written");
     }
     let stored = std::fs::read_to_string(&file).unwrap_or_default();
-    let differs = text
-        .lines()
-        .zip(stored.lines().chain(std::iter::repeat("")))
-        .find(|(new, old)| new != old);
+    let mut lines = text.lines().zip(stored.lines().chain(std::iter::repeat("")));
+    let differs = lines.find(|(new, old)| new != old);
     assert!(
         text == stored,
-        "the API has changed: {differs:?}\nIf that is wanted, renew doc/openapi.json: {RENEW}=1 cargo test --lib openapi"
+        "the API has changed: {differs:?}\nIf that is intended, renew doc/{name}: {RENEW}=1 cargo test -p xcron-server --lib openapi"
     );
 }
 
-/// Every route is added with its description (`reference/routes.rs`), so only files that go around it can lack one.
 #[test]
-fn every_route_has_a_whole_description() {
+fn the_document_in_doc_is_current() {
+    assert_current("openapi.json", &format!("{:#}\n", *DOCUMENT));
+}
+
+#[test]
+fn the_page_of_fields_is_current() {
+    assert_current("api/fields.md", &markdown::fields(&DOCUMENT));
+}
+
+#[test]
+fn the_page_of_problem_codes_is_current() {
+    assert_current("api/problems.md", &markdown::problems());
+}
+
+/// The path, the method and the description of every operation.
+fn operations() -> impl Iterator<Item = (&'static str, Method, &'static Value)> {
+    let paths = DOCUMENT["paths"].as_object().expect("an object").iter();
+    paths.flat_map(|(path, methods)| {
+        let methods = methods.as_object().expect("an object").iter();
+        methods.map(|(method, operation)| {
+            (
+                path.as_str(),
+                method.to_uppercase().parse().expect("a method"),
+                operation,
+            )
+        })
+    })
+}
+
+fn parameters(operation: &Value) -> impl Iterator<Item = &Value> {
+    operation["parameters"].as_array().into_iter().flatten()
+}
+
+/// `Routes` adds every route with its description, so only a file that goes around it can lack one.
+#[test]
+fn no_route_bypasses_the_document() {
     let mut lacking = Vec::new();
     let mut folders = vec![Path::new(env!("CARGO_MANIFEST_DIR")).to_owned()];
     while let Some(folder) = folders.pop() {
@@ -119,56 +152,77 @@ fn every_route_has_a_whole_description() {
             }
         }
     }
-    let mut ids = BTreeSet::new();
-    for call in routes().calls {
-        let name = format!("{} {}", call.method, call.path);
+    assert!(lacking.is_empty(), "\n{}\n", lacking.join("\n"));
+    assert_eq!(operations().count(), routes().endpoints.len());
+}
+
+#[test]
+fn every_operation_is_fully_described() {
+    let (mut ids, mut lacking) = (BTreeSet::new(), Vec::new());
+    for (path, method, operation) in operations() {
         let mut need = |is_there: bool, what: &str| {
             if !is_there {
-                lacking.push(format!("{name}: {what}"));
+                lacking.push(format!("{method} {path}: {what}"));
             }
         };
-        need(!call.id.is_empty() && ids.insert(call.id), "an id of its own");
-        need(!call.title.is_empty(), "a title");
+        let id = operation["operationId"].as_str().unwrap_or_default();
+        need(!id.is_empty() && ids.insert(id), "an id of its own");
+        need(operation["summary"] != "", "a summary");
+        let mut statuses = operation["responses"].as_object().expect("an object").keys();
+        need(statuses.any(|status| status.starts_with('2')), "a successful response");
+        let in_path = parameters(operation).filter(|parameter| parameter["in"] == "path");
         need(
-            call.answers.iter().any(|answer| answer.status < 300),
-            "a successful answer",
+            in_path.count() == path.matches('{').count(),
+            "a parameter for the name in the path",
         );
-        let in_path = |parameter: &&Parameter| parameter.place == Place::Path;
-        let named = call
-            .parameters
-            .iter()
-            .filter(in_path)
-            .filter(|given| call.path.contains(&format!("{{{}}}", given.field.name)));
-        need(
-            named.count() == call.path.matches('{').count(),
-            "a parameter for each name in the path",
-        );
-        let has_example = call
-            .body
-            .is_none_or(|body| body.form.fields.is_empty() || !body.examples.is_empty());
-        need(has_example, "an example of its body");
-        let scope = &DOCUMENT["paths"][call.path][call.method.to_ascii_lowercase()]["security"][0]["token"][0];
-        need(
-            scope.as_str() == call.needs.map(Scope::name),
-            "the scope that its token needs",
-        );
+        let mut names = BTreeSet::new();
+        for parameter in parameters(operation) {
+            let name = &parameter["name"];
+            need(names.insert(name.to_string()), &format!("only one parameter {name}"));
+            need(
+                parameter["description"].is_string(),
+                &format!("a description of {name}"),
+            );
+        }
+        let body = &operation["requestBody"];
+        let has_example = body["content"]["application/json"]["examples"].is_object();
+        need(body["required"] != true || has_example, "an example of its body");
     }
     assert!(lacking.is_empty(), "\n{}\n", lacking.join("\n"));
 }
 
-/// The request of a call with its required parameters, these others, and this body.
-fn example(call: &Call, others: &[&Parameter], body: &str) -> Request<Body> {
-    let mut path = call.path.to_owned();
-    let mut headers = Vec::new();
-    let given = call.parameters.iter().filter(|parameter| parameter.field.is_required);
-    for Parameter { place, field, example } in given.chain(others.iter().copied()) {
-        match place {
-            Place::Path => path = path.replace(&format!("{{{}}}", field.name), example),
-            Place::Query => path = format!("{path}?{}={}", field.name, example.replace('=', "%3D")),
-            Place::Header => headers.push((field.name, *example)),
+#[test]
+fn every_operation_documents_its_scope() {
+    for endpoint in routes().endpoints {
+        let Operation {
+            path, method, scope, ..
+        } = endpoint.operation;
+        let documented = &DOCUMENT["paths"][path][method.to_ascii_lowercase()]["security"][0]["token"][0];
+        assert_eq!(documented.as_str(), scope.map(|scope| scope.name()), "{method} {path}");
+    }
+}
+
+/// The request for an operation with its required parameters, one other, and this body.
+fn example(path: &str, method: &Method, operation: &Value, other: Option<&Value>, body: &str) -> Request<Body> {
+    let (mut path, mut query, mut headers) = (
+        path.to_owned(),
+        url::form_urlencoded::Serializer::new(String::new()),
+        Vec::new(),
+    );
+    for parameter in parameters(operation)
+        .filter(|parameter| parameter["required"] == true)
+        .chain(other)
+    {
+        let name = parameter["name"].as_str().expect("a name");
+        let example = parameter["example"].get(0).unwrap_or(&parameter["example"]);
+        let example = example.as_str().map_or_else(|| example.to_string(), str::to_owned);
+        match parameter["in"].as_str() {
+            Some("path") => path = path.replace(&format!("{{{name}}}"), &example),
+            Some("query") => _ = query.append_pair(name, &example),
+            _ => headers.push((name, example)),
         }
     }
-    let mut request = request(call.method.parse().expect("a method"), &path);
+    let mut request = request(method.clone(), &format!("{path}?{}", query.finish()));
     for (name, value) in headers {
         request = request.header(name, value);
     }
@@ -178,55 +232,61 @@ fn example(call: &Call, others: &[&Parameter], body: &str) -> Request<Body> {
 #[tokio::test]
 async fn every_example_works() {
     let mut sent = 0;
-    // The answer of `events` never ends.
-    for call in routes().calls.into_iter().filter(|call| call.id != "events") {
-        let others = call
-            .parameters
-            .iter()
-            .filter(|given| !given.field.is_required && !given.example.is_empty());
-        let sets = std::iter::once(Vec::new()).chain(others.map(|other| vec![other]));
-        let bodies = call.body.map_or(
-            &[""][..],
-            |body| if body.examples.is_empty() { &[""] } else { body.examples },
-        );
-        for others in sets {
-            for body in bodies {
+    // The response of `events` never ends.
+    for (path, method, operation) in operations().filter(|(path, ..)| *path != "/v1/events") {
+        let optional =
+            parameters(operation).filter(|parameter| parameter["required"] != true && !parameter["example"].is_null());
+        let examples = operation["requestBody"]["content"]["application/json"]["examples"].as_object();
+        let bodies: Vec<_> = examples.map_or(vec![String::new()], |all| {
+            all.values().map(|one| one["value"].to_string()).collect()
+        });
+        for other in std::iter::once(None).chain(optional.map(Some)) {
+            for body in &bodies {
                 let (app, readiness) = app_with(has(clearing()));
                 readiness.send_replace(Readiness::Ready);
-                let answer = send(&app, example(call, &others, body)).await;
+                let response = send(&app, example(path, &method, operation, other, body)).await;
                 // A node that serves has a cluster already, and there is no operation.
                 let is_success =
-                    answer.status.is_success() || ["init", "getOperation", "cancelOperation"].contains(&call.id);
+                    response.status.is_success() || ["/v1/cluster/init", "/v1/operations/{id}"].contains(&path);
                 assert!(
                     is_success,
-                    "{} {} {others:?} {body}: {} {}",
-                    call.method, call.path, answer.status, answer.text
+                    "{method} {path} {other:?} {body}: {} {}",
+                    response.status, response.text
                 );
                 sent += 1;
             }
         }
     }
-    assert!(sent > 50, "{sent}");
+    assert!(sent > 100, "{sent}");
 }
 
-/// `send` compares each answer with the document.
+#[test]
+fn every_example_of_a_body_fits_its_schema() {
+    for (path, method, operation) in operations() {
+        let content = &operation["requestBody"]["content"]["application/json"];
+        for example in content["examples"].as_object().into_iter().flat_map(|all| all.values()) {
+            let wrong = schema::wrong(&DOCUMENT, &[&content["schema"]], &example["value"]);
+            assert_eq!(wrong, None, "{method} {path}");
+        }
+    }
+}
+
+/// `send` compares each response with the document.
 #[tokio::test]
 async fn an_unknown_parameter_is_refused_as_described_or_named_in_a_header() {
-    let unknown = Parameter::query("unknown", FieldKind::Boolean, "", "true");
+    let unknown = json!({"name": "unknown", "in": "query", "example": true});
     let (app, _readiness) = app_with(has(clearing()));
-    for call in routes().calls.into_iter().filter(|call| call.has_problems()) {
-        let answer = send(&app, example(call, &[&unknown], "")).await;
-        let named = answer
-            .headers
-            .get("xcron-ignored-parameters")
-            .map(|names| names.to_str().expect("text"));
-        let is_lenient = ["getTask", "cluster"].contains(&call.id);
+    for (path, method, operation) in operations().filter(|(path, ..)| path.starts_with("/v1/")) {
+        let response = send(&app, example(path, &method, operation, Some(&unknown), "")).await;
+        let named = response.headers.get("xcron-ignored-parameters");
+        let named = named.map(|names| names.to_str().expect("text"));
+        let is_lenient = ["getTask", "cluster"].iter().any(|id| operation["operationId"] == *id);
         let wanted = if is_lenient {
             (200, Some("unknown"))
         } else {
             (400, None)
         };
-        assert_eq!((answer.status.as_u16(), named), wanted, "{}", call.id);
+        assert_eq!((response.status.as_u16(), named), wanted, "{method} {path}");
     }
 }
 

@@ -6,12 +6,11 @@ use axum::body::Body;
 use hyper::header::HeaderValue;
 
 use super::*;
-use crate::http::{Operation, Signature};
+use crate::http::{Input, Operation, Signature};
 use xcron_cluster::peer::BoxFuture;
 use xcron_cluster::router::CallResult;
 use xcron_core::access::Token;
 use xcron_core::directory::{Directory, Edit};
-use xcron_types::problem::Code;
 
 const NOW_MS: u64 = 1_772_323_200_500;
 const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 7));

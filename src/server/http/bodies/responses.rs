@@ -1,6 +1,6 @@
-//! The memory that all answers may use together, with a share for each namespace (`shares.rs`).
+//! The memory that all responses may use together, with a share for each namespace (`shares.rs`).
 //!
-//! An answer counts until the last of its bytes is written to the connection. A call that collects many tasks reserves the most that it
+//! A response counts until the last of its bytes is written to the connection. A call that collects many tasks reserves the most that it
 //! may need before it begins, so such calls take turns. They have a share of their own: a namespace's lists hold up none of its other calls.
 
 use std::collections::BTreeMap;
@@ -16,19 +16,20 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::http::error::{ApiError, Kind};
+use crate::http::error::ApiError;
 use crate::http::shares::{Shares, Tenant};
 use xcron_types::limits::{
     ANSWER_UNCOUNTED_BYTES_MAX, ANSWERS_BYTES_MAX, ANSWERS_SHARE_PERCENT, LIST_COLLECTING_BYTES,
 };
+use xcron_types::problem::Code;
 
-/// How long a list waits for clients to read their answers.
+/// How long a list waits for clients to read their responses.
 const PATIENCE: Duration = Duration::from_millis(900);
 const RETRY_AFTER_MS: u64 = 1_000;
 
 /// A cheap handle to the shared limit.
 #[derive(Clone, Debug)]
-pub(crate) struct Answers(Arc<Shared>);
+pub(crate) struct ResponseMemory(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
@@ -50,7 +51,7 @@ struct Gate {
     collecting: Arc<()>,
 }
 
-/// The memory of one answer. Dropping it releases the memory.
+/// The memory of one response. Dropping it releases the memory.
 #[derive(Debug)]
 struct Held {
     shared: Arc<Shared>,
@@ -58,7 +59,7 @@ struct Held {
     bytes: usize,
 }
 
-/// The bytes of an answer, for as long as the connection has any of them.
+/// The bytes of a response, for as long as the connection has any of them.
 struct Counted {
     bytes: Bytes,
     _held: Held,
@@ -70,7 +71,7 @@ enum Account {
     Others(Tenant),
 }
 
-impl Default for Answers {
+impl Default for ResponseMemory {
     fn default() -> Self {
         let inner = Inner {
             shares: Shares::new(ANSWERS_BYTES_MAX, ANSWERS_SHARE_PERCENT),
@@ -83,7 +84,7 @@ impl Default for Answers {
     }
 }
 
-impl Answers {
+impl ResponseMemory {
     /// Runs the handler of a list when it is its turn. `limit` is the longest wait for that.
     pub(crate) async fn collect(
         &self,
@@ -97,7 +98,7 @@ impl Answers {
         Ok(self.count(Account::Lists(tenant), handler.await).await)
     }
 
-    /// Runs the handler of a write. It can be refused only before it is done, when the size of its answer is not known.
+    /// Runs the handler of a write. It can be refused only before it is done, when the size of its response is not known.
     pub(crate) async fn write(
         &self,
         tenant: Tenant,
@@ -109,7 +110,7 @@ impl Answers {
         Ok(self.count(Account::Others(tenant), handler.await).await)
     }
 
-    /// Counts the answer to a read, or drops it if there is no room.
+    /// Counts the response to a read, or drops it if there is no room.
     pub(crate) async fn read(&self, tenant: Tenant, response: Response) -> Result<Response, ApiError> {
         let Some(bytes) = counted_bytes(&response) else {
             return Ok(response);
@@ -118,7 +119,7 @@ impl Answers {
         Ok(holding(response, held).await)
     }
 
-    /// Counts an answer, whether there is room or not.
+    /// Counts a response, whether there is room or not.
     async fn count(&self, account: Account, response: Response) -> Response {
         let Some(bytes) = counted_bytes(&response) else {
             return response;
@@ -183,13 +184,13 @@ impl Answers {
     }
 }
 
-/// The size of an answer that counts. `None` for a small one, and for a stream, which is made as fast as it is read.
+/// The size of a response that counts. `None` for a small one, and for a stream, which is made as fast as it is read.
 fn counted_bytes(response: &Response) -> Option<usize> {
     let bytes = usize::try_from(response.body().size_hint().exact()?).ok()?;
     (bytes > ANSWER_UNCOUNTED_BYTES_MAX).then_some(bytes)
 }
 
-/// The same answer, whose bytes release `held`.
+/// The same response, whose bytes release `held`.
 async fn holding(response: Response, held: Held) -> Response {
     let (parts, body) = response.into_parts();
     let whole = body.collect().await.expect("a body of a known size is in memory");
@@ -202,13 +203,9 @@ async fn holding(response: Response, held: Held) -> Response {
 
 fn full() -> ApiError {
     let message = format!(
-        "too many requests: answers that are being made or have not been read fill this namespace's share of answers_bytes; nothing \
-         was done, read them or try again after {RETRY_AFTER_MS} ms"
+        "unread responses fill this namespace's share of answers_bytes; nothing was done: read them, or retry in {RETRY_AFTER_MS} ms"
     );
-    ApiError {
-        retry_after_ms: Some(RETRY_AFTER_MS),
-        ..ApiError::new(Kind::TooMany, message)
-    }
+    ApiError::new(Code::TooManyRequests, message).retry_after(RETRY_AFTER_MS)
 }
 
 impl AsRef<[u8]> for Counted {
@@ -239,75 +236,84 @@ mod tests {
     const A: Tenant = Tenant::Namespace(1);
     const B: Tenant = Tenant::Namespace(2);
 
-    fn answer(bytes: usize) -> Response {
+    fn response(bytes: usize) -> Response {
         Response::new(vec![0; bytes].into())
     }
 
-    async fn page(answers: &Answers, tenant: Tenant) -> Result<Response, ApiError> {
-        answers.collect(tenant, None, ready(answer(LIST_PAGE_BYTES_MAX))).await
+    async fn page(responses: &ResponseMemory, tenant: Tenant) -> Result<Response, ApiError> {
+        responses
+            .collect(tenant, None, ready(response(LIST_PAGE_BYTES_MAX)))
+            .await
     }
 
     #[tokio::test(start_paused = true)]
     async fn unread_pages_stop_only_the_lists_of_their_namespace() {
-        let answers = Answers::default();
+        let responses = ResponseMemory::default();
         let fit = (SHARE - LIST_COLLECTING_BYTES) / LIST_PAGE_BYTES_MAX + 1;
         let asked = timeout(
             Duration::from_secs(1),
-            join_all((0..10 * fit).map(|_| page(&answers, A))),
+            join_all((0..10 * fit).map(|_| page(&responses, A))),
         )
         .await;
         let (mut unread, refused): (Vec<_>, Vec<_>) = asked.expect("in time").into_iter().partition(Result::is_ok);
         assert_eq!(unread.len(), fit);
         let refusal = refused[0].as_ref().expect_err("refused");
-        assert!(refusal.kind == Kind::TooMany && refusal.message.contains("answers_bytes"));
-        assert!(page(&answers, B).await.is_ok());
-        assert!(answers.read(A, answer(LIST_PAGE_BYTES_MAX)).await.is_ok());
-        assert!(answers.write(A, ready(answer(0))).await.is_ok());
+        assert!(refusal.code == Code::TooManyRequests && refusal.message.contains("answers_bytes"));
+        assert!(page(&responses, B).await.is_ok());
+        assert!(responses.read(A, response(LIST_PAGE_BYTES_MAX)).await.is_ok());
+        assert!(responses.write(A, ready(response(0))).await.is_ok());
         // The connection has taken the bytes, and has not written the last one.
         let body = unread.pop().expect("there").expect("a page").into_body();
         let last = body.collect().await.expect("bytes").to_bytes().slice(..1);
-        assert!(page(&answers, A).await.is_err());
+        assert!(page(&responses, A).await.is_err());
         drop(last);
-        assert!(page(&answers, A).await.is_ok());
+        assert!(page(&responses, A).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
     async fn slow_lists_of_a_namespace_take_turns() {
-        let (answers, running) = (Answers::default(), Arc::new(()));
+        let (responses, running) = (ResponseMemory::default(), Arc::new(()));
         let handler = async || {
             let _running = running.clone();
             assert!(Arc::strong_count(&running) - 1 <= TURNS);
             tokio::time::sleep(2 * PATIENCE).await;
-            answer(0)
+            response(0)
         };
-        let lists = join_all((0..10 * TURNS).map(|_| answers.collect(A, None, handler()))).await;
+        let lists = join_all((0..10 * TURNS).map(|_| responses.collect(A, None, handler()))).await;
         assert!(lists.iter().all(Result::is_ok));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_list_waits_for_its_turn_no_longer_than_its_limit() {
-        let answers = Answers::default();
-        let mut hanging = Box::pin(join_all((0..TURNS).map(|_| answers.collect(A, None, pending()))));
+        let responses = ResponseMemory::default();
+        let mut hanging = Box::pin(join_all((0..TURNS).map(|_| responses.collect(A, None, pending()))));
         assert!((&mut hanging).now_or_never().is_none());
-        let list = answers.collect(A, Some(3 * PATIENCE), ready(answer(0)));
+        let list = responses.collect(A, Some(3 * PATIENCE), ready(response(0)));
         assert!(timeout(4 * PATIENCE, list).await.expect("in time").is_err());
         drop(hanging);
-        assert!(page(&answers, A).now_or_never().is_some_and(|page| page.is_ok()));
+        assert!(page(&responses, A).now_or_never().is_some_and(|page| page.is_ok()));
     }
 
     #[tokio::test]
     async fn other_answers_fill_a_share_too() {
-        let answers = Answers::default();
+        let responses = ResponseMemory::default();
         let mut unread = Vec::new();
         for _ in 0..2 {
-            unread.push(answers.read(A, answer(SHARE / 2)).await.expect("there is room"));
+            unread.push(responses.read(A, response(SHARE / 2)).await.expect("there is room"));
         }
-        assert!(answers.read(A, answer(ANSWER_UNCOUNTED_BYTES_MAX)).await.is_ok());
-        assert!(answers.read(A, answer(ANSWER_UNCOUNTED_BYTES_MAX + 1)).await.is_err());
-        let written = answers.write(A, ready(answer(ANSWER_UNCOUNTED_BYTES_MAX + 1))).await;
+        assert!(responses.read(A, response(ANSWER_UNCOUNTED_BYTES_MAX)).await.is_ok());
+        assert!(
+            responses
+                .read(A, response(ANSWER_UNCOUNTED_BYTES_MAX + 1))
+                .await
+                .is_err()
+        );
+        let written = responses
+            .write(A, ready(response(ANSWER_UNCOUNTED_BYTES_MAX + 1)))
+            .await;
         unread.push(written.expect("the share is not exceeded yet"));
-        let refused = answers.write(A, async { panic!("it is not done") }).await;
+        let refused = responses.write(A, async { panic!("it is not done") }).await;
         assert!(refused.is_err());
-        assert!(answers.write(B, ready(answer(0))).await.is_ok());
+        assert!(responses.write(B, ready(response(0))).await.is_ok());
     }
 }

@@ -1,5 +1,4 @@
-//! What happens to every request before and after its route: who has sent it, whether it may pass, and its place. Used by `server.rs`
-//! only.
+//! What happens to every request before and after its route: who has sent it, whether it may pass, and its place.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -111,8 +110,8 @@ impl Door {
             warn!(
                 %peer,
                 omitted,
-                "a proxy has forwarded a request to this node, which listens on loopback and needs no token: whoever reaches the \
-                 proxy may do everything. Set require_token"
+                "a proxy forwarded a request to this node, which listens on loopback and needs no token: anyone who can reach the \
+                 proxy has full access. Set require_token"
             );
             audit.record_forwarded(clock.wall_ms());
         }

@@ -1,4 +1,4 @@
-//! Where a request comes from if a reverse proxy has passed it on: `X-Forwarded-For` and `X-Forwarded-Proto`. Used by `server.rs` only.
+//! Where a request comes from if a reverse proxy has passed it on: `X-Forwarded-For` and `X-Forwarded-Proto`.
 //!
 //! `Forwarded` (RFC 7239) is not read. A proxy passes on unchanged what it does not set itself, so with two headers to choose from a
 //! client could name any address in the other one.

@@ -1,4 +1,4 @@
-//! Divides the connections that have a request among their callers, and limits event streams. Used by `server.rs` only.
+//! Divides the connections that have a request among their callers, and limits event streams.
 //!
 //! A party gets another place only while it holds fewer than are free. So one alone takes half, the next one half of the rest, and
 //! nobody needs to know how many there are. Idle connections need no share: they are closed for new ones (`slots.rs`).
@@ -45,16 +45,14 @@ pub(super) struct Places {
 /// Why a request gets no place.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoPlace {
-    #[error(
-        "the share of this node's connections (`connections_max`) for {0} is in use: send fewer requests at a time"
-    )]
+    #[error("too many concurrent requests for {0}: its share of `connections_max` on this node is in use")]
     Requests(Party),
     #[error(
-        "the share of this node's event streams for {0} is in use: close one. A namespace has at most \
+        "too many event streams for {0} on this node: close one. A namespace has at most \
          {STREAMS_PER_NAMESPACE_MAX}, and a node {STREAMS_MAX} or half of `connections_max`"
     )]
     Streams(Party),
-    #[error("the token {0:?} has {STREAMS_PER_TOKEN_MAX} event streams on this node already: close one")]
+    #[error("token {0:?} already has {STREAMS_PER_TOKEN_MAX} event streams on this node: close one")]
     TokenStreams(Arc<str>),
 }
 

@@ -1,4 +1,4 @@
-//! Limits the number of open connections, and chooses the connection to close when a new one comes. Used by `server.rs` only.
+//! Limits the number of open connections, and chooses the connection to close when a new one comes.
 //!
 //! At the limit an idle connection is closed for each new one: first the oldest connection without any request, then the
 //! longest idle one, then the one whose client has stopped in the middle of a body first. So clients that open many

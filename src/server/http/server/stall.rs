@@ -1,5 +1,5 @@
 //! Closes a connection when its client is too slow: to send a request's header, to send the next request, or to read an
-//! answer. Without this, such connections would stay open and use up the limit. Used by `server.rs` only. The handlers limit
+//! answer. Without this, such connections would stay open and use up the limit. The handlers limit
 //! the time for a body.
 
 use std::io::{self, IoSlice};
@@ -98,7 +98,7 @@ impl<Io> Stalling<Io> {
         ready!(deadline.as_mut().poll(cx));
         Poll::Ready(Err(io::Error::new(
             io::ErrorKind::TimedOut,
-            "the peer sends no request",
+            "the client sent no request",
         )))
     }
 
@@ -113,7 +113,7 @@ impl<Io> Stalling<Io> {
         ready!(deadline.as_mut().poll(cx));
         Poll::Ready(Err(io::Error::new(
             io::ErrorKind::TimedOut,
-            "the peer does not read its answers",
+            "the client is not reading its responses",
         )))
     }
 }

@@ -61,7 +61,7 @@ impl hyper::body::Body for Streamed {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         if self.revoked.as_mut().poll(cx).is_ready() {
-            return Poll::Ready(Some(Err(axum::Error::new("the token is not valid any more"))));
+            return Poll::Ready(Some(Err(axum::Error::new("the token is no longer valid"))));
         }
         Pin::new(&mut self.body).poll_frame(cx)
     }

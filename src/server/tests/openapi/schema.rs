@@ -51,7 +51,7 @@ fn wrong_for(document: &Value, schema: &Value, value: &Value) -> Option<String> 
     if schema["enum"].as_array().is_some_and(|values| !values.contains(value)) {
         return Some(format!("{value} is none of {}", schema["enum"]));
     }
-    if let Some(kinds) = schema["anyOf"].as_array() {
+    if let Some(kinds) = schema["anyOf"].as_array().or(schema["oneOf"].as_array()) {
         let all: Vec<String> = kinds.iter().map_while(|kind| wrong(document, &[kind], value)).collect();
         if all.len() == kinds.len() {
             return Some(all.join(", and "));
