@@ -5,24 +5,23 @@ use std::process::ExitCode;
 use crate::cli::exit::Exit;
 use crate::cli::online::{Api, Online};
 use crate::cli::print;
-use xcron_cluster::admin::activity::Activity;
-use xcron_cluster::admin::status::{ClusterStatus, GroupStatus};
+use xcron_types::cluster::GroupStatus;
 use xcron_types::instant::duration_ms;
 
 const CODES: &str = "\
 Exit codes:
   0 OK
-  1 WARNING   tasks fire, but 'xcron cluster status' shows a problem, or they are later than --late-p99
-  2 CRITICAL  the node is not ready or does not answer, or it finds no leader for some groups
-  3 UNKNOWN   the question was refused, as without a token";
+  1 WARNING   tasks run, but 'xcron cluster status' shows a problem, or lateness exceeds --late-p99
+  2 CRITICAL  the node is unreachable or not ready, or some groups have no leader
+  3 UNKNOWN   the request was rejected, for example for lack of a token";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = CODES)]
 pub(super) struct Args {
-    /// Warn if more than a hundredth of the last minute's callbacks began later than this; waiting for the rate of a flow counts
-    #[arg(long, value_name = "DURATION", value_parser = |text: &str| duration_ms(text).ok_or("give one such as 500ms"))]
+    /// Warn if the last minute's p99 lateness exceeds this; includes waiting for a flow's rate limit
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| duration_ms(text).ok_or("must be a duration, such as 500ms"))]
     late_p99: Option<u64>,
-    /// Only ask whether this node is ready; that needs no token
+    /// Only check that this node is ready; needs no token
     #[arg(long)]
     ready: bool,
     #[command(flatten)]
@@ -50,35 +49,26 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
 
 async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
     api.refuse_curl()?;
-    api.get("/readyz").await?;
+    api.sdk().ready().raw().await?;
     if args.ready {
         return Ok((Level::Ok, "the node is ready".to_owned()));
     }
-    let (status, activity) = tokio::try_join!(api.get("/v1/cluster"), api.get("/v1/activity"))?;
-    let ClusterStatus {
-        mut problems,
-        nodes,
-        groups,
-        ..
-    } = serde_json::from_slice(&status)?;
-    let Activity {
-        pending,
-        waiting,
-        minute,
-        ..
-    } = serde_json::from_slice(&activity)?;
-    let late_ms = minute.p99_ms.unwrap_or(0);
+    let (status, activity) = (api.sdk().cluster().into_future(), api.sdk().activity().into_future());
+    let (status, activity) = tokio::try_join!(status, activity)?;
+    let mut problems = status.problems;
+    let late_ms = activity.minute.p99_ms.unwrap_or(0);
     if args.late_p99.is_some_and(|most_ms| late_ms > most_ms) {
-        problems.push(format!("callbacks are late: p99 is {late_ms} ms"));
+        problems.push(format!("Callbacks are late: p99 is {late_ms} ms"));
     }
-    let (level, text) = if groups.iter().any(GroupStatus::is_leaderless) {
+    let (level, text) = if status.groups.iter().any(GroupStatus::is_leaderless) {
         (Level::Critical, problems.join("; "))
     } else if problems.is_empty() {
         (Level::Ok, "no problems".to_owned())
     } else {
         (Level::Warning, problems.join("; "))
     };
-    let nodes = nodes.iter().filter(|node| node.alive).count();
+    let nodes = status.nodes.iter().filter(|node| node.alive).count();
+    let (pending, waiting) = (activity.pending, activity.waiting);
     Ok((
         level,
         format!("{text} | nodes={nodes} pending={pending} waiting={waiting} late_p99={late_ms}ms"),

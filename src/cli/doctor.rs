@@ -1,4 +1,4 @@
-//! `xcron doctor`: tries whether this machine can run a node with these settings. It leaves nothing behind.
+//! `xcron doctor`: checks that this machine can run a node with these settings. It leaves nothing behind.
 
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
@@ -54,7 +54,7 @@ pub(super) fn run(flags: Flags) -> anyhow::Result<ExitCode> {
             "disk",
             disk.unwrap_or_else(|error| {
                 Problem(format!(
-                    "{} cannot be written: {error}; choose another --data",
+                    "cannot write to {}: {error}; choose another --data",
                     config.data.display()
                 ))
             }),
@@ -64,7 +64,7 @@ pub(super) fn run(flags: Flags) -> anyhow::Result<ExitCode> {
         (
             "keys",
             files.map_or_else(Problem, |()| {
-                Good("the secret, keys and certificate that are set can be used".to_owned())
+                Good("the configured secret, keys and certificate are usable".to_owned())
             }),
         ),
         ("listen", port(config.listen, false)),
@@ -109,17 +109,15 @@ fn disk(data: &Path, clock: &dyn Clock) -> io::Result<Finding> {
     let kind = u32::try_from(rustix::fs::statfs(existing)?.f_type).unwrap_or(0);
     let facts = format!("{} MiB free, a sync takes {sync:.1?}", free_bytes >> 20);
     Ok(if free_bytes < DISK_BYTES_MIN {
-        Problem(format!("{facts}; make room for at least {} MiB", DISK_BYTES_MIN >> 20))
+        Problem(format!("{facts}; at least {} MiB must be free", DISK_BYTES_MIN >> 20))
     } else if let Some(migration) = migration {
         Warning(format!("{facts}; {migration}"))
     } else if let Some((_, name)) = UNFIT.iter().find(|(number, _)| *number == kind) {
-        Warning(format!(
-            "{facts}; tasks may be lost on {name}: use a local disk or a volume"
-        ))
+        Warning(format!("{facts}; {name} can lose tasks: use a local disk or a volume"))
     } else if sync > SLOW_SYNC {
-        Warning(format!("{facts}; every write waits for one: use a faster disk"))
+        Warning(format!("{facts}; every write waits for a sync: use a faster disk"))
     } else if free_bytes < LOW_BYTES {
-        Warning(format!("{facts}; keep {} GiB free", LOW_BYTES >> 30))
+        Warning(format!("{facts}; keep at least {} GiB free", LOW_BYTES >> 30))
     } else {
         Good(facts)
     })
@@ -128,7 +126,7 @@ fn disk(data: &Path, clock: &dyn Clock) -> io::Result<Finding> {
 fn time(clock: &dyn Clock) -> Finding {
     let now = rfc3339_ms(clock.wall_ms());
     if clock.wall_ms() < EARLIEST_MS {
-        return Problem(format!("{now} is before this release: set the clock"));
+        return Problem(format!("{now} is earlier than this release: set the clock"));
     }
     let told = Command::new("timedatectl")
         .args(["show", "--property=NTPSynchronized", "--value"])
@@ -137,7 +135,7 @@ fn time(clock: &dyn Clock) -> Finding {
         b"yes" => Good(format!("{now}, synchronized")),
         b"no" => Warning(format!("{now}, not synchronized: start chrony or systemd-timesyncd")),
         _ => Warning(format!(
-            "{now}; timedatectl cannot tell whether it is synchronized: make sure that NTP runs"
+            "{now}; synchronization is unknown to timedatectl: make sure that NTP is running"
         )),
     }
 }
@@ -160,13 +158,13 @@ fn proxy(config: &Config) -> Option<Finding> {
         return None;
     }
     let sign = match node::last_forwarded(&config.data) {
-        Some(at) => format!("a proxy has forwarded a request at {at}"),
+        Some(at) => format!("a proxy forwarded a request at {at}"),
         None if !config.trusted_proxies.is_empty() => "trusted_proxies is set".to_owned(),
         None if !config.allowed_hosts.0.is_empty() => "allowed_hosts is set".to_owned(),
         None => return None,
     };
     Some(Warning(format!(
-        "{sign}, and the node needs no token: whoever reaches the proxy may do everything; set require_token"
+        "{sign}, but the node requires no token: anyone who can reach the proxy has full access; set require_token"
     )))
 }
 
@@ -178,14 +176,14 @@ fn port(address: SocketAddr, needs_udp: bool, bound: &mut Vec<TcpListener>) -> F
             Good(format!("{address} is free"))
         }
         Err(error) => Problem(format!(
-            "{address}: {error}; choose another address, unless it is this node that runs there"
+            "{address}: {error}; choose another address, unless this node is already running"
         )),
     }
 }
 
 fn resolved(peer: &str) -> Finding {
     match peer.to_socket_addrs() {
-        Ok(_) => Good(format!("{peer} has an address")),
+        Ok(_) => Good(format!("{peer} resolves")),
         Err(error) => Warning(format!("{peer}: {error}; the node will keep trying")),
     }
 }

@@ -3,24 +3,22 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use hyper::Method;
-use serde::Deserialize;
-use serde_json::json;
-use serde_json::value::RawValue;
 
 use crate::cli::online::{Api, Online};
-use crate::cli::output::{Column, Listing, Show, text};
+use crate::cli::output::Show;
+use crate::cli::output::table::{Column, Table, optional, rows};
+use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowListQuery, PauseFlow};
 
 const EXAMPLES: &str = "\
 Examples:
   xcron flow set billing-api --rate 100/s --concurrency 20
-  xcron flow set https://api.example --rate 10/m    all tasks that call it and name no flow
-  xcron flow pause billing-api --note 'the receiver is repaired'
+  xcron flow set https://api.example --rate 10/m    # tasks with this target and no flow
+  xcron flow pause billing-api --note 'receiver maintenance'
   xcron flow resume billing-api
   xcron flow list
   xcron task list --flow billing-api";
+const NAME: &str = "The flow's name, or a target such as https://api.example:8443";
 
-/// Arguments of `xcron flow`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Args {
@@ -34,97 +32,103 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show the flows that have limits or had callbacks lately, and what they do
+    /// List flows with limits or recent callbacks, and their activity
     List,
-    /// Show the limits of one flow
+    /// Show a flow's limits
     Show {
-        /// What tasks have in their field `flow`, or a target: scheme, host and port
+        #[arg(help = NAME)]
         name: String,
     },
-    /// Set the limits of a flow; a limit that is not given is removed
+    /// Set a flow's limits; an omitted limit is removed
     Set {
+        #[arg(help = NAME)]
         name: String,
-        /// Most callbacks in a second, minute, hour or day: 100/s, 10/m, 5/h, 1/d
+        /// Maximum callbacks per second, minute, hour or day: 100/s, 10/m, 5/h, 1/d
         #[arg(long)]
         rate: Option<String>,
-        /// Most callbacks at the same time
+        /// Maximum concurrent callbacks
         #[arg(long, value_name = "COUNT")]
-        concurrency: Option<u32>,
+        concurrency: Option<u64>,
     },
-    /// Let no callback of a flow begin; what is due waits
+    /// Pause a flow; due runs wait until it is resumed
     Pause {
+        #[arg(help = NAME)]
         name: String,
-        /// Why, for people
+        /// The reason for the pause
         #[arg(long)]
         note: Option<String>,
     },
-    /// Let its callbacks begin again
-    Resume { name: String },
+    /// Resume a paused flow
+    Resume {
+        #[arg(help = NAME)]
+        name: String,
+    },
 }
 
-const FLOWS: Listing = Listing {
+fn activity(flow: &Flow, cell: fn(&FlowActivity) -> String) -> String {
+    optional(flow.activity.as_ref().map(cell))
+}
+
+const FLOWS: Table<Flow> = Table {
     columns: &[
-        Column::new("name", |flow| text(&flow["name"])),
-        Column::new("rate", |flow| text(&flow["rate"])),
-        Column::new("concurrency", |flow| text(&flow["concurrency"])),
-        Column::new("per second", |flow| text(&flow["activity"]["per_second"])),
-        Column::new("in flight", |flow| text(&flow["activity"]["in_flight"])),
-        Column::new("waiting", |flow| text(&flow["activity"]["waiting"])),
-        Column::new("breaker", |flow| text(&flow["activity"]["breaker"])),
-        Column::new("paused", |flow| text(&flow["paused"]["at"])),
-        Column::new("note", |flow| text(&flow["paused"]["note"])),
+        Column::id("name", |flow: &Flow| flow.name.clone()),
+        Column::text("rate", |flow: &Flow| optional(flow.rate.as_ref())),
+        Column::text("concurrency", |flow: &Flow| optional(flow.concurrency)),
+        // `{:?}` keeps the `.0` of a whole number, as JSON does.
+        Column::text("per second", |flow: &Flow| {
+            activity(flow, |now| format!("{:?}", now.per_second))
+        })
+        .minor(),
+        Column::text("in flight", |flow: &Flow| {
+            activity(flow, |now| now.in_flight.to_string())
+        })
+        .minor(),
+        Column::text("waiting", |flow: &Flow| activity(flow, |now| now.waiting.to_string())),
+        Column::text("breaker", |flow: &Flow| activity(flow, |now| now.breaker.clone())).minor(),
+        Column::time("paused", |flow: &Flow| {
+            optional(flow.paused.as_ref().map(|pause| pause.at))
+        }),
+        Column::text("note", |flow: &Flow| {
+            optional(flow.paused.as_ref().map(|pause| &pause.note))
+        })
+        .minor(),
     ],
-    id: "name",
-    if_empty: "no flow has limits or callbacks: 'xcron flow set NAME --rate 100/s' sets limits",
+    id: |flow| flow.name.clone(),
+    if_empty: "no flows; set a limit with 'xcron flow set NAME --rate 100/s'",
 };
 
-/// Runs the command.
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (api, show) = (args.online.api()?, args.show);
-    runtime.block_on(online(&api, show, args.command))?;
+    runtime.block_on(online(&args.online.api()?, args.show, args.command))?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// The path of a flow. The slashes of a target are no parts of it.
-fn path(name: &str) -> String {
-    let name: String = url::form_urlencoded::byte_serialize(name.as_bytes()).collect();
-    format!("/v1/flows/{name}")
-}
-
 async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
+    let client = api.sdk();
     match command {
         Command::List => {
-            let answer = api.get("/v1/flows?activity=true").await?;
-            let listed: Listed = serde_json::from_slice(&answer)?;
-            show.list(&listed.flows, &FLOWS)
+            let query = FlowListQuery { activity: Some(true) };
+            let response = client.list_flows().query(&query).raw().await?;
+            show.table(&rows(&response.body, "flows")?, &FLOWS)
         }
-        Command::Show { name } => show.one(&api.get(&path(&name)).await?, "name"),
+        Command::Show { name } => show.one(&client.get_flow(&name).raw().await?.body, "name"),
         Command::Set {
             name,
             rate,
             concurrency,
         } => {
-            let body = json!({"rate": rate, "concurrency": concurrency}).to_string();
-            let answer = api.send(Method::PUT, &path(&name), body).await?;
-            show.one(&answer, "name")
+            let concurrency = concurrency.map(Into::into);
+            let response = client.put_flow(&name, &FlowLimits { rate, concurrency }).raw().await?;
+            show.one(&response.body, "name")
         }
         Command::Pause { name, note } => {
-            let body = json!({"note": note}).to_string();
-            let answer = api.send(Method::POST, &format!("{}/pause", path(&name)), body).await?;
-            let told = format!("{name} is paused: what is due waits until 'xcron flow resume {name}'");
-            show.done(&name, &answer, &told)
+            let response = client.pause_flow(&name, &PauseFlow { note }).raw().await?;
+            let message = format!("paused {name}; due runs wait until 'xcron flow resume {name}'");
+            show.done(&name, &response.body, &message)
         }
         Command::Resume { name } => {
-            let answer = api
-                .send(Method::POST, &format!("{}/resume", path(&name)), String::new())
-                .await?;
-            show.done(&name, &answer, &format!("{name} goes on"))
+            let response = client.resume_flow(&name).raw().await?;
+            show.done(&name, &response.body, &format!("resumed {name}"))
         }
     }
-}
-
-#[derive(Deserialize)]
-struct Listed {
-    flows: Vec<Box<RawValue>>,
 }

@@ -3,23 +3,21 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use hyper::Method;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use serde_json::value::RawValue;
 
-use crate::cli::online::{Api, Online, segment};
-use crate::cli::output::{Column, Listing, Show, text};
+use crate::cli::online::{Api, Online};
+use crate::cli::output::Show;
+use crate::cli::output::table::{Column, Table, optional, rows};
+use xcron_types::id::Namespace;
+use xcron_types::namespaces::{NamespaceStatus, SetQuota};
 
 const EXAMPLES: &str = "\
 Examples:
   xcron namespace set billing --pending 1000000 --creates-per-second 500
   xcron namespace show billing
-  xcron namespace set billing                     without a quota again
+  xcron namespace set billing                     # remove its quota
   xcron namespace set-default --attempts-per-second 500 --callbacks-in-flight 200
   xcron task list --namespace billing";
 
-/// Arguments of `xcron namespace`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Args {
@@ -33,100 +31,102 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show the namespaces that have quotas, or that of your token, with the limits that hold
+    /// List namespaces with quotas, or your token's namespace, and the limits in effect
     List,
-    /// Show the quota of one namespace, and how much of it is used
-    Show { name: String },
-    /// Set the quota of a namespace; a limit that is not given is removed
+    /// Show a namespace's quota and usage
+    Show {
+        /// The namespace's name
+        name: Namespace,
+    },
+    /// Set a namespace's quota; an omitted limit is removed
     Set {
-        name: String,
+        /// The namespace's name
+        name: Namespace,
         #[command(flatten)]
         limits: Limits,
     },
     /// Show the default quota
     ShowDefault,
-    /// Set the default quota: each of its limits holds for the namespaces that lack it; a limit that is not given is removed
+    /// Set the limits for namespaces that do not set their own; an omitted limit is removed
     SetDefault {
         #[command(flatten)]
         limits: Limits,
     },
 }
 
-/// The body of a request. Release 0.1.0 refuses the limits on callbacks, even as null.
-#[derive(Debug, clap::Args, Serialize)]
+#[derive(Debug, clap::Args)]
 struct Limits {
-    /// Most tasks that wait for a due time
+    /// Maximum pending tasks
     #[arg(long, value_name = "COUNT")]
     pending: Option<u64>,
-    /// Most tasks that are created in a second
+    /// Maximum tasks created per second
     #[arg(long, value_name = "COUNT")]
     creates_per_second: Option<u64>,
-    /// Most bytes of one task, with its URL, headers and body
+    /// Maximum size of a task, including its URL, headers and body
     #[arg(long, value_name = "BYTES")]
     task_bytes: Option<u64>,
-    /// Most attempts that begin in a second, in the whole cluster
+    /// Maximum attempts started per second, across the cluster
     #[arg(long, value_name = "COUNT")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     attempts_per_second: Option<u64>,
-    /// Most callbacks at the same time, in the whole cluster; each node takes its part, rounded up
+    /// Maximum concurrent callbacks, across the cluster; each node's share is rounded up
     #[arg(long, value_name = "COUNT")]
-    #[serde(skip_serializing_if = "Option::is_none")]
     callbacks_in_flight: Option<u64>,
 }
 
-/// A limit that holds. Release 0.1.0 has no default quota.
-fn limit(space: &Value, name: &str) -> String {
-    text(&space.get("effective").unwrap_or(&space["quota"])[name])
+impl From<Limits> for SetQuota {
+    fn from(limits: Limits) -> Self {
+        Self {
+            pending: limits.pending.map(Into::into),
+            creates_per_second: limits.creates_per_second.map(Into::into),
+            task_bytes: limits.task_bytes.map(Into::into),
+            attempts_per_second: limits.attempts_per_second.map(Into::into),
+            callbacks_in_flight: limits.callbacks_in_flight.map(Into::into),
+        }
+    }
 }
 
-const NAMESPACES: Listing = Listing {
+const NAMESPACES: Table<NamespaceStatus> = Table {
     columns: &[
-        Column::new("name", |space| text(&space["name"])),
-        Column::new("pending", |space| text(&space["pending"])),
-        Column::new("most pending", |space| limit(space, "pending")),
-        Column::new("creates/s", |space| limit(space, "creates_per_second")),
-        Column::new("bytes a task", |space| limit(space, "task_bytes")),
-        Column::new("most attempts/s", |space| limit(space, "attempts_per_second")),
-        Column::new("most in flight", |space| limit(space, "callbacks_in_flight")),
+        Column::id("name", |space| space.name.clone()),
+        Column::text("pending", |space| optional(space.pending)),
+        Column::text("most pending", |space| optional(space.limits().pending)),
+        Column::text("creates/s", |space| optional(space.limits().creates_per_second)),
+        Column::text("bytes a task", |space| optional(space.limits().task_bytes)),
+        Column::text("most attempts/s", |space| optional(space.limits().attempts_per_second)),
+        Column::text("most in flight", |space| optional(space.limits().callbacks_in_flight)),
     ],
-    id: "name",
-    if_empty: "no namespace has a quota: 'xcron namespace set NAME --pending 1000000' sets one, and 'xcron namespace show-default' shows what holds without",
+    id: |space| space.name.clone(),
+    if_empty: "no namespace has a quota; set one with 'xcron namespace set NAME --pending 1000000', or see 'xcron namespace show-default'",
 };
 
-/// Runs the command.
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (api, show) = (args.online.api()?, args.show);
-    runtime.block_on(online(&api, show, args.command))?;
+    runtime.block_on(online(&args.online.api()?, args.show, args.command))?;
     Ok(ExitCode::SUCCESS)
 }
 
 async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
-    let path = |name: &str| segment(name, "namespace").map(|name| format!("/v1/namespaces/{name}"));
-    if matches!(command, Command::ShowDefault | Command::SetDefault { .. }) {
-        api.refuse_namespace_for_default()?;
-    }
+    let client = api.sdk();
     match command {
         Command::List => {
-            let answer = api.get("/v1/namespaces").await?;
-            let listed: Listed = serde_json::from_slice(&answer)?;
-            show.list(&listed.namespaces, &NAMESPACES)
+            let response = api.narrowed(client.list_namespaces()).raw().await?;
+            show.table(&rows(&response.body, "namespaces")?, &NAMESPACES)
         }
-        Command::Show { name } => show.one(&api.get(&path(&name)?).await?, "name"),
-        Command::ShowDefault => show.one(&api.get("/v1/default-quota").await?, "quota"),
-        Command::SetDefault { limits } => {
-            let body = serde_json::to_string(&limits)?;
-            show.one(&api.send(Method::PUT, "/v1/default-quota", body).await?, "quota")
+        Command::Show { name } => {
+            let response = api.narrowed(client.get_namespace(name.as_str())).raw().await?;
+            show.one(&response.body, "name")
         }
         Command::Set { name, limits } => {
-            let body = serde_json::to_string(&limits)?;
-            let answer = api.send(Method::PUT, &path(&name)?, body).await?;
-            show.one(&answer, "name")
+            let response = client.put_namespace(name.as_str(), &limits.into()).raw().await?;
+            show.one(&response.body, "name")
+        }
+        Command::ShowDefault => {
+            api.refuse_namespace_for_default()?;
+            show.one(&client.get_default_quota().raw().await?.body, "quota")
+        }
+        Command::SetDefault { limits } => {
+            api.refuse_namespace_for_default()?;
+            show.one(&client.put_default_quota(&limits.into()).raw().await?.body, "quota")
         }
     }
-}
-
-#[derive(Deserialize)]
-struct Listed {
-    namespaces: Vec<Box<RawValue>>,
 }

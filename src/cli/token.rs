@@ -1,30 +1,30 @@
-//! `xcron token`: makes, lists and revokes the tokens of the API, and prints the operator's token of a cluster.
+//! `xcron token`: creates, lists and revokes API tokens, and prints the operator token of a cluster.
 //!
-//! The operator's token is computed from the cluster's secret, so it needs the file of the secret and no node.
+//! The operator token is derived from the cluster secret, so it needs the secret's file and no node.
 
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use hyper::Method;
-use serde::Deserialize;
-use serde_json::json;
-use serde_json::value::RawValue;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 
-use crate::cli::online::{Api, Online, segment};
-use crate::cli::output::{Column, Listing, Show, text};
+use crate::cli::online::{Online, segment};
+use crate::cli::output::Show;
+use crate::cli::output::table::{Column, Table, rows};
 use crate::cli::secret::{SecretFile, cluster_secret};
 use crate::cli::{complain, print};
+use xcron_types::id::Namespace;
+use xcron_types::json::Duration;
+use xcron_types::tokens::{NewToken, Scope, Token};
 
 const EXAMPLES: &str = "\
 Examples:
-  export XCRON_TOKEN=$(xcron token operator)             on a node's machine: may do everything
-  xcron token create deploy --scope write --expires 90d  a token for a program
+  export XCRON_TOKEN=$(xcron token operator)             # on a node's machine: full access
+  xcron token create deploy --scope write --expires 90d
   xcron token create billing --scope write --namespace billing
   xcron token list
   xcron token revoke deploy
-  xcron token whoami                                     what the token in XCRON_TOKEN allows";
+  xcron token whoami";
 
-/// Arguments of `xcron token`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Args {
@@ -38,100 +38,94 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Make a token, and print it: it is shown only this once. With --namespace it can use no other
+    /// Create a token and print it, once; --namespace restricts it to that namespace
     Create {
-        /// A name for people: who uses it
+        /// A name that says who uses the token
         name: String,
-        /// read: see tasks; write: change tasks too; operate: the cluster too; admin: tokens too
-        #[arg(long)]
-        scope: String,
-        /// How long it is valid, such as 90d; without it until it is revoked, or as long as your token of one namespace
+        /// read views tasks; write also changes them; operate also manages the cluster; admin also manages tokens
+        #[arg(long, value_parser = scope_parser())]
+        scope: Scope,
+        /// The token's lifetime, such as 90d [default: unlimited, or that of your own token if it is restricted to a namespace]
         #[arg(long, value_name = "DURATION")]
-        expires: Option<String>,
+        expires: Option<Duration>,
     },
-    /// Show the tokens, without their secrets
+    /// List tokens, without their secrets
     List,
-    /// Make a token invalid
-    Revoke { name: String },
-    /// Show what the token of this command allows
+    /// Revoke a token
+    Revoke {
+        /// The token's name
+        name: String,
+    },
+    /// Show the name and scope of the current token
     Whoami,
-    /// Print the token of whoever has the cluster's secret: it may do everything, and makes the first other token
+    /// Print the operator token, which is derived from the cluster secret and has full access
     Operator {
         #[command(flatten)]
         file: SecretFile,
     },
 }
 
-const TOKENS: Listing = Listing {
+fn scope_parser() -> impl TypedValueParser<Value = Scope> {
+    PossibleValuesParser::new(Scope::ALL.map(Scope::name)).try_map(|name| Scope::parse(&name).ok_or("unknown scope"))
+}
+
+const TOKENS: Table<Token> = Table {
     columns: &[
-        Column::new("name", |token| text(&token["name"])),
-        Column::new("scope", |token| text(&token["scope"])),
-        Column::new("namespace", |token| {
-            token["namespace"].as_str().unwrap_or("all").to_owned()
+        Column::id("name", |token: &Token| token.name.clone()),
+        Column::text("scope", |token: &Token| token.scope.clone()),
+        Column::text("namespace", |token: &Token| {
+            token.namespace.as_deref().unwrap_or("all").to_owned()
         }),
-        Column::new("expires", |token| {
-            token["expires_at"].as_str().unwrap_or("never").to_owned()
+        Column::time("expires", |token: &Token| {
+            token.expires_at.map_or("never".to_owned(), |at| at.to_string())
         }),
-        Column::wide("created", |token| text(&token["created_at"])),
+        Column::time("created", |token: &Token| token.created_at.to_string()).wide(),
     ],
-    id: "name",
-    if_empty: "no tokens: 'xcron token create NAME --scope read' makes one",
+    id: |token| token.name.clone(),
+    if_empty: "no tokens; create one with 'xcron token create NAME --scope read'",
 };
 
-/// Runs the command.
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
-    if let Command::Operator { file } = &args.command {
-        // While the secret changes, every node knows the first key.
-        let token = cluster_secret(file)?.operator_tokens().swap_remove(0);
-        print(&format!("{token}\n"))?;
-        return Ok(ExitCode::SUCCESS);
-    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (api, show) = (args.online.api()?, args.show);
-    runtime.block_on(online(&api, show, args.command))?;
+    runtime.block_on(execute(args))?;
     Ok(ExitCode::SUCCESS)
 }
 
-async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
+async fn execute(Args { command, online, show }: Args) -> anyhow::Result<()> {
     match command {
         Command::Create { name, scope, expires } => {
-            let body = json!({"name": name, "scope": scope, "namespace": api.told_namespace(), "expires_in": expires});
-            let answer = api.send(Method::POST, "/v1/tokens", body.to_string()).await?;
+            let api = online.api()?;
+            let new = NewToken {
+                name,
+                scope,
+                namespace: api.told_namespace().map(Namespace::parse).transpose()?,
+                expires_in: expires,
+            };
+            let response = api.sdk().create_token(&new).send().await?;
             if !show.is_for_people() {
-                return show.one(&answer, "token");
+                return show.one(&response.body, "token");
             }
-            let made: Made = serde_json::from_slice(&answer)?;
-            print(&format!("{}\n", made.token))?;
-            complain("this is the token: keep it, for nobody can read it again. Commands take it from XCRON_TOKEN");
+            print(&format!("{}\n", response.value.token))?;
+            complain("save this token: it cannot be shown again. Commands read it from XCRON_TOKEN");
             Ok(())
         }
         Command::List => {
-            let answer = api.get("/v1/tokens").await?;
-            let listed: Listed = serde_json::from_slice(&answer)?;
-            show.list(&listed.tokens, &TOKENS)
+            let api = online.api()?;
+            let response = api.narrowed(api.sdk().list_tokens()).raw().await?;
+            show.table(&rows(&response.body, "tokens")?, &TOKENS)
         }
         Command::Revoke { name } => {
-            segment(&name, "token")?;
-            let answer = api
-                .send(Method::DELETE, &format!("/v1/tokens/{name}"), String::new())
-                .await?;
-            show.done(
-                &name,
-                &answer,
-                &format!("the token {name} is revoked: no node takes it from the next second on"),
-            )
+            let api = online.api()?;
+            let request = api.sdk().revoke_token(segment(&name, "token")?);
+            let response = api.narrowed(request).raw().await?;
+            let message = format!("revoked token {name}; all nodes reject it within a second");
+            show.done(&name, &response.body, &message)
         }
-        Command::Whoami => show.one(&api.get("/v1/whoami").await?, "name"),
-        Command::Operator { .. } => unreachable!("it needs no node"),
+        Command::Whoami => show.one(&online.api()?.sdk().whoami().raw().await?.body, "name"),
+        Command::Operator { file } => {
+            // While the secret is being rotated, every node knows the first key.
+            let token = cluster_secret(&file)?.operator_tokens().swap_remove(0);
+            Ok(print(&format!("{token}\n"))?)
+        }
     }
-}
-
-#[derive(Deserialize)]
-struct Made {
-    token: String,
-}
-
-#[derive(Deserialize)]
-struct Listed {
-    tokens: Vec<Box<RawValue>>,
 }

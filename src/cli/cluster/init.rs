@@ -1,21 +1,18 @@
-//! `xcron cluster init`: lets a waiting node found a cluster, and waits until the loss of one disk loses no task.
+//! `xcron cluster init`: initializes a cluster on a waiting node, and waits until losing one disk loses no task.
 //!
-//! At first only the founder votes, so an acknowledged write is on one disk only. The command therefore ends when every group
-//! has as many replicas and voters as the live nodes allow. Called by `cluster.rs`.
+//! At first only that node votes, so an acknowledged write is on a single disk. The command therefore ends when every group has as
+//! many replicas and voters as the live nodes allow.
 
 use std::io;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
-use bytes::Bytes;
-use hyper::Method;
+use anyhow::bail;
 use tokio::time::{sleep, timeout};
 
-use crate::cli::cluster::read;
 use crate::cli::exit::Exit;
 use crate::cli::online::Api;
 use crate::cli::{complain, print};
-use xcron_cluster::admin::status::ClusterStatus;
+use xcron_types::cluster::{ClusterFounded, ClusterStatus};
 
 /// How often the state of the cluster is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -24,29 +21,27 @@ const START_TRIES: u32 = 20;
 /// Longest time that the groups may take: some ten seconds are usual.
 const WAIT_MAX: Duration = Duration::from_mins(2);
 
-/// Runs the command.
-pub(super) async fn run(api: &Api, is_awaited: bool) -> anyhow::Result<()> {
-    let body = ask(api).await?;
-    print(&founded(&body)?)?;
-    if is_awaited {
+pub(super) async fn run(api: &Api, wait: bool) -> anyhow::Result<()> {
+    print(&describe(&init(api).await?))?;
+    if wait {
         wait_until_replicated(api).await?;
     }
     Ok(())
 }
 
-/// Has the node found the cluster. One that was started a moment ago may not listen yet.
-async fn ask(api: &Api) -> anyhow::Result<Bytes> {
-    let (mut tries, mut is_told) = (START_TRIES, false);
+/// Sends the request. A node that was started a moment ago may not be listening yet.
+async fn init(api: &Api) -> anyhow::Result<ClusterFounded> {
+    let mut tries = 0;
     loop {
-        match api.send(Method::POST, "/v1/cluster/init", String::new()).await {
-            Err(error) if tries > 0 && is_refused(&error) => {
-                tries -= 1;
-                if !std::mem::replace(&mut is_told, true) {
-                    complain("the node does not listen yet: waiting for it");
+        match api.sdk().init_cluster().await.map_err(anyhow::Error::from) {
+            Err(error) if tries < START_TRIES && is_refused(&error) => {
+                if tries == 0 {
+                    complain("waiting for the node to listen");
                 }
+                tries += 1;
                 sleep(POLL_INTERVAL).await;
             }
-            answered => return answered,
+            result => return result,
         }
     }
 }
@@ -59,25 +54,22 @@ fn is_refused(error: &anyhow::Error) -> bool {
     })
 }
 
-/// Waits until the cluster is as safe as its nodes allow, and tells how far it is.
+/// Waits until the cluster is as safe as its nodes allow, and shows the progress.
 async fn wait_until_replicated(api: &Api) -> anyhow::Result<()> {
     let mut last = String::new();
     let waited = async {
         loop {
-            // The node does not answer while it reads its disk.
-            let seen = api.look_up("/v1/cluster").await.and_then(|body| read(&body));
-            let (told, is_whole) = match &seen {
-                Ok(status) => progress(status),
-                Err(error) if Exit::of_error(error) == Exit::Unavailable => {
-                    ("the node starts with its new cluster".to_owned(), false)
-                }
-                Err(error) => (format!("the node does not show the cluster yet: {error:#}"), false),
+            // The node does not respond while it reads its disk.
+            let (line, is_done) = match api.lookup().cluster().await.map_err(anyhow::Error::from) {
+                Ok(status) => progress(&status),
+                Err(error) if Exit::of_error(&error) == Exit::Unavailable => ("the node is starting".to_owned(), false),
+                Err(error) => (format!("no cluster status yet: {error:#}"), false),
             };
-            if told != last {
-                complain(&told);
-                last = told;
+            if line != last {
+                complain(&line);
+                last = line;
             }
-            if is_whole {
+            if is_done {
                 return;
             }
             sleep(POLL_INTERVAL).await;
@@ -86,60 +78,41 @@ async fn wait_until_replicated(api: &Api) -> anyhow::Result<()> {
     if timeout(WAIT_MAX, waited).await.is_ok() {
         return Ok(());
     }
-    let error = anyhow!("{last}");
-    Err(error.context(format!(
-        "the cluster is founded, but after {} s it is not whole: see xcron cluster status",
-        WAIT_MAX.as_secs()
-    )))
+    let secs = WAIT_MAX.as_secs();
+    bail!("the cluster is initialized, but not fully replicated after {secs} s ({last}); see 'xcron cluster status'")
 }
 
-/// The progress as text, and whether each group has all replicas that the nodes allow.
+/// A line of progress, and whether each group has all replicas that the nodes allow.
 fn progress(status: &ClusterStatus) -> (String, bool) {
-    let (all, missing) = (status.groups.len(), status.unsettled());
+    let all = status.groups.len();
     let nodes = status.nodes.iter().filter(|node| node.alive).count();
-    match (nodes, missing) {
-        // No other node to wait for. Nodes that join later get replicas then.
+    match (nodes, status.unsettled()) {
         (0 | 1, _) => (
-            "no other node is known yet: tasks have one copy until some join".to_owned(),
+            "no other nodes yet: tasks have one replica until more join".to_owned(),
             true,
         ),
-        (_, 0) => (
-            format!("all {all} groups have the copies that {nodes} nodes can hold"),
-            true,
-        ),
-        _ => (
-            format!(
-                "{} of {all} groups have the copies that {nodes} nodes can hold",
-                // The directory may be missing as well.
-                all.saturating_sub(missing)
-            ),
-            false,
-        ),
+        (_, 0) => (format!("all {all} groups are replicated across {nodes} nodes"), true),
+        (_, missing) => {
+            // The directory may be missing as well.
+            let done = all.saturating_sub(missing);
+            (
+                format!("{done} of {all} groups are replicated across {nodes} nodes"),
+                false,
+            )
+        }
     }
 }
 
-/// The answer of the founding node as text.
-fn founded(body: &[u8]) -> anyhow::Result<String> {
-    #[derive(serde::Deserialize)]
-    struct Founded {
-        cluster: String,
-        node: String,
-        silent: Vec<String>,
-    }
-    let Founded { cluster, node, silent } = serde_json::from_slice(body)
-        .context("the answer has another form than that of a waiting node: does the node run another release?")?;
-    let said = format!(
-        "cluster {cluster} is founded; node {node} is its first. Nodes that wait with --join join it by themselves\n"
-    );
+fn describe(ClusterFounded { cluster, node, silent }: &ClusterFounded) -> String {
+    let line = format!("initialized cluster {cluster} on node {node}; waiting nodes will join automatically\n");
     if silent.is_empty() {
-        return Ok(said);
+        return line;
     }
-    let silent = silent.join(", ");
-    Ok(said
-        + &format!(
-            "these addresses of --join did not answer: {silent}. If one of them is in a cluster already, there are two now: \
-             stop this node and empty its data directory\n"
-        ))
+    format!(
+        "{line}these --join addresses did not respond: {}. If one of them is already in a cluster, there are now two: stop this node \
+         and empty its data directory\n",
+        silent.join(", ")
+    )
 }
 
 #[cfg(test)]
@@ -147,16 +120,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_answer_names_the_addresses_that_were_silent() {
-        let answer = |silent| format!(r#"{{"cluster":"c0","node":"a1","silent":[{silent}]}}"#);
-        let said = founded(answer("").as_bytes()).expect("an answer");
+    fn join_addresses_that_did_not_respond_are_named() {
+        let mut founded = ClusterFounded {
+            cluster: "c0".into(),
+            node: "a1".into(),
+            silent: Vec::new(),
+        };
+        let text = describe(&founded);
         assert!(
-            said.contains("cluster c0") && !said.contains("did not answer"),
-            "{said}"
+            text.contains("cluster c0") && !text.contains("did not respond"),
+            "{text}"
         );
-        let said = founded(answer("\"10.0.0.2:8100\"").as_bytes()).expect("an answer");
-        assert!(said.contains("did not answer: 10.0.0.2:8100"), "{said}");
-        assert!(founded(b"{}").is_err());
+        founded.silent.push("10.0.0.2:8100".into());
+        let text = describe(&founded);
+        assert!(text.contains("did not respond: 10.0.0.2:8100"), "{text}");
     }
 
     #[test]
@@ -170,10 +147,7 @@ mod tests {
         status.groups[0].leader = None;
         assert!(!progress(&status).1);
         status.directory = Some(status.groups[0].clone());
-        assert_eq!(
-            progress(&status).0,
-            "0 of 1 groups have the copies that 2 nodes can hold"
-        );
+        assert_eq!(progress(&status).0, "0 of 1 groups are replicated across 2 nodes");
         status.nodes[1].alive = false;
         assert!(progress(&status).1, "no node to wait for");
     }

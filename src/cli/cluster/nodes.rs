@@ -1,0 +1,132 @@
+//! `xcron cluster drain` and `xcron cluster remove`: take a live or a dead node out of the cluster.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use tokio::time::sleep;
+
+use crate::cli::cluster::tables::count;
+use crate::cli::exit::{CliError, Exit};
+use crate::cli::online::Api;
+use crate::cli::output::Show;
+use crate::cli::{complain, print};
+use xcron_types::cluster::ClusterStatus;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// `--wait` gives up after this many polls in a row that show nothing.
+const FAILED_POLLS_MAX: u32 = 30;
+/// Digits of a whole node id.
+const ID_DIGITS: usize = 16;
+
+pub(super) async fn drain(api: &Api, show: Show, prefix: &str, wait: bool) -> anyhow::Result<()> {
+    let id = find(&api.lookup().cluster().await?, prefix)?;
+    let response = api.sdk().drain_node(&id).raw().await?;
+    let message = format!("draining node {id}; it exits when its groups have moved");
+    show.done(&id, &response.body, &message)?;
+    if wait {
+        wait_until_left(api, &id).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn remove(api: &Api, show: Show, prefix: &str, wait: bool) -> anyhow::Result<()> {
+    let is_whole = prefix.len() == ID_DIGITS && prefix.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let id = match find(&api.lookup().cluster().await?, prefix) {
+        // A node that was removed before is no longer listed.
+        Err(_) if is_whole => prefix.to_owned(),
+        found => found?,
+    };
+    let response = api.sdk().remove_node(&id).send().await?;
+    if let Some(warning) = &response.value.warning {
+        complain(&format!("warning: {warning}"));
+    }
+    let message = format!("removed node {id}; the other nodes are taking over its replicas");
+    show.done(&id, &response.body, &message)?;
+    if wait {
+        wait_until_replaced(api, show, id).await?;
+    }
+    Ok(())
+}
+
+/// The id of the only node that starts with `prefix`.
+fn find(status: &ClusterStatus, prefix: &str) -> anyhow::Result<String> {
+    let mut matching = status.node_ids().into_iter().filter(|id| id.starts_with(prefix));
+    let (exit, message) = match (matching.next(), matching.next()) {
+        _ if prefix.is_empty() => (Exit::Usage, "NODE must be a node id, or a prefix of one".to_owned()),
+        (Some(id), None) => return Ok(id.clone()),
+        (Some(_), Some(_)) => (Exit::Usage, format!("several nodes match {prefix}; use more digits")),
+        (None, _) => (Exit::NotFound, format!("no node matches {prefix}")),
+    };
+    let next = "'xcron cluster status' lists the nodes";
+    Err(CliError::new(exit, message).next(next).into())
+}
+
+async fn wait_until_left(api: &Api, id: &str) -> anyhow::Result<()> {
+    let (mut failures, mut printed) = (0, String::new());
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let status = match api.lookup().cluster().await {
+            // The node that is polled may be the drained one, or may be restarting.
+            Err(_) if failures < FAILED_POLLS_MAX => {
+                failures += 1;
+                continue;
+            }
+            status => status.with_context(|| format!("cannot confirm that node {id} has left"))?,
+        };
+        failures = 0;
+        let Some(node) = status.nodes.iter().find(|node| node.id == id && node.alive) else {
+            return Ok(print(&format!("node {id} has left\n"))?);
+        };
+        let (led, held) = (node.led, count(node.replicas));
+        let line = format!("node {id} is draining: leads {led} groups, holds {held} replicas\n");
+        if line != printed {
+            print(&line)?;
+            printed = line;
+        }
+    }
+}
+
+async fn wait_until_replaced(api: &Api, show: Show, id: String) -> anyhow::Result<()> {
+    let (mut leaderless, mut printed) = (0, None);
+    while leaderless < FAILED_POLLS_MAX {
+        let held = api.lookup().cluster().await?.replicas_on(&id);
+        leaderless = if held.is_some() { 0 } else { leaderless + 1 };
+        if let Some(replicas) = held.filter(|_| held != printed && show.is_for_people()) {
+            print(&format!("replicas left on node {id}: {replicas}\n"))?;
+            printed = held;
+        }
+        if held == Some(0) {
+            return Ok(());
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    let message = format!("cannot replace node {id}: some groups have no leader");
+    let next = "restart the missing nodes; if a majority is permanently lost, see 'xcron recover --help'";
+    Err(CliError::new(Exit::Unavailable, message).next(next).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::cluster::tests::status;
+
+    #[test]
+    fn a_node_is_found_by_a_unique_prefix_of_its_id() {
+        assert_eq!(find(&status(), "aab").expect("one"), "aabbbbbbbbbbbbbb");
+    }
+
+    #[test]
+    fn an_empty_ambiguous_or_unknown_prefix_is_an_error() {
+        for (prefix, exit, part) in [
+            ("", Exit::Usage, "must be a node id"),
+            ("aa", Exit::Usage, "more digits"),
+            ("b", Exit::NotFound, "no node"),
+        ] {
+            let error = find(&status(), prefix).expect_err(prefix);
+            assert!(
+                Exit::of_error(&error) == exit && error.to_string().contains(part),
+                "{error}"
+            );
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! The tables of `xcron cluster status` and `xcron cluster moves`.
+
+use std::collections::BTreeMap;
+
+use crate::cli::output::table::{Column, Table};
+use xcron_runtime::version;
+use xcron_types::cluster::{ClusterStatus, GroupStatus, NodeStatus};
+
+/// Digits of a node id where several share a cell.
+const ID_DIGITS: usize = 8;
+
+struct NodeRow {
+    node: NodeStatus,
+    /// The highest lag among the groups that the node leads.
+    lag: Option<u64>,
+}
+
+const NODES: Table<NodeRow> = Table {
+    columns: &[
+        Column::id("node", |row: &NodeRow| row.node.id.clone()),
+        Column::id("api", |row: &NodeRow| row.node.api.clone()),
+        Column::text("peer", |row: &NodeRow| row.node.peer.clone()).minor(),
+        Column::text("zone", |row: &NodeRow| row.node.zone.clone()).minor(),
+        Column::text("version", |row: &NodeRow| row.node.version.clone()).minor(),
+        Column::text("leads", |row: &NodeRow| row.node.led.to_string()),
+        Column::text("copies", |row: &NodeRow| count(row.node.replicas)),
+        Column::text("lag", |row: &NodeRow| or_dash(row.lag)),
+        // The offset of a dead node is outdated.
+        Column::text("clock ms", |row: &NodeRow| {
+            or_dash(row.node.alive.then_some(row.node.clock_offset_ms))
+        }),
+        Column::id("health", |row: &NodeRow| health(&row.node).to_owned()),
+    ],
+    id: |row| row.node.id.clone(),
+    if_empty: "no nodes",
+};
+
+pub(super) const GROUPS: Table<GroupStatus> = Table {
+    columns: &[
+        Column::id("group", |group: &GroupStatus| group.group.to_string()),
+        Column::id("leader", |group: &GroupStatus| {
+            or_dash(group.leader.as_deref().map(short))
+        }),
+        Column::text("generation", |group: &GroupStatus| group.generation.to_string()).minor(),
+        Column::text("voters", |group: &GroupStatus| shorts(&group.voters)),
+        Column::text("learners", |group: &GroupStatus| shorts(&group.learners)),
+        Column::text("planned", |group: &GroupStatus| shorts(&group.planned)).minor(),
+        Column::text("copies", |group: &GroupStatus| count(group.copies)),
+        Column::text("lag", |group: &GroupStatus| group.lag.to_string()),
+    ],
+    id: |group| group.group.to_string(),
+    if_empty: "no groups",
+};
+
+/// How a group differs from its plan. Each string is a list of nodes.
+struct Move {
+    group: u16,
+    gain: String,
+    lose: String,
+    lead: String,
+}
+
+const MOVES: Table<Move> = Table {
+    columns: &[
+        Column::id("group", |planned: &Move| planned.group.to_string()),
+        Column::text("to gain a copy", |planned: &Move| planned.gain.clone()),
+        Column::text("to lose its copy", |planned: &Move| planned.lose.clone()),
+        Column::text("to lead", |planned: &Move| planned.lead.clone()),
+    ],
+    id: |planned| planned.group.to_string(),
+    if_empty: "no moves",
+};
+
+/// A summary, the problems, and the nodes.
+pub(in crate::cli) fn nodes_table(status: &ClusterStatus, is_wide: bool) -> String {
+    let row = |node: &NodeStatus| {
+        let led = status
+            .groups
+            .iter()
+            .filter(|group| group.leader.as_ref() == Some(&node.id));
+        NodeRow {
+            node: node.clone(),
+            lag: led.map(|group| group.lag).max(),
+        }
+    };
+    let led = status.groups.iter().filter(|group| !group.is_leaderless()).count();
+    let problems = (status.problems.iter()).fold(String::new(), |lines, problem| lines + "! " + problem + "\n");
+    format!(
+        "cluster {}: {} {}, {led} of {} groups have a leader{}\n{problems}{}",
+        status.cluster,
+        status.nodes.len(),
+        if status.nodes.len() == 1 { "node" } else { "nodes" },
+        status.groups.len(),
+        if problems.is_empty() { ", no problems" } else { "" },
+        NODES.render(status.nodes.iter().map(row), is_wide)
+    )
+}
+
+fn health(node: &NodeStatus) -> &str {
+    match (node.alive, node.left, node.draining) {
+        (false, true, _) => "left",
+        (false, false, _) if node.responds => "no gossip",
+        (false, false, _) => "dead",
+        (true, _, true) => "leaving",
+        (true, _, false) if matches!(&*node.health, "store_behind" | "disk_reserve" | "stalled") => &node.health,
+        (true, _, false) => "alive",
+    }
+}
+
+/// One line for each build that live nodes run.
+pub(super) fn builds(status: &ClusterStatus) -> String {
+    let mut builds: BTreeMap<String, Vec<&String>> = BTreeMap::new();
+    for node in status.nodes.iter().filter(|node| node.alive) {
+        let build = version::describe(&node.version, node.commit.as_deref(), node.tzdata.as_deref());
+        builds.entry(build).or_default().push(&node.id);
+    }
+    let is_uniform = builds.len() == 1;
+    let line = |(build, nodes)| {
+        if is_uniform {
+            format!("all live nodes run {build}\n")
+        } else {
+            format!("{build} runs on {}\n", shorts(nodes))
+        }
+    };
+    builds.into_iter().map(line).collect()
+}
+
+pub(super) fn moves_table(status: &ClusterStatus, is_wide: bool) -> String {
+    // A dead node does not lead before it is back.
+    let is_alive = |id: &String| status.nodes.iter().any(|node| node.id == *id && node.alive);
+    let moves = status.groups.iter().map(|group| {
+        let members = group.voters.iter().chain(&group.learners);
+        let leader = group.planned.first();
+        Move {
+            group: group.group,
+            gain: shorts(group.planned.iter().filter(|node| !group.holds(node))),
+            lose: shorts(members.filter(|node| !group.planned.contains(node))),
+            lead: shorts(leader.filter(|node| group.leader.as_ref() != Some(node) && is_alive(node))),
+        }
+    });
+    let is_pending = |planned: &Move| !(planned.gain.is_empty() && planned.lose.is_empty() && planned.lead.is_empty());
+    let (moves, groups): (Vec<Move>, _) = (moves.filter(is_pending).collect(), status.groups.len());
+    match moves.len() {
+        0 => format!("no pending moves: all {groups} groups are in place\n"),
+        pending => format!(
+            "{pending} of {groups} groups have pending moves\n{}",
+            MOVES.render(moves, is_wide)
+        ),
+    }
+}
+
+pub(super) fn count(known: Option<usize>) -> String {
+    known.map_or("unknown".to_owned(), |count| count.to_string())
+}
+
+fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or("-".to_owned(), |value| value.to_string())
+}
+
+fn short(id: &str) -> &str {
+    id.get(..ID_DIGITS).unwrap_or(id)
+}
+
+fn shorts<'a>(ids: impl IntoIterator<Item = &'a String>) -> String {
+    ids.into_iter().map(|id| short(id)).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::cluster::tests::status;
+
+    #[test]
+    fn the_summary_counts_nodes_and_leaders() {
+        let text = nodes_table(&status(), true);
+        assert!(
+            text.contains("2 nodes, 1 of 1 groups have a leader, no problems"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn problems_precede_the_nodes() {
+        let mut status = status();
+        status.problems.push("No leader for 1 of 1 groups".into());
+        (status.nodes[0].alive, status.nodes[0].responds) = (false, false);
+        status.nodes[1].replicas = None;
+        let text = nodes_table(&status, true);
+        assert_eq!(text.lines().nth(1), Some("! No leader for 1 of 1 groups"), "{text}");
+        assert!(text.contains("dead") && text.contains("unknown"), "{text}");
+    }
+
+    #[test]
+    fn groups_name_nodes_by_their_short_ids() {
+        let text = GROUPS.render(status().groups, true);
+        assert!(text.contains("aaaaaaaa") && !text.contains("aaaaaaaaa"), "{text}");
+    }
+
+    #[test]
+    fn only_groups_that_differ_from_their_plan_are_moves() {
+        let mut status = status();
+        let text = moves_table(&status, true);
+        assert!(
+            text.starts_with("1 of 1 groups have pending moves") && text.contains("aabbbbbb"),
+            "{text}"
+        );
+        status.groups[0].planned.remove(0);
+        assert!(moves_table(&status, true).starts_with("no pending moves"));
+    }
+}
