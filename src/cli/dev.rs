@@ -249,7 +249,7 @@ impl Dev {
     }
 
     async fn status(&mut self) -> anyhow::Result<String> {
-        let table = cluster::nodes_table(&self.cluster().await?);
+        let table = cluster::nodes_table(&self.cluster().await?, false);
         Ok(format!("{table}{}\n", self.summary()))
     }
 

@@ -249,7 +249,7 @@ async fn commands_speak_tls_with_a_token() {
         &[trusting, operator],
     );
     assert!(
-        code == 0 && token.starts_with("xcron_") && told.contains("keep it"),
+        code == 0 && token.starts_with("xcron_") && told.contains("save this token"),
         "{code} {token} {told}"
     );
     let (_, listed, _) = types(&node, "token list", &[trusting, operator]);

@@ -126,6 +126,24 @@ pub(in crate::cli) fn optional(value: Option<impl ToString>) -> String {
     value.map(|value| value.to_string()).unwrap_or_default()
 }
 
+impl<T> Table<T> {
+    /// Lays out values that the command has computed, fitted to the terminal if there is one.
+    pub(in crate::cli) fn render(&self, values: impl IntoIterator<Item = T>, is_wide: bool) -> String {
+        let row = |value| Row {
+            value,
+            zone: None,
+            json: Box::default(),
+        };
+        let rows: Vec<_> = values.into_iter().map(row).collect();
+        let grid = Grid::new(self, &rows, is_wide, |_| Times::default());
+        match crate::cli::terminal::width().map(|width| grid.fitted(width)) {
+            None => grid.full(),
+            Some((text, hidden)) if hidden.is_empty() => text,
+            Some((text, hidden)) => format!("{text}hidden columns: {}\n", hidden.join(", ")),
+        }
+    }
+}
+
 /// The cells of a table, ready to be laid out.
 pub(super) struct Grid<T: 'static> {
     columns: Vec<&'static Column<T>>,

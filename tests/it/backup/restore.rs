@@ -89,7 +89,7 @@ async fn a_hold_lasts_through_joins_and_restarts_until_firing_is_resumed() {
     ends(
         &format!("cluster resume-firing --api {}", cluster.apis()[2]),
         0,
-        "not held",
+        "runs resumed",
     );
     sink.wait_for_count(TASKS + 1).await;
     let ended = eventually("its runs are over", async || {

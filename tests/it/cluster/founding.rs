@@ -87,7 +87,7 @@ async fn init_returns_when_the_loss_of_a_disk_is_tolerated() {
     let output = ended.expect("no panic").expect("the program is built and can be run");
     let result = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(
-        output.status.success() && result.contains("all 16 groups have"),
+        output.status.success() && result.contains("all 16 groups are replicated"),
         "{result}"
     );
     let view = cluster.view(0).await.expect("it serves");
@@ -186,7 +186,7 @@ async fn a_first_node_founds_a_cluster_by_itself_and_init_succeeds_on_it() {
     ends(
         &format!("cluster init --no-wait --api {}", first.address()),
         0,
-        "is founded",
+        "initialized cluster",
     );
     let again = second.client().request(Method::POST, "/v1/cluster/init", "").await;
     assert_eq!(problem(&again.expect("it answers")), "already_member");
@@ -201,7 +201,7 @@ async fn a_first_node_that_lost_its_disk_founds_nothing_by_itself_and_reports_a_
     let empty = Place::new();
     let mut wiped = with_peer_port(&empty, api, peer).spawn();
     says(api, "has lost its disk").await;
-    ends(&format!("cluster init --no-wait --api {api}"), 0, "is founded");
+    ends(&format!("cluster init --no-wait --api {api}"), 0, "initialized cluster");
     wiped.ready().await.expect("it serves");
     eventually("the first cluster is a problem of the second", async || {
         let status = wiped.client().request(Method::GET, "/v1/cluster", "").await.ok()?;
