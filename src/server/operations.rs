@@ -1,7 +1,6 @@
-//! Work that goes on after its request was answered: pausing, resuming, deleting or firing all tasks that match a filter.
+//! The bulk operations of this node: work that continues after its response.
 //!
-//! An operation lives on the node that accepted it, and ends with it. What it has done stays done. `v1/bulk.rs` starts
-//! operations, `v1/operations.rs` shows and cancels them.
+//! An operation exists only on the node that accepted it, and ends with that node's process. Its changes are not undone.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,73 +12,40 @@ use uuid::Uuid;
 
 use xcron_core::share::has_room;
 use xcron_types::id::Namespace;
+use xcron_types::json::{RawJson, Timestamp};
 use xcron_types::limits::{
     OPERATION_FILTER_BYTES, OPERATIONS_KEPT, OPERATIONS_KEPT_IN_ALL, OPERATIONS_RUNNING_IN_ALL_MAX,
 };
+use xcron_types::operations::{BulkAction, Operation, OperationError, OperationStatus};
 
-/// Errors of single tasks that an operation shows.
+/// The number of errors that an operation keeps.
 const ERRORS_SHOWN: usize = 10;
 
 /// The operations of this node.
 #[derive(Debug, Default)]
-pub struct Operations(Mutex<BTreeMap<Uuid, Arc<Operation>>>);
+pub struct Operations(Mutex<BTreeMap<Uuid, Arc<Job>>>);
 
-/// One operation.
+/// A running or ended operation.
 #[derive(Debug)]
-pub(crate) struct Operation {
-    pub(crate) id: Uuid,
-    pub(crate) action: &'static str,
-    /// The namespace of its tasks.
-    pub(crate) namespace: Namespace,
-    /// The filter as the client wrote it.
-    pub(crate) filter: String,
-    pub(crate) started_ms: u64,
-    progress: Mutex<Progress>,
+pub(crate) struct Job {
+    id: Uuid,
+    namespace: Namespace,
+    started_ms: u64,
+    /// How many operations it counts as: one with a long filter takes more memory.
+    weight: usize,
+    progress: Mutex<Operation>,
     cancel: watch::Sender<bool>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Status {
-    #[default]
-    Running,
-    /// Every matching task was reached.
-    Done,
-    Cancelled,
-    /// It gave up before the end.
-    Failed,
-}
-
-/// How far an operation is.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Progress {
-    pub(crate) status: Status,
-    /// Tasks to which the action was done.
-    pub(crate) done: u64,
-    /// Tasks to which it was not done.
-    pub(crate) refused: u64,
-    /// The first of them.
-    pub(crate) errors: Vec<TaskError>,
-    pub(crate) ended_ms: Option<u64>,
-    /// Why it gave up.
-    pub(crate) reason: Option<String>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct TaskError {
-    pub(crate) id: String,
-    pub(crate) code: String,
-    pub(crate) detail: String,
-}
-
-/// So many operations run already.
+/// Too many operations are running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TooMany {
     #[error(
-        "{0} operations of this namespace run on this node already, which is its share: wait for one, or cancel one"
+        "this namespace already has {0} operations running on this node, which is its share; wait for one to end, or cancel one"
     )]
     Own(usize),
     #[error(
-        "{OPERATIONS_RUNNING_IN_ALL_MAX} operations of other namespaces run on this node already: try later, or another node"
+        "other namespaces already have {OPERATIONS_RUNNING_IN_ALL_MAX} operations running on this node; retry later or on another node"
     )]
     Others,
 }
@@ -89,23 +55,34 @@ impl Operations {
     pub(crate) fn begin(
         &self,
         id: Uuid,
-        action: &'static str,
-        (namespace, filter): (Namespace, String),
+        action: BulkAction,
+        namespace: Namespace,
+        filter: RawJson,
         started_ms: u64,
-    ) -> Result<Arc<Operation>, TooMany> {
+    ) -> Result<Arc<Job>, TooMany> {
         let mut all = self.0.lock();
         let running = || all.values().filter(|operation| operation.is_running());
         let own = running().filter(|operation| operation.namespace == namespace).count();
         if !has_room(own, running().count(), OPERATIONS_RUNNING_IN_ALL_MAX) {
             return Err(if own > 0 { TooMany::Own(own) } else { TooMany::Others });
         }
-        let operation = Arc::new(Operation {
+        let operation = Arc::new(Job {
             id,
-            action,
             namespace,
-            filter,
             started_ms,
-            progress: Mutex::default(),
+            weight: filter.as_str().len().div_ceil(OPERATION_FILTER_BYTES).max(1),
+            progress: Mutex::new(Operation {
+                id: id.to_string(),
+                action,
+                filter,
+                status: OperationStatus::Running,
+                started_at: Timestamp::from_millis(started_ms),
+                ended_at: None,
+                done: 0,
+                refused: 0,
+                errors: Vec::new(),
+                reason: None,
+            }),
             cancel: watch::Sender::new(false),
         });
         all.insert(id, operation.clone());
@@ -116,7 +93,7 @@ impl Operations {
     }
 
     /// An operation on the tasks of this namespace.
-    pub(crate) fn get(&self, id: Uuid, namespace: &Namespace) -> Option<Arc<Operation>> {
+    pub(crate) fn get(&self, id: Uuid, namespace: &Namespace) -> Option<Arc<Job>> {
         self.0
             .lock()
             .get(&id)
@@ -125,7 +102,7 @@ impl Operations {
     }
 
     /// All operations on the tasks of this namespace, the newest first.
-    pub(crate) fn all(&self, namespace: &Namespace) -> Vec<Arc<Operation>> {
+    pub(crate) fn all(&self, namespace: &Namespace) -> Vec<Arc<Job>> {
         let mut all: Vec<_> = self.0.lock().values().cloned().collect();
         all.retain(|found| found.namespace == *namespace);
         all.sort_by_key(|operation| Reverse(operation.started_ms));
@@ -134,11 +111,10 @@ impl Operations {
 }
 
 /// The ended operation to forget, if too many are kept: the oldest of the namespace that has the most.
-fn surplus(all: &BTreeMap<Uuid, Arc<Operation>>) -> Option<Uuid> {
+fn surplus(all: &BTreeMap<Uuid, Arc<Job>>) -> Option<Uuid> {
     let mut places: BTreeMap<&Namespace, usize> = BTreeMap::new();
     for operation in all.values() {
-        *places.entry(&operation.namespace).or_default() +=
-            operation.filter.len().div_ceil(OPERATION_FILTER_BYTES).max(1);
+        *places.entry(&operation.namespace).or_default() += operation.weight;
     }
     let is_full = places.values().sum::<usize>() > OPERATIONS_KEPT_IN_ALL;
     let ended = all.values().filter(|operation| !operation.is_running());
@@ -153,28 +129,28 @@ fn surplus(all: &BTreeMap<Uuid, Arc<Operation>>) -> Option<Uuid> {
     (is_full || held > OPERATIONS_KEPT).then_some(id)
 }
 
-impl Operation {
-    pub(crate) fn progress(&self) -> Progress {
+impl Job {
+    pub(crate) fn snapshot(&self) -> Operation {
         self.progress.lock().clone()
     }
 
     fn is_running(&self) -> bool {
-        self.progress.lock().status == Status::Running
+        self.progress.lock().status == OperationStatus::Running
     }
 
-    /// Asks the operation to end.
+    /// Requests that the operation ends.
     pub(crate) fn cancel(&self) {
         self.cancel.send_replace(true);
     }
 
-    /// Completes when the operation was asked to end.
+    /// Completes when the operation is cancelled.
     pub(crate) async fn cancelled(&self) {
         let mut cancel = self.cancel.subscribe();
         // The sender is part of the operation, so it is there.
         drop(cancel.wait_for(|is_cancelled| *is_cancelled).await);
     }
 
-    pub(crate) fn add(&self, done: u64, refused: impl IntoIterator<Item = TaskError>) {
+    pub(crate) fn add(&self, done: u64, refused: impl IntoIterator<Item = OperationError>) {
         let mut progress = self.progress.lock();
         progress.done += done;
         for error in refused {
@@ -185,11 +161,11 @@ impl Operation {
         }
     }
 
-    pub(crate) fn end(&self, status: Status, reason: Option<String>, now_ms: u64) {
+    pub(crate) fn end(&self, status: OperationStatus, reason: Option<String>, now_ms: u64) {
         let mut progress = self.progress.lock();
         progress.status = status;
         progress.reason = reason;
-        progress.ended_ms = Some(now_ms);
+        progress.ended_at = Some(Timestamp::from_millis(now_ms));
     }
 }
 
@@ -203,7 +179,7 @@ mod tests {
     }
 
     /// Begins an operation that is newer than all others.
-    fn begin_in(operations: &Operations, namespace: &str, filter_bytes: usize) -> Result<Arc<Operation>, TooMany> {
+    fn begin_in(operations: &Operations, namespace: &str, filter_bytes: usize) -> Result<Arc<Job>, TooMany> {
         let at_ms = operations
             .0
             .lock()
@@ -213,8 +189,9 @@ mod tests {
             .unwrap_or(0);
         operations.begin(
             Uuid::from_u128(at_ms.into()),
-            "pause",
-            (name(namespace), " ".repeat(filter_bytes)),
+            BulkAction::Pause,
+            name(namespace),
+            "1".repeat(filter_bytes).parse().expect("a number"),
             at_ms,
         )
     }
@@ -222,7 +199,7 @@ mod tests {
     fn run(operations: &Operations, namespace: &str, filter_bytes: usize, count: usize) {
         for _ in 0..count {
             let operation = begin_in(operations, namespace, filter_bytes).expect("none runs");
-            operation.end(Status::Done, None, 0);
+            operation.end(OperationStatus::Done, None, 0);
         }
     }
 
@@ -268,14 +245,15 @@ mod tests {
             let at_ms = u64::try_from(number).expect("small");
             operations.begin(
                 Uuid::from_u128(number),
-                "pause",
-                (Namespace::default(), "{}".to_owned()),
+                BulkAction::Pause,
+                Namespace::default(),
+                "{}".parse().expect("JSON"),
                 at_ms,
             )
         };
         for number in 0..u128::try_from(OPERATIONS_KEPT).expect("small") + 2 {
             let operation = begin(number).expect("none runs");
-            operation.end(Status::Done, None, 0);
+            operation.end(OperationStatus::Done, None, 0);
         }
         assert_eq!(operations.all(&own).len(), OPERATIONS_KEPT);
         let get = |number| operations.get(Uuid::from_u128(number), &own);

@@ -127,7 +127,7 @@ async fn a_preview_has_one_budget_for_all_its_due_times() {
     };
     assert_eq!(preview(10).await["next"][9]["at"], "2064-02-29T09:00:00.000Z");
     let why = preview(1_000).await["detail"].to_string();
-    assert!(why.contains("more than 10000000 steps: give a lower `count`"), "{why}");
+    assert!(why.contains("more than 10000000 steps: use a lower `count`"), "{why}");
 }
 
 #[tokio::test]

@@ -1,36 +1,38 @@
 //! `POST /v1/tasks:batch`: creates and deletes many tasks with one request. Each item has its own result.
 //!
-//! The answer begins at once, and has the results in the order of the items. `batch/input.rs` reads the items.
+//! The response starts at once, and has the results in the order of the items. `batch/input.rs` reads the items.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
-use axum::extract::{Request, State};
+use axum::extract::State;
 use axum::response::Response;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, stream};
-use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
-use schemars::JsonSchema;
-use serde::Serialize;
+use hyper::header::{CONTENT_TYPE, HeaderMap};
+use hyper::{StatusCode, Version};
 
-use crate::ApiState;
 use crate::auth::audit::Deed;
 use crate::auth::audit::trail::{self, Trail};
-use crate::compat::request;
-use crate::http::call::{give_way, namespace, random_id, read_up_to, slowed_down, within};
-use crate::http::context::Context;
-use crate::http::error::{ApiError, Words};
-use crate::http::problem::{self, Problem};
-use crate::openapi::{Answer, BODIES, Body as RequestBody, Call, IDEMPOTENCY_KEY, NAMESPACE};
-use crate::v1::{headers, words};
+use crate::http::body::read_body;
+use crate::http::call::{random_id, slowed_down, throttle_creates, within};
+use crate::http::output::media_response;
+use crate::http::signature::{JSON, NDJSON};
+use crate::http::{
+    self, ApiError, BodyStream, Context, CountedByHandler, IdempotencyKey, Incoming, NoConditions, Operation, Output,
+    Routes, Signature,
+};
+use crate::v1::writes::{id_from_key, request_key, words_with};
+use crate::{ApiState, Shared};
 use xcron_cluster::router::{CallResult, Failed, NotDone};
 use xcron_core::form::read::BatchItem;
-use xcron_core::form::task::BATCH_ITEM;
 use xcron_core::intent::{self, Condition, Intent, Written};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::limits::BATCH_REQUEST_BYTES_MAX;
+use xcron_types::task;
+use xcron_types::tasks::{BatchResponse, BatchResult};
 
 use input::{Array, Input, Items, Lines};
 pub use places::BatchPlaces;
@@ -38,88 +40,55 @@ pub use places::BatchPlaces;
 mod input;
 mod places;
 
-const NDJSON: &str = "application/x-ndjson";
 /// The refusal of items that got no place in three quarters of the time limit. Begun later, their outcome would often be unknown.
 const NO_PLACE: NotDone = NotDone::TooMany {
     limit: "batches_at_once",
     retry_after_ms: 1_000,
 };
 
-pub(super) static BATCH: Call = Call {
+pub(super) fn routes() -> Routes {
+    Routes::default().route(&BATCH, batch)
+}
+
+static BATCH: Operation = Operation {
     id: "batch",
-    title: "Creates and deletes many tasks",
-    about: "Each item has its own result, in the order of the items. The answer begins before all items are done.",
-    parameters: &[NAMESPACE, IDEMPOTENCY_KEY],
-    body: Some(RequestBody {
-        is_list: true,
-        ..RequestBody::new(
-            &BATCH_ITEM,
-            &[
-                r#"[{"id":"a","schedule":{"after":"30m"},"callback":{"url":"http://127.0.0.1:9000/"}},{"delete":"clearing"}]"#,
-            ],
-        )
-    }),
-    answers: &[Answer {
-        may_be_lines: true,
-        ..Answer::json::<Results<'_>>(200, "A result for each item")
-    }],
-    problems: &[BODIES],
-    ..Call::post("/v1/tasks:batch")
+    summary: "Create and delete many tasks",
+    description: "Each item has its own result, in the order of the items. The response is streamed, and has the format of the \
+                  request: JSON or NDJSON.",
+    examples: &[
+        r#"[{"id":"a","schedule":{"after":"30m"},"callback":{"url":"http://127.0.0.1:9000/"}},{"delete":"clearing"}]"#,
+    ],
+    ..Operation::post("/v1/tasks:batch")
 };
-
-/// The whole answer to an array.
-#[derive(JsonSchema)]
-#[schemars(rename = "BatchResults")]
-#[expect(dead_code, reason = "the results are written one by one")]
-struct Results<'a> {
-    results: Vec<ItemResult<'a>>,
-}
-
-/// The result of one item.
-#[derive(Serialize, JsonSchema)]
-struct ItemResult<'a> {
-    /// The number of the item, from 0.
-    index: u64,
-    /// As the call for a single task would have answered.
-    status: u16,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    id: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    revision: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    deleted: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    problem: Option<Problem<'a>>,
-}
 
 /// How the results are joined.
 #[derive(Clone, Copy)]
-struct Form {
-    kind: &'static str,
+struct Framing {
+    media_type: &'static str,
     begin: &'static str,
     separator: &'static str,
-    /// Behind each result.
+    /// After each result.
     line_end: &'static str,
     end: &'static str,
 }
 
-const ARRAY: Form = Form {
-    kind: "application/json",
+const ARRAY: Framing = Framing {
+    media_type: JSON,
     begin: r#"{"results":["#,
     separator: ",",
     line_end: "",
     end: "]}",
 };
-const LINES: Form = Form {
-    kind: NDJSON,
+const LINES: Framing = Framing {
+    media_type: NDJSON,
     begin: "",
     separator: "",
     line_end: "\n",
     end: "",
 };
 
-/// A batch that is being done.
-struct Work {
+/// A batch in progress. As a response, it streams its results.
+struct Batch {
     api: Arc<ApiState>,
     /// Its limit is the longest time for the items that are done together, with all their waits.
     context: Context,
@@ -130,111 +99,124 @@ struct Work {
     /// The client's idempotency key.
     key: Option<u128>,
     input: Input,
-    form: Form,
+    framing: Framing,
     /// Number of the next item.
     index: u64,
     /// Set if the items are recorded in the audit log.
     trail: Option<Trail>,
-    _count: Count,
+    _timer: RequestTimer,
 }
 
-/// Counts the request when its answer ends.
-struct Count {
+/// Counts the request when its response ends.
+struct RequestTimer {
     api: Arc<ApiState>,
     began: Duration,
-    status: u16,
 }
 
-impl Drop for Count {
+impl Drop for RequestTimer {
     fn drop(&mut self) {
         let took = self.api.clock.monotonic().saturating_sub(self.began);
-        self.api.metrics.answered(BATCH.id, self.status, took);
+        self.api.metrics.answered(BATCH.id, StatusCode::OK.as_u16(), took);
     }
 }
 
-/// `POST /v1/tasks:batch`.
-pub(super) async fn tasks(State(api): State<Arc<ApiState>>, request: Request) -> Response {
-    let context = Context::of(&request, api.entropy.as_ref());
-    let mut count = Count {
-        began: api.clock.monotonic(),
-        api: api.clone(),
-        status: 200,
-    };
-    let are_lines = are_lines(request.headers());
-    match open(request, context.clone(), are_lines).await {
-        Ok((namespace, key, input)) => respond(Work {
-            api,
-            context,
-            has_given_up: false,
-            namespace,
-            key,
-            input,
-            form: if are_lines { LINES } else { ARRAY },
-            index: 0,
-            trail: Trail::current(),
-            _count: count,
-        }),
-        Err(error) => {
-            let response = problem::of(&error);
-            count.status = response.status().as_u16();
-            response
-        }
-    }
-}
-
-fn are_lines(headers: &HeaderMap) -> bool {
-    let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-    let essence = kind.and_then(|kind| kind.split(';').next()).unwrap_or_default();
-    essence.trim().eq_ignore_ascii_case(NDJSON)
-}
-
-/// Reads the namespace, the idempotency key, and the whole body if it is an array.
-async fn open(
-    request: Request,
+async fn batch(
+    State(api): Shared,
     context: Context,
-    are_lines: bool,
-) -> Result<(Namespace, Option<u128>, Input), ApiError> {
-    let namespace = namespace(request.uri().query().unwrap_or_default())?;
-    headers::refuse_conditions(request.headers())?;
-    let key = headers::idempotency_key(request.headers())?;
-    if are_lines {
-        let body = if is_sent_before_answer(&request, &context) {
-            read_up_to(request, BATCH_REQUEST_BYTES_MAX, &context)
-                .await?
-                .bytes
-                .into()
-        } else {
-            request.into_body()
-        };
-        let lines = Lines::new(body, context);
-        return Ok((namespace, key, Input::Lines(Box::new(lines))));
+    namespace: Namespace,
+    _: NoConditions,
+    IdempotencyKey(key): IdempotencyKey,
+    body: BatchBody,
+) -> Result<Batch, ApiError> {
+    let began = api.clock.monotonic();
+    let (input, framing) = body.open(context.clone()).await?;
+    Ok(Batch {
+        _timer: RequestTimer {
+            api: api.clone(),
+            began,
+        },
+        api,
+        context,
+        has_given_up: false,
+        namespace,
+        key,
+        input,
+        framing,
+        index: 0,
+        trail: Trail::current(),
+    })
+}
+
+/// The unread body, with what decides how to read it.
+struct BatchBody {
+    body: Body,
+    headers: HeaderMap,
+    version: Version,
+}
+
+impl http::Input for BatchBody {
+    fn describe(signature: &mut Signature) {
+        BodyStream::<task::BatchItem>::describe(signature);
     }
-    let whole = read_up_to(request, BATCH_REQUEST_BYTES_MAX, &context).await?;
-    Ok((namespace, key, Input::Array(Array::new(whole)?)))
+
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        Ok(Self {
+            body: BodyStream::<task::BatchItem>::extract(request).await?.body,
+            headers: request.parts.headers.clone(),
+            version: request.parts.version,
+        })
+    }
 }
 
-/// Whether lines are read whole before the answer begins: nginx sends no more of a request when it has the head of the answer. It speaks
-/// HTTP/1.0 unless it is told otherwise.
-fn is_sent_before_answer(request: &Request, context: &Context) -> bool {
-    let length = request.body().size_hint().exact();
-    (context.is_forwarded || request.version() == hyper::Version::HTTP_10)
-        && length.is_some_and(|length| length <= BATCH_REQUEST_BYTES_MAX as u64)
+impl BatchBody {
+    /// Reads an array whole. NDJSON is read as it arrives, except through a proxy: nginx stops sending a request once it has the
+    /// response headers, and by default it speaks HTTP/1.0.
+    async fn open(self, context: Context) -> Result<(Input, Framing), ApiError> {
+        let Self {
+            mut body,
+            headers,
+            version,
+        } = self;
+        let media_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        let media_type = media_type.and_then(|value| value.split(';').next()).unwrap_or_default();
+        if !media_type.trim().eq_ignore_ascii_case(NDJSON) {
+            let whole = read_body(body, &headers, BATCH_REQUEST_BYTES_MAX, &context).await?;
+            return Ok((Input::Array(Array::new(whole)?), ARRAY));
+        }
+        let fits = body
+            .size_hint()
+            .exact()
+            .is_some_and(|length| length <= BATCH_REQUEST_BYTES_MAX as u64);
+        if fits && (context.is_forwarded || version == Version::HTTP_10) {
+            let whole = read_body(body, &headers, BATCH_REQUEST_BYTES_MAX, &context).await?;
+            body = whole.bytes.into();
+        }
+        Ok((Input::Lines(Box::new(Lines::new(body, context))), LINES))
+    }
 }
 
-fn respond(work: Work) -> Response {
-    let Form { kind, begin, end, .. } = work.form;
-    let fixed = |text: &'static str| {
-        let text = Some(text).filter(|text| !text.is_empty());
-        stream::iter(text.map(|text| Ok::<_, Infallible>(Bytes::from_static(text.as_bytes()))))
-    };
-    let results = fixed(begin).chain(stream::unfold(work, Work::next)).chain(fixed(end));
-    let mut response = Response::new(Body::from_stream(results));
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(kind));
-    response
+impl Output for Batch {
+    fn describe(signature: &mut Signature) {
+        signature.json::<BatchResponse>(200);
+        signature.media(200, NDJSON);
+    }
+
+    fn into_response(self) -> Response {
+        let Framing {
+            media_type, begin, end, ..
+        } = self.framing;
+        let fixed = |text: &'static str| {
+            let text = Some(text).filter(|text| !text.is_empty());
+            stream::iter(text.map(|text| Ok::<_, Infallible>(Bytes::from_static(text.as_bytes()))))
+        };
+        let results = fixed(begin).chain(stream::unfold(self, Self::next)).chain(fixed(end));
+        let mut response = media_response(StatusCode::OK, media_type, Body::from_stream(results));
+        response.extensions_mut().insert(CountedByHandler);
+        response
+    }
 }
 
-impl Work {
+impl Batch {
     /// Does the next items, and returns their results. More items arrive meanwhile.
     async fn next(mut self) -> Option<(Result<Bytes, Infallible>, Self)> {
         let api = self.api.clone();
@@ -277,11 +259,11 @@ impl Work {
     async fn place<'a>(&mut self, api: &'a ApiState, items: usize) -> Result<impl Sized + use<'a>, NotDone> {
         let unavailable = |why: &str| Err(NotDone::Unavailable(why.to_owned()));
         if self.has_given_up {
-            return unavailable("the items before this one have found no leader");
+            return unavailable("no leader was available for the previous items");
         }
-        // Otherwise the answer would be cut off. Lines end by themselves.
+        // Otherwise the response would be cut off. Lines end by themselves.
         if matches!(self.input, Input::Array(_)) && self.context.stopped().now_or_never().is_some() {
-            return unavailable("the node is stopping");
+            return unavailable("the node is shutting down");
         }
         let (limit, namespace) = (self.context.limit, &self.namespace);
         let turn = async {
@@ -340,10 +322,10 @@ impl Work {
 
     /// The id of a task whose client has given none. With an idempotency key, a repeated batch gets the same ids.
     fn new_id(&self, index: u64) -> TaskId {
-        let of_key = headers::request_key(self.key, "BATCH", Condition::None, &index.to_be_bytes());
-        let of_key = of_key.and_then(|key| request::task_id(&format!("{key:032x}"), "id").ok());
-        let of_key = of_key.map(|id| id.within(&self.namespace));
-        of_key.unwrap_or_else(|| random_id(&self.api, &self.namespace))
+        match request_key(self.key, "BATCH", Condition::None, &index.to_be_bytes()) {
+            Some(key) => id_from_key(key, &self.namespace),
+            None => random_id(&self.api, &self.namespace),
+        }
     }
 
     fn results(
@@ -358,7 +340,7 @@ impl Work {
         drop(self.trail.as_ref().map(Trail::take));
         for refused in refused {
             if self.index > 0 {
-                json.extend(self.form.separator.as_bytes());
+                json.extend(self.framing.separator.as_bytes());
             }
             let (id, result) = if let Some(error) = refused {
                 (None, Err(error))
@@ -366,11 +348,11 @@ impl Work {
                 let (request, written) = done.next().expect("each item is refused or has a write");
                 (Some(request), written.map_err(|failed| error(request, failed)))
             };
-            let told = trail::result(&result);
-            let result = ItemResult::new(self.index, id, &result);
+            let audited = trail::result(&result);
+            let result = item_result(self.index, id, &result);
             if let Some(trail) = &self.trail {
                 let deed = Deed {
-                    result: told.to_owned(),
+                    result: audited.to_owned(),
                     ..id.map(deed).unwrap_or_default()
                 };
                 trail.record(result.status, &deed);
@@ -379,34 +361,28 @@ impl Work {
                 self.api.metrics.batch_failures.inc();
             }
             serde_json::to_writer(&mut json, &result).expect("plain structs encode into memory");
-            json.extend(self.form.line_end.as_bytes());
+            json.extend(self.framing.line_end.as_bytes());
             self.index += 1;
         }
         json
     }
 }
 
-impl<'a> ItemResult<'a> {
-    fn new(index: u64, request: Option<&'a intent::Request>, result: &'a Result<Written, ApiError>) -> Self {
-        let is_delete = request.is_some_and(|request| matches!(request.intent, Intent::Delete(_)));
-        let problem = result.as_ref().err().map(Problem::of);
-        let status = match (&problem, result) {
-            (Some(problem), _) => problem.status,
-            (None, Ok(Written { is_new: true, .. })) => 201,
-            (None, _) => 200,
-        };
-        Self {
-            index,
-            status,
-            id: request.map(|request| request.id.id()),
-            revision: result
-                .as_ref()
-                .ok()
-                .filter(|_| !is_delete)
-                .map(|written| written.revision),
-            deleted: (is_delete && problem.is_none()).then_some(true),
-            problem,
-        }
+/// `request` is `None` for an invalid item.
+fn item_result(index: u64, request: Option<&intent::Request>, result: &Result<Written, ApiError>) -> BatchResult {
+    let is_delete = request.is_some_and(|request| matches!(request.intent, Intent::Delete(_)));
+    let written = result.as_ref().ok();
+    BatchResult {
+        index,
+        status: match result {
+            Ok(Written { is_new: true, .. }) => 201,
+            Ok(_) => 200,
+            Err(error) => error.code.status(),
+        },
+        id: request.map(|request| request.id.id().to_owned()),
+        revision: written.filter(|_| !is_delete).map(|written| written.revision),
+        deleted: (is_delete && written.is_some()).then_some(true),
+        problem: result.as_ref().err().map(ApiError::problem),
     }
 }
 
@@ -429,7 +405,7 @@ async fn pause(api: &ApiState, namespace: &Namespace, items: usize) {
             .add(pause.as_millis().try_into().unwrap_or(0));
         tokio::time::sleep(pause).await;
     }
-    give_way(api, namespace.as_str(), items).await;
+    throttle_creates(api, namespace.as_str(), items).await;
 }
 
 /// The error of one item.
@@ -437,11 +413,8 @@ fn error(request: &intent::Request, failed: Failed) -> ApiError {
     let done = if matches!(request.intent, Intent::Delete(_)) {
         "deleted"
     } else {
-        "stored"
+        "created"
     };
-    let words = Words {
-        if_unknown: format!("Sending the same item again with the id {} is safe", request.id.id()),
-        ..words(done)
-    };
-    words.error(failed)
+    let advice = format!("It is safe to retry the item with the id {}", request.id.id());
+    words_with(done, advice).error(failed)
 }

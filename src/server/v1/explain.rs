@@ -1,165 +1,70 @@
-//! `GET /v1/tasks/{id}/explain` and `POST /v1/schedules:preview`: a task in words, and the next due times of a schedule.
+//! `GET /v1/tasks/{id}/explain` and `POST /v1/schedules:preview`: a task or a schedule in plain language, with its next runs.
 
 use std::iter::successors;
 
-use axum::extract::{Request, State};
-use axum::response::Response;
-use hyper::StatusCode;
-use schemars::JsonSchema;
-use serde::Serialize;
+use axum::extract::State;
 
-use crate::ApiState;
-use crate::compat::envelope::respond;
-use crate::compat::request::task_id;
-use crate::http::body::WholeBody;
-use crate::http::call::{choice, namespace, read, show, timed_out, within};
-use crate::http::context::Context;
-use crate::http::error::{ApiError, Kind, read_error};
-use crate::http::problem::codes;
+use crate::http::call::{show, timed_out, within};
+use crate::http::error::read_error;
 use crate::http::search::{bounded, searched};
-use crate::openapi::{Answer, BODIES, Body, Call, NAMESPACE, Parameter, READS, TASK_ID};
-use crate::v1::paging::{instant, parameters};
-use crate::v1::{Shared, TaskInPath, answer};
+use crate::http::{ApiError, Context, Json, Operation, Query, QueryFirst, READS, Routes, TaskInPath};
+use crate::v1::writes::task_id;
+use crate::{ApiState, Shared};
 use xcron_cluster::router::{Consistency, EndedFire};
 use xcron_core::access::Scope;
 use xcron_core::explain::{explain, explain_due, schedule};
 use xcron_core::flow::{flow_key_of, parts_of};
-use xcron_core::form::fields::Fields;
-use xcron_core::form::schedule::read_schedule;
-use xcron_core::form::table::{FieldKind, Form, FormField};
-use xcron_core::form::task::{ID, SCHEDULE};
+use xcron_core::form;
 use xcron_core::intent::first_due_of_new;
 use xcron_core::schedule::{Cron, CronError, Seed, Timetable, steps};
 use xcron_core::task::{AttemptRecord, Outcome, Schedule, TaskView};
-use xcron_types::id::{Namespace, NodeHex};
-use xcron_types::instant::{duration, rfc3339_ms};
+use xcron_types::explain::{ExplainQuery, Explanation, Preview, PreviewQuery, PreviewRequest, ScheduledRun};
+use xcron_types::id::{Namespace, NodeHex, TaskId};
+use xcron_types::instant::duration;
+use xcron_types::json::Timestamp;
 use xcron_types::language::Language;
 use xcron_types::limits::{LIST_TASKS_MAX, REQUEST_STEPS_MAX};
+use xcron_types::problem::Code;
 
-/// Due times that are shown of a task, and of a schedule if the request does not say more.
+/// The number of runs in an explanation, and by default in a preview.
 const DUES_SHOWN: usize = 5;
-/// Most due times of a preview.
-const DUES_MAX: u64 = 1_000;
 
-const LANGUAGE: Parameter = Parameter::query(
-    "language",
-    FieldKind::Choice(|| vec!["en", "zh"]),
-    "The language of the sentences. Default `en`",
-    "zh",
-);
-const DUE: Parameter = Parameter::query(
-    "due",
-    FieldKind::Instant,
-    "The first sentences tell what became of this due time",
-    "2026-03-01T01:00:00Z",
-);
-const PREVIEW_FIELDS: Form = Form::new(
-    "PreviewOf",
-    &[
-        FormField::required("schedule", FieldKind::Object(&SCHEDULE), "The schedule"),
-        FormField::new(
-            "count",
-            FieldKind::Integer(1, DUES_MAX),
-            "How many due times. Default 5",
-        ),
-        FormField::new("id", ID, "The id of the task, on which `~` in a crontab line depends"),
-    ],
-);
+pub(super) fn routes() -> Routes {
+    Routes::default().route(&EXPLAIN, explain_task).route(&PREVIEW, preview)
+}
 
-pub(super) static EXPLAIN: Call = Call {
+static EXPLAIN: Operation = Operation {
     id: "explain",
-    title: "Tells in words when a task fires, what it waits for, and why",
-    parameters: &[TASK_ID, NAMESPACE, DUE, LANGUAGE],
-    answers: &[Answer::json::<Explanation<'_>>(
-        200,
-        "Sentences, and the next due times",
-    )],
-    problems: &[
-        READS,
-        &[&codes::TASK_NOT_FOUND, &codes::BAD_SCHEDULE, &codes::TOO_MANY_REQUESTS],
-    ],
-    ..Call::get("/v1/tasks/{id}/explain")
-};
-pub(super) static PREVIEW: Call = Call {
-    id: "preview",
-    title: "Shows the next due times of a schedule",
-    about: "It needs no task.",
-    parameters: &[NAMESPACE, LANGUAGE],
-    body: Some(Body::new(
-        &PREVIEW_FIELDS,
-        &[r#"{"schedule":{"cron":"0 9 L * *","timezone":"Europe/Berlin"},"count":3}"#],
-    )),
-    answers: &[Answer::json::<Preview>(200, "The schedule in words, and its due times")],
-    problems: &[BODIES, &[&codes::BAD_SCHEDULE]],
-    needs: Some(Scope::Read),
-    ..Call::post("/v1/schedules:preview")
+    summary: "Explain a task",
+    description: "Says in plain language when the task runs, what it is waiting for, and how its latest runs ended.",
+    problems: &[READS, &[Code::TaskNotFound, Code::BadSchedule]],
+    ..Operation::get("/v1/tasks/{id}/explain")
 };
 
-#[derive(Serialize, JsonSchema)]
-pub(super) struct Explanation<'a> {
-    /// Null in a dry run if the node would make the id.
-    id: Option<&'a str>,
-    /// Sentences.
-    text: Vec<String>,
-    next: Vec<Due>,
-    /// What the next changes of the clocks, as for daylight saving time, do to a crontab line.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    notes: Vec<String>,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct Preview {
-    text: String,
-    next: Vec<Due>,
-    /// What the next changes of the clocks, as for daylight saving time, do to a crontab line.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    notes: Vec<String>,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct Due {
-    #[serde(skip)]
-    at_ms: u64,
-    at: String,
-    /// In the time zone of a crontab line.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    local: Option<String>,
-    /// When the fire starts, if the task has a delay.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    starts_at: Option<String>,
-}
-
-/// `GET /v1/tasks/{id}/explain`.
-pub(super) async fn task(State(api): Shared, id: TaskInPath, request: Request) -> Response {
-    let limit = Context::of(&request, api.entropy.as_ref()).limit;
-    let language = language(&request);
-    let given = parameters(request.uri().query().unwrap_or_default(), &EXPLAIN);
-    drop(request);
-    answer(&api, &EXPLAIN, async {
-        let view = show(&api, limit, id.0?, Consistency::Linearizable, "id").await?;
-        let (language, mut first) = (language?, Vec::new());
-        if let Some((name, due)) = given?.iter().find(|(name, _)| name == DUE.field.name) {
-            let due_ms = instant(name, due)?;
-            let history = within(limit, history(&api, &view)).await;
-            let history = history.ok_or_else(|| timed_out(limit, "the history was not read", "try again"))??;
-            let outcomes: Vec<Outcome> = history.iter().map(|fire| fire.outcome).collect();
-            let asked = view.clone();
-            let search = move || {
-                bounded("ask for another instant", || {
-                    explain_due(&asked, &outcomes, due_ms, language)
-                })
-            };
-            first = searched(&api, view.task.id.namespace(), search).await?;
-            let fires = history.iter().filter(|fire| fire.outcome.fire.due_ms == due_ms);
-            first.extend(
-                fires
-                    .flat_map(|fire| &fire.attempts)
-                    .map(|attempt| who_made(attempt, language)),
-            );
-        }
-        explained(&api, &view, Some(view.task.id.id()), first, language).await
-    })
-    .await
+async fn explain_task(
+    State(api): Shared,
+    Context { limit, .. }: Context,
+    TaskInPath(id): TaskInPath,
+    query: Result<Query<ExplainQuery>, ApiError>,
+) -> Result<Json<Explanation>, ApiError> {
+    // A missing task is reported before an invalid parameter.
+    let view = show(&api, limit, id, Consistency::Linearizable, "id").await?;
+    let Query(query) = query?;
+    let (language, mut first) = (query.language.unwrap_or_default().into(), Vec::new());
+    if let Some(due_ms) = query.due.map(Timestamp::as_millis) {
+        let history = within(limit, history(&api, &view)).await;
+        let history = history.ok_or_else(|| timed_out(limit, "could not read the history", "retry"))??;
+        let outcomes: Vec<Outcome> = history.iter().map(|fire| fire.outcome).collect();
+        let task = view.clone();
+        let search = move || bounded("use another `due`", || explain_due(&task, &outcomes, due_ms, language));
+        first = searched(&api, view.task.id.namespace(), search).await?;
+        let fires = history.iter().filter(|fire| fire.outcome.fire.due_ms == due_ms);
+        let attempts = fires.flat_map(|fire| &fire.attempts);
+        first.extend(attempts.map(|attempt| who_made(attempt, language)));
+    }
+    explanation(&api, &view, Some(&view.task.id), first, language)
+        .await
+        .map(Json)
 }
 
 fn who_made(attempt: &AttemptRecord, language: Language) -> String {
@@ -171,7 +76,7 @@ fn who_made(attempt: &AttemptRecord, language: Language) -> String {
     told.with(attempt.reason.with_cause()).with(attempt.log_index).into()
 }
 
-/// All fires that the task keeps, the newest first.
+/// The whole history of the task, newest first.
 async fn history(api: &ApiState, view: &TaskView) -> Result<Vec<EndedFire>, ApiError> {
     let (mut fires, mut next) = (Vec::new(), Some(u64::MAX));
     while let Some(before) = next {
@@ -183,14 +88,14 @@ async fn history(api: &ApiState, view: &TaskView) -> Result<Vec<EndedFire>, ApiE
     Ok(fires)
 }
 
-/// The task in words, after the sentences in `text`, and its next due times.
-pub(super) async fn explained(
+/// Explains a task after the sentences in `text`.
+pub(super) async fn explanation(
     api: &ApiState,
     view: &TaskView,
-    id: Option<&str>,
+    id: Option<&TaskId>,
     mut text: Vec<String>,
     language: Language,
-) -> Result<Response, ApiError> {
+) -> Result<Explanation, ApiError> {
     let now_ms = api.clock.wall_ms();
     let mut usual = explain(view, now_ms, language);
     usual.retain(|sentence| !text.contains(sentence));
@@ -213,11 +118,11 @@ pub(super) async fn explained(
     let timetable = timetable.as_ref();
     let next = shown(timetable, &dues_ms, view.state.delay_ms);
     let notes = notes(timetable, &next, now_ms, language);
-    let explanation = Explanation { id, text, next, notes };
-    Ok(json(&explanation))
+    let id = id.map(|id| id.id().to_owned());
+    Ok(Explanation { id, text, next, notes })
 }
 
-/// A hold on all firing, or the limits of the task's flow or namespace, in words.
+/// Explains a hold on all runs, or the limits of the task's flow and namespace.
 fn limits(api: &ApiState, view: &TaskView, language: Language) -> Option<String> {
     let definition = &view.task.definition;
     let key = flow_key_of(&view.task.id, definition.flow.as_deref(), &definition.callback.url);
@@ -241,51 +146,41 @@ fn limits(api: &ApiState, view: &TaskView, language: Language) -> Option<String>
         .reduce(|flow, quota| format!("{flow} {quota}"))
 }
 
-fn language(request: &Request) -> Result<Language, ApiError> {
-    let tag = choice(request.uri().query().unwrap_or_default(), &LANGUAGE)?;
-    Ok(tag.and_then(Language::of_tag).unwrap_or_default())
-}
-
-/// What changes of the clocks do to the schedule.
-fn notes(timetable: Option<&Timetable>, next: &[Due], now_ms: u64, language: Language) -> Vec<String> {
+/// How clock changes affect the schedule.
+fn notes(timetable: Option<&Timetable>, next: &[ScheduledRun], now_ms: u64, language: Language) -> Vec<String> {
     let (Some(timetable), Some(first), Some(last)) = (timetable, next.first(), next.last()) else {
         return Vec::new();
     };
-    let notes = |cron: &Cron| cron.clock_notes(now_ms.max(timetable.start_ms), &(first.at_ms..=last.at_ms), language);
+    let shown_ms = first.at.as_millis()..=last.at.as_millis();
+    let notes = |cron: &Cron| cron.clock_notes(now_ms.max(timetable.start_ms), &shown_ms, language);
     timetable.rhythm.cron().map(notes).unwrap_or_default()
 }
 
-/// `POST /v1/schedules:preview`.
-pub(super) async fn preview(State(api): Shared, request: Request) -> Response {
-    let context = Context::of(&request, api.entropy.as_ref());
-    answer(&api, &PREVIEW, async {
-        let namespace = namespace(request.uri().query().unwrap_or_default())?;
-        let language = language(&request)?;
-        let WholeBody {
-            bytes,
-            reservation: _reservation,
-        } = read(request, &context).await?;
-        preview_of(&api, &namespace, &bytes, language).await
-    })
-    .await
-}
+static PREVIEW: Operation = Operation {
+    id: "preview",
+    summary: "Preview a schedule",
+    description: "Describes a schedule and lists its next runs, without creating a task.",
+    scope: Some(Scope::Read),
+    problems: &[&[Code::BadSchedule]],
+    examples: &[r#"{"schedule":{"cron":"0 9 L * *","timezone":"Europe/Berlin"},"count":3}"#],
+    ..Operation::post("/v1/schedules:preview")
+};
 
-async fn preview_of(
-    api: &ApiState,
-    namespace: &Namespace,
-    bytes: &[u8],
-    language: Language,
-) -> Result<Response, ApiError> {
-    let now_ms = api.clock.wall_ms();
-    let fields = Fields::of_request(bytes, &PREVIEW_FIELDS)?;
-    let id = fields.text("id")?.map(|id| task_id(&id, "id")).transpose()?;
-    let own_seed = id.map(|id| Seed::of(id.within(namespace).key()));
+async fn preview(
+    State(api): Shared,
+    namespace: Namespace,
+    QueryFirst(query): QueryFirst<PreviewQuery>,
+    Json(request): Json<PreviewRequest>,
+) -> Result<Json<Preview>, ApiError> {
+    let (now_ms, language) = (api.clock.wall_ms(), query.language.unwrap_or_default().into());
+    let id = request.id.map(|id| task_id("id", &id, &namespace)).transpose()?;
+    let own_seed = id.map(|id| Seed::of(id.key()));
     let seed = own_seed.unwrap_or_default();
-    let count = fields.integer("count", 1..=DUES_MAX)?;
-    let count = count
-        .and_then(|count| usize::try_from(count).ok())
+    let count = request
+        .count
+        .and_then(|count| count.0.try_into().ok())
         .unwrap_or(DUES_SHOWN);
-    let (when, bounds) = read_schedule(&fields, now_ms)?;
+    let (when, bounds) = form::schedule::read(request.schedule, now_ms)?;
     let timetable = when
         .timetable(&bounds, seed, now_ms)
         .map_err(|error| unreadable(&error))?;
@@ -308,20 +203,19 @@ async fn preview_of(
     let delay_ms = own_seed.map_or(0, |seed| seed.delay_ms(bounds.jitter_ms));
     let searched_in = timetable.clone();
     let search = move || {
-        bounded("give a lower `count`", || {
+        bounded("use a lower `count`", || {
             let first_ms = once_ms.map_or_else(|| first_due_of_new(searched_in.as_ref(), &bounds, now_ms), Ok);
-            let first_ms = first_ms.map_err(|why| ApiError::new(Kind::BadSchedule, why))?;
+            let first_ms = first_ms.map_err(|why| ApiError::new(Code::BadSchedule, why))?;
             Ok(dues(searched_in.as_ref(), Some(first_ms), most).collect::<Vec<_>>())
         })?
     };
-    let dues_ms = searched(api, namespace.as_str(), search).await?;
+    let dues_ms = searched(&api, namespace.as_str(), search).await?;
     let next = shown(timetable.as_ref(), &dues_ms, delay_ms);
-    let preview = Preview {
+    Ok(Json(Preview {
         text: text.join(" "),
         notes: notes(timetable.as_ref(), &next, now_ms, language),
         next,
-    };
-    Ok(json(&preview))
+    }))
 }
 
 /// `first` and the due times after it, `count` in all.
@@ -335,23 +229,15 @@ fn dues(timetable: Option<&Timetable>, first: Option<u64>, count: usize) -> impl
     dues.map(|(_, due_ms)| due_ms).take(count)
 }
 
-fn shown(timetable: Option<&Timetable>, dues_ms: &[u64], delay_ms: u64) -> Vec<Due> {
-    let show = |due_ms: u64| Due {
-        at_ms: due_ms,
-        at: rfc3339_ms(due_ms),
+fn shown(timetable: Option<&Timetable>, dues_ms: &[u64], delay_ms: u64) -> Vec<ScheduledRun> {
+    let show = |due_ms: u64| ScheduledRun {
+        at: Timestamp::from_millis(due_ms),
         local: timetable.and_then(|timetable| timetable.local_text(due_ms)),
-        starts_at: (delay_ms != 0).then(|| rfc3339_ms(due_ms + delay_ms)),
+        starts_at: (delay_ms != 0).then(|| Timestamp::from_millis(due_ms + delay_ms)),
     };
     dues_ms.iter().copied().map(show).collect()
 }
 
 fn unreadable(error: &CronError) -> ApiError {
-    ApiError::new(Kind::BadSchedule, error.to_string())
-}
-
-fn json(value: &impl Serialize) -> Response {
-    respond(
-        StatusCode::OK,
-        serde_json::to_vec(value).expect("plain structs always encode"),
-    )
+    ApiError::new(Code::BadSchedule, error.to_string())
 }

@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::ApiState;
-use crate::http::error::{ApiError, Kind};
+use crate::http::ApiError;
 
 /// A position is filled up to a multiple of this many bytes, so that the length of a token says nothing.
 const BLOCK_BYTES: usize = 64;
@@ -46,9 +46,10 @@ impl<'a> PageTokens<'a> {
             None => self.open(token),
         };
         position.as_deref().and_then(parse).ok_or_else(|| {
-            let message = "`page_token` does not belong to this query, or was cut or changed: send the whole `next_page_token` with \
-                           the same namespace, filter and order, or leave it out to start with the first page";
-            ApiError::new(Kind::Malformed, message)
+            ApiError::malformed(
+                "invalid `page_token`: send the whole `next_page_token` with the same namespace, filter and order, or omit it for \
+                 the first page",
+            )
         })
     }
 

@@ -1,4 +1,4 @@
-//! The items of a batch, as they arrive: from a JSON array that was read as a whole, or from lines of JSON without an end in sight.
+//! The items of a batch, as they arrive: from a JSON array that was read as a whole, or from an unbounded NDJSON stream.
 //!
 //! Owns the limits of what is held in memory, and counts it in the reservation of the request (`server/http/bodies.rs`).
 
@@ -12,11 +12,11 @@ use serde_json::value::RawValue;
 use crate::http::bodies::Reservation;
 use crate::http::body::{self, BodyError, WholeBody};
 use crate::http::call::within;
-use crate::http::context::Context;
-use crate::http::error::{ApiError, Kind};
+use crate::http::{ApiError, Context};
 use xcron_core::form::read::{BatchItem, batch_item};
 use xcron_types::id::Namespace;
 use xcron_types::limits::{BATCH_BYTES_AT_ONCE, BATCH_ITEM_BYTES_MAX, BATCH_ITEMS_AT_ONCE};
+use xcron_types::problem::Code;
 
 /// Items that are done together.
 pub(super) struct Items {
@@ -52,7 +52,7 @@ impl<'de> Deserialize<'de> for Length {
     }
 }
 
-/// Lines of JSON.
+/// NDJSON.
 pub(super) struct Lines {
     body: Body,
     context: Context,
@@ -117,12 +117,12 @@ impl Input {
 
 impl Array {
     pub(super) fn new(mut whole: WholeBody) -> Result<Self, ApiError> {
-        let malformed = |message| ApiError::new(Kind::Malformed, message);
-        let text = std::str::from_utf8(&whole.bytes).map_err(|_| malformed("the request is not UTF-8".to_owned()))?;
+        let text =
+            std::str::from_utf8(&whole.bytes).map_err(|_| ApiError::malformed("the request body is not UTF-8"))?;
         // Checks the syntax of all items.
         let lengths = serde_json::from_str::<Vec<Length>>(text).map_err(|error| {
-            malformed(format!(
-                "the request is not a JSON array: {error}. Lines of JSON need the header Content-Type: application/x-ndjson"
+            ApiError::malformed(format!(
+                "the request body must be a JSON array: {error}. For NDJSON, send Content-Type: application/x-ndjson"
             ))
         })?;
         let at = text.find('[').map_or(text.len(), |at| at + 1);
@@ -232,13 +232,13 @@ impl Lines {
         tokio::select! {
             biased;
             () = self.context.stopped() => {
-                let message = "the node is stopping: this item and those behind it are not done. Send them to another node";
-                Err(ApiError::new(Kind::Unavailable, message))
+                let message = "the node is shutting down; this item and the following ones were not applied. Send them to another node";
+                Err(ApiError::new(Code::Unavailable, message))
             }
             piece = within(limit, body::next(&mut self.body)) => piece.map_or_else(
                 || {
                     let within_ms = limit.unwrap_or_default().as_millis();
-                    Err(ApiError::new(Kind::Late, format!("no further item arrived within {within_ms} ms")))
+                    Err(ApiError::new(Code::RequestTimeout, format!("the next item did not arrive within {within_ms} ms")))
                 },
                 |piece| piece.map_err(Into::into),
             ),
@@ -278,8 +278,8 @@ impl Lines {
 
 fn read_item(bytes: &[u8], namespace: &Namespace, now_ms: u64) -> Result<BatchItem, ApiError> {
     if bytes.len() > BATCH_ITEM_BYTES_MAX {
-        let message = format!("an item must have at most {BATCH_ITEM_BYTES_MAX} bytes");
-        return Err(ApiError::new(Kind::TooLarge, message));
+        let message = format!("an item must be at most {BATCH_ITEM_BYTES_MAX} bytes");
+        return Err(ApiError::new(Code::TooLarge, message));
     }
     batch_item(bytes, namespace, now_ms).map_err(Into::into)
 }

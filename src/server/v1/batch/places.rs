@@ -1,4 +1,4 @@
-//! Bounds how many parts of batches a node reads and writes at a time, so that outcomes of fires wait behind few. Used by `batch.rs`.
+//! Bounds how many parts of batches a node reads and writes at a time, so that outcomes of fires wait behind few.
 
 use std::collections::BTreeMap;
 use std::num::NonZero;

@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::ApiState;
 use crate::http::error::{ApiError, read_error};
-use crate::v1::list::{Filter, Position, TaskPage};
-use crate::v1::paging::malformed;
+use crate::v1::list::{Filter, Position, StoredPage};
 use xcron_cluster::router::{Cursor, DueCursor, task_bytes};
 use xcron_core::task::TaskView;
 use xcron_types::limits::{LIST_PAGE_BYTES_MAX, SORTED_TASKS_MAX};
@@ -19,7 +18,7 @@ pub(super) async fn created(
     filter: &Filter,
     from: DueCursor,
     page_size: usize,
-) -> Result<TaskPage, ApiError> {
+) -> Result<StoredPage, ApiError> {
     let mut first: BTreeMap<DueCursor, TaskView> = BTreeMap::new();
     // `next` is the first place that has not fitted.
     let (mut read, mut bytes, mut next) = (0, 0, None);
@@ -50,15 +49,15 @@ pub(super) async fn created(
             }
         }
         if read > SORTED_TASKS_MAX {
-            return Err(malformed(format!(
-                "`order=created` sorts at most {SORTED_TASKS_MAX} tasks: name a `label`, a `target` or `failed=true` that fewer have"
+            return Err(ApiError::malformed(format!(
+                "`order=created` sorts at most {SORTED_TASKS_MAX} tasks; narrow the list with `label`, `target` or `failed=true`"
             )));
         }
-        // A group on this node answers without a wait.
+        // A group on this node responds without yielding.
         tokio::task::yield_now().await;
     }
     let placed = |(place, view)| (Position::Created(place), view);
-    Ok(TaskPage {
+    Ok(StoredPage {
         tasks: first.into_iter().map(placed).collect(),
         next: next.map(Position::Created),
         missing: Vec::new(),

@@ -25,15 +25,15 @@ fn lines(pieces: Vec<Vec<u8>>, bytes_max: usize) -> Input {
     Input::Lines(Box::new(Lines::new(body, context(bytes_max))))
 }
 
-/// The deleted ids, or the kinds of the errors. Each inner list was taken at once.
-async fn all(mut input: Input) -> Vec<Vec<Result<String, Kind>>> {
+/// The deleted ids, or the codes of the errors. Each inner list was taken at once.
+async fn all(mut input: Input) -> Vec<Vec<Result<String, Code>>> {
     let mut found = Vec::new();
     loop {
         if let Some(Items { items, .. }) = input.take(&Namespace::default(), 0) {
             let told = items.into_iter().map(|item| match item {
                 Ok(BatchItem::Delete(id)) => Ok(id.to_string()),
                 Ok(other) => panic!("{other:?}"),
-                Err(error) => Err(error.kind),
+                Err(error) => Err(error.code),
             });
             found.push(told.collect());
         } else if !input.more().await {
@@ -65,7 +65,7 @@ proptest! {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let found = runtime.block_on(all(lines(pieces, 10 << 20))).concat();
         let ok = |id: &str| Ok(id.to_owned());
-        prop_assert_eq!(found, [ok("a"), Err(Kind::TooLarge), ok("b"), Err(Kind::Malformed), ok("c")]);
+        prop_assert_eq!(found, [ok("a"), Err(Code::TooLarge), ok("b"), Err(Code::Malformed), ok("c")]);
     }
 }
 
@@ -98,7 +98,7 @@ async fn without_memory_the_rest_is_refused() {
     );
     let long = vec![b' '; room + 1];
     let found = all(lines(vec![line, long], room)).await;
-    assert_eq!(found.concat(), [Ok("a".to_owned()), Err(Kind::TooMany)]);
+    assert_eq!(found.concat(), [Ok("a".to_owned()), Err(Code::TooManyRequests)]);
 }
 
 #[test]
@@ -126,5 +126,8 @@ fn the_lengths_of_an_arrays_items_count_as_its_memory() {
         bytes: format!("[{}1]", "1,".repeat(1_000)).into(),
         reservation: context(4_000).bodies.begin(),
     };
-    assert_eq!(Array::new(whole).err().map(|error| error.kind), Some(Kind::TooMany));
+    assert_eq!(
+        Array::new(whole).err().map(|error| error.code),
+        Some(Code::TooManyRequests)
+    );
 }

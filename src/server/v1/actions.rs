@@ -1,0 +1,213 @@
+//! The actions on one task: pause, resume, run, touch, skip-next and backfill. None of them changes its definition.
+
+use std::time::Duration;
+
+use axum::extract::State;
+use bytes::Bytes;
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+
+use crate::http::call::{show, write};
+use crate::http::error::Words;
+use crate::http::search::searched;
+use crate::http::{
+    ApiError, IdempotencyKey, Incoming, Input, Json, NoConditions, Operation, Routes, Signature, Tagged, TaskInPath,
+    WRITES,
+};
+use crate::v1::writes::{RETRY_NEEDS_KEY, request_key, words, words_with};
+use crate::{ApiState, Shared};
+use xcron_cluster::router::Consistency;
+use xcron_core::intent::{Condition, Intent, When, dues_to_backfill};
+use xcron_types::id::TaskId;
+use xcron_types::json::{self, Invalid, Timestamp, malformed, must_be};
+use xcron_types::limits::{NOTE_CHARS_MAX, REPLAYS_MAX, REQUEST_BYTES_MAX};
+use xcron_types::problem::Code;
+use xcron_types::tasks::{BackfillRequest, BackfillResponse, EmptyRequest, PauseRequest, TaskRevision, TouchRequest};
+
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .route(&PAUSE, pause)
+        .route(&RESUME, resume)
+        .route(&RUN, run)
+        .route(&TOUCH, touch)
+        .route(&SKIP_NEXT, skip_next)
+        .route(&BACKFILL, backfill)
+}
+
+/// The problems of every action, besides those of a write.
+const ACTIONS: &[Code] = &[Code::TaskNotFound, Code::BadSchedule];
+
+type ActionResult = Result<Tagged<Json<TaskRevision>>, ApiError>;
+
+static PAUSE: Operation = Operation {
+    id: "pauseTask",
+    summary: "Pause a task",
+    description: "A recurring task skips the runs that are due during the pause. A one-shot and pending retries wait until it ends.",
+    problems: &[WRITES, ACTIONS, &[Code::Finished, Code::Past]],
+    examples: &[r#"{"until":"2027-01-01T08:00:00Z","note":"the target is moving"}"#],
+    ..Operation::post("/v1/tasks/{id}/pause")
+};
+
+async fn pause(State(api): Shared, Action(target, request): Action<PauseRequest, false>) -> ActionResult {
+    let words = Words {
+        instant: "until",
+        ..words("paused")
+    };
+    target.apply(&api, "paused", pause_intent(request)?, words).await
+}
+
+pub(super) fn pause_intent(PauseRequest { until, note }: PauseRequest) -> Result<Intent, Invalid> {
+    let (until_ms, note) = (until.map(Timestamp::as_millis), note.unwrap_or_default());
+    if note.chars().count() > NOTE_CHARS_MAX {
+        return Err(must_be("note", format_args!("at most {NOTE_CHARS_MAX} characters")));
+    }
+    Ok(Intent::Pause { until_ms, note })
+}
+
+static RESUME: Operation = Operation {
+    id: "resumeTask",
+    summary: "Resume a task",
+    problems: &[WRITES, ACTIONS],
+    ..Operation::post("/v1/tasks/{id}/resume")
+};
+
+async fn resume(State(api): Shared, Action(target, _): Action<EmptyRequest, false>) -> ActionResult {
+    target.apply(&api, "resumed", Intent::Resume, words("resumed")).await
+}
+
+static RUN: Operation = Operation {
+    id: "runTask",
+    summary: "Run a task now",
+    description: "The run is in addition to the schedule, and works for paused and finished tasks too. Send an `Idempotency-Key` \
+                  to make the request safe to retry.",
+    problems: &[WRITES, ACTIONS],
+    ..Operation::post("/v1/tasks/{id}/run")
+};
+
+async fn run(State(api): Shared, Action(target, _): Action<EmptyRequest, false>) -> ActionResult {
+    let words = target.words_if_repeatable("run");
+    target.apply(&api, "run", Intent::Run, words).await
+}
+
+static TOUCH: Operation = Operation {
+    id: "touchTask",
+    summary: "Reschedule the next run",
+    description: "Use it to extend a timeout each time a client is active.",
+    problems: &[WRITES, ACTIONS, &[Code::Finished, Code::Firing, Code::Past]],
+    examples: &[r#"{"after":"30m"}"#, r#"{"at":"2027-01-01T08:00:00Z"}"#],
+    ..Operation::post("/v1/tasks/{id}/touch")
+};
+
+async fn touch(State(api): Shared, Action(target, request): Action<TouchRequest, true>) -> ActionResult {
+    let when = match (request.at, request.after) {
+        (Some(at), None) => When::At(at.as_millis()),
+        (None, Some(after)) => When::After(after.as_millis()),
+        _ => return Err(malformed("`at` or `after` is required, but not both").into()),
+    };
+    let words = Words {
+        instant: "at",
+        ..words("rescheduled")
+    };
+    target.apply(&api, "touched", Intent::Touch(when), words).await
+}
+
+static SKIP_NEXT: Operation = Operation {
+    id: "skipNext",
+    summary: "Skip the next run",
+    problems: &[WRITES, ACTIONS, &[Code::Finished, Code::Firing]],
+    ..Operation::post("/v1/tasks/{id}/skip-next")
+};
+
+async fn skip_next(State(api): Shared, Action(target, _): Action<EmptyRequest, false>) -> ActionResult {
+    let words = target.words_if_repeatable("skipped");
+    target.apply(&api, "skipped", Intent::SkipNext, words).await
+}
+
+static BACKFILL: Operation = Operation {
+    id: "backfill",
+    summary: "Backfill past runs",
+    description: "Queues one more run for each scheduled time in the range. If the range has more than one request can queue, \
+                  continue from `next_from`.",
+    problems: &[WRITES, ACTIONS],
+    examples: &[r#"{"from":"2026-02-01T00:00:00Z","to":"2026-02-02T00:00:00Z"}"#],
+    ..Operation::post("/v1/tasks/{id}/backfill")
+};
+
+async fn backfill(
+    State(api): Shared,
+    Action(target, range): Action<BackfillRequest, true>,
+) -> Result<Tagged<Json<BackfillResponse>>, ApiError> {
+    if range.from >= range.to {
+        return Err(must_be("from", "before `to`").into());
+    }
+    let id = target.id.clone();
+    let view = show(&api, target.limit, id.clone(), Consistency::Linearizable, "id").await?;
+    if !view.task.definition.schedule.is_periodic() {
+        let message = "only a recurring task can be backfilled; use POST /v1/tasks/{id}/run to run a one-shot again";
+        return Err(ApiError::new(Code::BadSchedule, message));
+    }
+    let (from_ms, to_ms) = (range.from.as_millis(), range.to.as_millis().min(api.clock.wall_ms()));
+    let (task, mut revision) = (view.task, view.state.revision);
+    let search = move || dues_to_backfill(&task, from_ms, to_ms).map_err(|why| ApiError::new(Code::BadSchedule, why));
+    let dues = searched(&api, id.namespace(), search).await?;
+    let next_ms = dues.get(REPLAYS_MAX).copied();
+    if !dues.is_empty() {
+        let (to_ms, words) = (next_ms.unwrap_or(to_ms), target.words_if_repeatable("backfilled"));
+        let intent = Intent::Backfill { from_ms, to_ms };
+        revision = target.apply(&api, "backfill", intent, words).await?.0;
+    }
+    let response = BackfillResponse {
+        id: id.id().to_owned(),
+        revision,
+        fires: dues.len().min(REPLAYS_MAX),
+        next_from: next_ms.map(Timestamp::from_millis),
+    };
+    Ok(Tagged(revision, Json(response)))
+}
+
+/// The request of an action: its task, and its body. An empty body counts as `{}`.
+struct Action<T, const NEEDS_BODY: bool>(ActionTarget, T);
+
+struct ActionTarget {
+    id: TaskId,
+    limit: Option<Duration>,
+    key: Option<u128>,
+    /// The stored idempotency key covers these bytes.
+    body: Bytes,
+}
+
+impl<T: DeserializeOwned + JsonSchema + Send, const NEEDS_BODY: bool> Input for Action<T, NEEDS_BODY> {
+    fn describe(signature: &mut Signature) {
+        TaskInPath::describe(signature);
+        IdempotencyKey::describe(signature);
+        signature.body::<T>(NEEDS_BODY);
+    }
+
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        NoConditions::extract(request).await?;
+        let IdempotencyKey(key) = IdempotencyKey::extract(request).await?;
+        let body = request.read_body(REQUEST_BYTES_MAX).await?;
+        let TaskInPath(id) = TaskInPath::extract(request).await?;
+        let (limit, fields) = (request.context.limit, json::parse_optional(&body)?);
+        Ok(Self(ActionTarget { id, limit, key, body }, fields))
+    }
+}
+
+impl ActionTarget {
+    /// The wording for an action that has an effect each time it is applied.
+    fn words_if_repeatable(&self, done: &'static str) -> Words {
+        match self.key {
+            Some(_) => words(done),
+            None => words_with(done, RETRY_NEEDS_KEY.to_owned()),
+        }
+    }
+
+    /// `name` goes into the stored idempotency key.
+    async fn apply(self, api: &ApiState, name: &str, intent: Intent, words: Words) -> ActionResult {
+        let key = request_key(self.key, name, Condition::None, &self.body);
+        drop(self.body);
+        let id = self.id.id().to_owned();
+        let revision = write(api, self.limit, key, self.id, intent, &words).await?.revision;
+        Ok(Tagged(revision, Json(TaskRevision { id, revision })))
+    }
+}

@@ -1,0 +1,57 @@
+//! Reads the filter of a bulk request. Each member is a parameter of `GET /v1/tasks`, and an array stands for a repeated one.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::http::ApiError;
+use xcron_types::id::Namespace;
+use xcron_types::json::{Fault, Invalid, JsonMembers, RawJson, malformed, must_be};
+use xcron_types::query;
+use xcron_types::tasks::Filter;
+
+#[derive(PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Scalar {
+    String(String),
+    Bool(bool),
+}
+
+/// The filter as a query string in the client's order, and parsed. `confirm` tokens and audit entries depend on that string.
+pub(super) fn parse(json: &RawJson, namespace: &Namespace) -> Result<(String, Filter), ApiError> {
+    let invalid = || {
+        must_be(
+            "filter",
+            r#"an object with parameters of GET /v1/tasks, such as {"label": "team=billing"}"#,
+        )
+    };
+    let JsonMembers(members) = serde_json::from_str(json.as_str()).map_err(|_| invalid())?;
+    let own = || vec![Scalar::String(namespace.to_string())];
+    let mut parameters = Vec::from_iter((!namespace.is_default()).then(|| BTreeMap::from([("namespace", own())])));
+    let known = query::names::<Filter>();
+    for (name, value) in &members {
+        let one = |_| serde_json::from_str(value.get()).map(|one| vec![one]);
+        let values: Option<Vec<Scalar>> = serde_json::from_str(value.get()).or_else(one).ok();
+        // A program that forgets to fill in a value would reach every task.
+        let is_empty = |value: &Scalar| *value == Scalar::String(String::new());
+        if values.as_ref().is_some_and(|values| values.iter().all(is_empty)) {
+            return Err(malformed(format!("`filter.{name}` must not be empty; omit it to match all tasks")).into());
+        }
+        if name != "namespace" {
+            parameters.push(BTreeMap::from([(&**name, values.ok_or_else(invalid)?)]));
+        } else if values != Some(own()) {
+            let message = "`filter.namespace` must match the request's namespace, which is set in the query string: ?namespace=billing";
+            return Err(Invalid::new(Fault::OtherNamespace, message).into());
+        }
+    }
+    if let Some((name, _)) = members
+        .iter()
+        .find(|(name, _)| name != "namespace" && !known.contains(&&**name))
+    {
+        let message = format!("unknown filter {name:?}: expected one of {}", known.join(", "));
+        return Err(ApiError::malformed(message));
+    }
+    let query = query::encode(&parameters);
+    let filter = query::parse(&query)?;
+    Ok((query, filter))
+}

@@ -1,0 +1,222 @@
+//! `/v1/tasks`: create, get, replace, update and delete one task.
+
+use std::time::Duration;
+
+use axum::extract::State;
+
+use crate::auth::url_visibility::Sight;
+use crate::http::call::{self, random_id, write};
+use crate::http::{
+    ApiError, Conditions, Context, DEFINITIONS, IdempotencyKey, IfMatch, Incoming, Input, Json, Operation, Query,
+    QueryFirst, READS, RawJson, Routes, Signature, Tagged, TaskInPath, Upserted, WRITES,
+};
+use crate::v1::writes::{id_from_key, location, request_key, words, words_with};
+use crate::{ApiState, Shared};
+use sizes::SizeLimits;
+use xcron_cluster::router;
+use xcron_core::form::read;
+use xcron_core::intent::{Intent, Written};
+use xcron_types::common::Consistency;
+use xcron_types::id::{Namespace, TaskId};
+use xcron_types::problem::Code;
+use xcron_types::task::{Definition, DefinitionPatch, NewTask};
+use xcron_types::tasks::{ReadQuery, Task, TaskDeleted, TaskRevision, WriteQuery, WriteResponse};
+
+mod dry_run;
+mod sizes;
+pub(super) mod view;
+
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .route(&CREATE, create)
+        .route(&GET, get)
+        .route(&REPLACE, replace)
+        .route(&UPDATE, update)
+        .route(&DELETE, delete)
+}
+
+/// The problems of a write with a precondition.
+const CONDITIONS: &[Code] = &[Code::TaskNotFound, Code::Outdated, Code::Exists];
+
+static CREATE: Operation = Operation {
+    id: "postTask",
+    summary: "Create a task",
+    description: "With an `id` or an `Idempotency-Key`, the request is safe to retry: if the same task already exists, the \
+                  response is 200 and no second task is created.",
+    problems: &[WRITES, DEFINITIONS, &[Code::IdTaken]],
+    examples: &[
+        r#"{"schedule":{"after":"5s"},"callback":{"url":"http://127.0.0.1:9000/"}}"#,
+        r#"{"id":"price-4711","schedule":{"at":"2027-01-01T08:00:00Z"},"callback":{"url":"http://127.0.0.1:9000/price","body":{"sku":4711}}}"#,
+        r#"{"id":"invoices","name":"invoice run","labels":{"team":"billing"},"schedule":{"cron":"0 9 * * MON-FRI","timezone":"Europe/Berlin"},"callback":{"url":"https://billing.example/run","headers":{"x-api-key":"k"},"timeout":"30s"},"retry":{"max_attempts":4},"overlap":"queue_one"}"#,
+    ],
+    ..Operation::post("/v1/tasks")
+};
+
+async fn create(
+    State(api): Shared,
+    options: WriteOptions,
+    sizes: SizeLimits,
+    namespace: Namespace,
+    body: RawJson<NewTask>,
+) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
+    let WriteOptions { limit, key, is_dry_run } = options;
+    let (id, definition) = read::new_task(&body.bytes, &namespace, api.clock.wall_ms())?;
+    drop(body);
+    let id = id.or_else(|| key.map(|key| id_from_key(key, &namespace)));
+    sizes.check(&api, limit, id.as_ref(), &definition.callback).await?;
+    let intent = Intent::Create(definition);
+    if is_dry_run {
+        return Box::pin(dry_run::explain(&api, limit, namespace.as_str(), id, intent, "created")).await;
+    }
+    let id = id.unwrap_or_else(|| random_id(&api, &namespace));
+    let words = words_with("created", format!("It is safe to retry with the id {}", id.id()));
+    let written = write(&api, limit, key, id.clone(), intent, &words).await?;
+    Ok(response(&id, written))
+}
+
+static GET: Operation = Operation {
+    id: "getTask",
+    summary: "Get a task",
+    description: "Returns the definition, the state and the latest outcomes. Unknown query parameters are ignored, and listed in \
+                  the `xcron-ignored-parameters` header.",
+    problems: &[READS, &[Code::TaskNotFound]],
+    is_lenient: true,
+    ..Operation::get("/v1/tasks/{id}")
+};
+
+async fn get(
+    State(api): Shared,
+    context: Context,
+    sight: Sight,
+    TaskInPath(id): TaskInPath,
+    QueryFirst(query): QueryFirst<ReadQuery>,
+) -> Result<Tagged<Json<Task>>, ApiError> {
+    let consistency = match query.consistency.unwrap_or_default() {
+        Consistency::Linearizable => router::Consistency::Linearizable,
+        Consistency::Stale => router::Consistency::Stale,
+    };
+    let task = view::task(&call::show(&api, context.limit, id, consistency, "id").await?, sight)?;
+    Ok(Tagged(task.revision, Json(task)))
+}
+
+static REPLACE: Operation = Operation {
+    id: "putTask",
+    summary: "Create or replace a task",
+    description: "After the response, no attempt starts with the old definition. A request that changes nothing succeeds and \
+                  keeps the revision.",
+    problems: &[WRITES, DEFINITIONS, CONDITIONS, &[Code::Deleted, Code::Finished]],
+    examples: &[r#"{"schedule":{"every":"1h"},"callback":{"url":"http://127.0.0.1:9000/clear","body":{"day":"new"}}}"#],
+    ..Operation::put("/v1/tasks/{id}")
+};
+
+async fn replace(
+    State(api): Shared,
+    Conditions(condition): Conditions,
+    mut options: WriteOptions,
+    sizes: SizeLimits,
+    body: RawJson<Definition>,
+    TaskInPath(id): TaskInPath,
+) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
+    options.key = request_key(options.key, "PUT", condition, &body.bytes);
+    let definition = read::whole(&body.bytes, id.namespace(), api.clock.wall_ms())?;
+    drop(body);
+    sizes
+        .check(&api, options.limit, Some(&id), &definition.callback)
+        .await?;
+    change(&api, options, id, Intent::Put(definition, condition)).await
+}
+
+static UPDATE: Operation = Operation {
+    id: "patchTask",
+    summary: "Update a task",
+    description: "The body is a JSON merge patch (RFC 7396): omitted fields are kept, and `null` resets a field to its default. \
+                  `schedule` is replaced as a whole.",
+    problems: &[WRITES, DEFINITIONS, CONDITIONS, &[Code::Finished]],
+    examples: &[r#"{"callback":{"body":{"day":null,"night":1}}}"#],
+    ..Operation::patch("/v1/tasks/{id}")
+};
+
+async fn update(
+    State(api): Shared,
+    IfMatch(condition): IfMatch,
+    mut options: WriteOptions,
+    body: RawJson<DefinitionPatch>,
+    TaskInPath(id): TaskInPath,
+) -> Result<Tagged<Json<WriteResponse>>, ApiError> {
+    options.key = request_key(options.key, "PATCH", condition, &body.bytes);
+    let patch = read::check_patch(&body.bytes, id.namespace())?;
+    drop(body);
+    let Tagged(revision, response) = change(&api, options, id, Intent::Patch(patch, condition)).await?;
+    Ok(Tagged(revision, Json(response.body)))
+}
+
+static DELETE: Operation = Operation {
+    id: "dropTask",
+    summary: "Delete a task",
+    description: "After the response, no more callbacks are sent. Repeating the request succeeds until the task's retention ends.",
+    problems: &[WRITES, CONDITIONS, &[Code::BadSchedule]],
+    ..Operation::delete("/v1/tasks/{id}")
+};
+
+async fn delete(
+    State(api): Shared,
+    context: Context,
+    TaskInPath(id): TaskInPath,
+    IfMatch(condition): IfMatch,
+) -> Result<Tagged<Json<TaskDeleted>>, ApiError> {
+    let intent = Intent::Delete(condition);
+    let written = write(&api, context.limit, None, id, intent, &words("deleted")).await?;
+    Ok(Tagged(written.revision, Json(TaskDeleted { deleted: true })))
+}
+
+/// What a create, a replace and an update have in common.
+#[derive(Clone, Copy)]
+struct WriteOptions {
+    limit: Option<Duration>,
+    key: Option<u128>,
+    is_dry_run: bool,
+}
+
+impl Input for WriteOptions {
+    fn describe(signature: &mut Signature) {
+        IdempotencyKey::describe(signature);
+        Query::<WriteQuery>::describe(signature);
+    }
+
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        Ok(Self {
+            limit: request.context.limit,
+            key: IdempotencyKey::extract(request).await?.0,
+            is_dry_run: Query::<WriteQuery>::extract(request).await?.0.dry_run == Some(true),
+        })
+    }
+}
+
+/// Applies a replace or an update, or explains it in a dry run.
+async fn change(
+    api: &ApiState,
+    WriteOptions { limit, key, is_dry_run }: WriteOptions,
+    id: TaskId,
+    intent: Intent,
+) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
+    if is_dry_run {
+        return Box::pin(dry_run::explain(
+            api,
+            limit,
+            id.namespace(),
+            Some(id.clone()),
+            intent,
+            "updated",
+        ))
+        .await;
+    }
+    let written = write(api, limit, key, id.clone(), intent, &words("updated")).await?;
+    Ok(response(&id, written))
+}
+
+fn response(id: &TaskId, Written { revision, is_new, .. }: Written) -> Tagged<Upserted<WriteResponse>> {
+    let location = is_new.then(|| location("tasks", id.id(), id.namespace()));
+    let id = id.id().to_owned();
+    let body = TaskRevision { id, revision }.into();
+    Tagged(revision, Upserted { body, location })
+}

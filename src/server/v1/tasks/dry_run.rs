@@ -1,0 +1,49 @@
+//! `?dry_run=true`: checks a write as its leader would, and explains the resulting task. Nothing is written.
+
+use std::time::Duration;
+
+use crate::ApiState;
+use crate::http::call::{random_key, show};
+use crate::http::search::{bounded, searched};
+use crate::http::{ApiError, Tagged, Upserted};
+use crate::v1::explain::explanation;
+use crate::v1::writes::words;
+use xcron_cluster::router::{Consistency, Failed};
+use xcron_core::intent::{self, Intent, Rejection, rehearse};
+use xcron_types::id::TaskId;
+use xcron_types::language::Language;
+use xcron_types::problem::Code;
+use xcron_types::tasks::WriteResponse;
+
+/// `id` is `None` if the node would generate one. `done` is the verb for error messages.
+pub(super) async fn explain(
+    api: &ApiState,
+    limit: Option<Duration>,
+    namespace: &str,
+    id: Option<TaskId>,
+    intent: Intent,
+    done: &'static str,
+) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
+    let stored = match &id {
+        Some(id) => match show(api, limit, id.clone(), Consistency::Linearizable, "id").await {
+            Err(error) if error.code == Code::TaskNotFound => None,
+            found => Some(found?),
+        },
+        None => None,
+    };
+    let now_ms = api.clock.wall_ms();
+    let request = intent::Request {
+        id: id.clone().unwrap_or_else(|| TaskId::generate(now_ms, [0; 10])),
+        key: random_key(api.entropy.as_ref()),
+        received_ms: now_ms,
+        intent,
+    };
+    let rejected = |rejection| words(done).error(Failed::Rejected(rejection));
+    let search = move || bounded("use fewer exclusions", || rehearse(&request, stored.clone(), now_ms));
+    let view = searched(api, namespace, search).await?.map_err(rejected)?;
+    let view = view.ok_or_else(|| rejected(Rejection::NotFound))?;
+    let body = explanation(api, &view, id.as_ref(), Vec::new(), Language::English)
+        .await?
+        .into();
+    Ok(Tagged(0, Upserted { body, location: None }))
+}

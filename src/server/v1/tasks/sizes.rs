@@ -1,0 +1,56 @@
+//! Applies the limits of `core/form/sizes.rs` to a create or a replace. A stored task may exceed them, and so may an import.
+
+use std::time::Duration;
+
+use crate::ApiState;
+use crate::auth::access::Caller;
+use crate::http::{ApiError, Incoming, Input, Signature, call};
+use xcron_cluster::router::Consistency;
+use xcron_core::form::sizes;
+use xcron_core::task::Callback;
+use xcron_types::id::TaskId;
+use xcron_types::problem::Code;
+
+const IMPORT: &str = "Xcron-Import";
+
+/// Whether the limits apply to a request.
+#[derive(Clone, Copy)]
+pub(super) struct SizeLimits {
+    is_import: bool,
+}
+
+impl Input for SizeLimits {
+    fn describe(signature: &mut Signature) {
+        let description = "With `true`, the task comes from an export, and its `content_type` and headers may exceed the limits \
+                           for new tasks. Ignored for a token that is restricted to one namespace.";
+        signature.header(IMPORT, "^true$", description, "");
+    }
+
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        // Otherwise every team could lift the limits for itself.
+        let is_import = request.parts.headers.get(IMPORT).is_some_and(|value| value == "true")
+            && Caller::of(&request.parts.extensions).is_ok_and(|caller| caller.namespace.is_none());
+        Ok(Self { is_import })
+    }
+}
+
+impl SizeLimits {
+    /// Reads the stored task only if the callback exceeds a limit.
+    pub(super) async fn check(
+        self,
+        api: &ApiState,
+        limit: Option<Duration>,
+        id: Option<&TaskId>,
+        callback: &Callback,
+    ) -> Result<(), ApiError> {
+        let (false, Err(excess)) = (self.is_import, sizes::check(callback, None)) else {
+            return Ok(());
+        };
+        let Some(id) = id else { return Err(excess.into()) };
+        match Box::pin(call::show(api, limit, id.clone(), Consistency::Linearizable, "id")).await {
+            Ok(stored) => Ok(sizes::check(callback, Some(&stored.task.definition.callback))?),
+            Err(error) if error.code == Code::TaskNotFound => Err(excess.into()),
+            Err(error) => Err(error),
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Converts a stored task into its response.
+
+use crate::auth::url_visibility::Sight;
+use crate::http::ApiError;
+use xcron_core::form::show;
+use xcron_core::task::{Life, LiveFire, Phase, TaskView};
+use xcron_types::json::Timestamp;
+use xcron_types::problem::Code;
+use xcron_types::tasks::{ClaimedRun, Pause, QueuedRun, RetryingRun, RunCounts, Task, TaskStatus};
+
+pub(crate) fn task(TaskView { task, state }: &TaskView, sight: Sight) -> Result<Task, ApiError> {
+    let definition = show::public(&task.definition, |url| sight.url(url)).map_err(|error| {
+        ApiError::new(
+            Code::Unavailable,
+            format!("the stored callback body is corrupt: {error}"),
+        )
+    })?;
+    let (at, key) = (Timestamp::from_millis, task.id.key());
+    Ok(Task {
+        id: task.id.id().to_owned(),
+        namespace: task.id.namespace().to_owned(),
+        revision: state.revision,
+        status: match state.life {
+            Life::Pending => TaskStatus::Pending,
+            // A deleted task has no definition, so no read returns one.
+            Life::Finished | Life::Deleted => TaskStatus::Finished,
+        },
+        definition,
+        created_at: at(task.created_ms),
+        next_due_at: state.next_due_ms.map(at),
+        next_start_at: state.next_start_ms().filter(|_| state.delay_ms != 0).map(at),
+        counts: RunCounts {
+            delivered: state.counts.delivered,
+            failed: state.counts.failed,
+            skipped: state.counts.skipped,
+            cancelled: state.counts.cancelled,
+        },
+        paused: state.pause.as_ref().map(|pause| Pause {
+            at: at(pause.at_ms),
+            until: pause.until_ms.map(at),
+            note: pause.note.clone(),
+        }),
+        queued: state.live.iter().filter_map(queued).collect(),
+        retrying: state.live.iter().filter_map(retrying).collect(),
+        claimed: state.live.iter().rev().find_map(claimed),
+        outcomes: state.outcomes.iter().map(|ended| show::outcome(ended, key)).collect(),
+    })
+}
+
+fn queued(live: &LiveFire) -> Option<QueuedRun> {
+    matches!(live.phase, Phase::Queued { .. }).then(|| QueuedRun {
+        due_at: Timestamp::from_millis(live.fire.due_ms),
+        trigger: show::trigger(live.fire.trigger),
+    })
+}
+
+fn retrying(live: &LiveFire) -> Option<RetryingRun> {
+    let Phase::Retrying { at_ms, reason, is_sent } = live.phase else {
+        return None;
+    };
+    Some(RetryingRun {
+        due_at: Timestamp::from_millis(live.fire.due_ms),
+        run: live.run,
+        attempts: live.attempts,
+        retry_at: Timestamp::from_millis(at_ms),
+        reason: reason.name().into_owned(),
+        cause: reason.cause().map(str::to_owned),
+        sent: is_sent,
+    })
+}
+
+fn claimed(live: &LiveFire) -> Option<ClaimedRun> {
+    live.is_claimed().then(|| ClaimedRun {
+        due_at: Timestamp::from_millis(live.fire.due_ms),
+        run: live.run,
+        attempts: live.attempts,
+    })
+}

@@ -1,0 +1,60 @@
+//! What the writes to tasks share: their idempotency keys, their ids, and the wording of their errors.
+
+use sha2::{Digest, Sha256};
+
+use crate::http::ApiError;
+use crate::http::error::Words;
+use crate::http::headers::key_of;
+use xcron_core::intent::Condition;
+use xcron_types::id::{Namespace, TaskId};
+use xcron_types::instant::rfc3339_ms;
+
+/// The advice after an unknown result, for a write that is not idempotent by itself.
+pub(super) const RETRY_NEEDS_KEY: &str = "Retrying may apply it twice, unless the request had an Idempotency-Key";
+
+/// The wording of a write's errors. `done` completes "the task was not …".
+pub(super) fn words(done: &'static str) -> Words {
+    words_with(done, "It is safe to retry the request".to_owned())
+}
+
+/// Like [`words`], with other advice for an unknown result.
+pub(super) fn words_with(done: &'static str, if_unknown: String) -> Words {
+    Words {
+        done,
+        id: "id",
+        instant: "schedule.at",
+        format_instant: rfc3339_ms,
+        if_unknown,
+    }
+}
+
+/// The stored key of a request. It covers the whole request, so another request with the same `Idempotency-Key` counts as a new one.
+///
+/// A retry may reach a node of another release, so each `name` is frozen.
+pub(super) fn request_key(key: Option<u128>, name: &str, condition: Condition, body: &[u8]) -> Option<u128> {
+    let mut digest = Sha256::new();
+    digest.update(key?.to_be_bytes());
+    digest.update(format!("{name} {condition:?} "));
+    digest.update(body);
+    Some(key_of(&digest.finalize()))
+}
+
+/// The id of a task that has none but an idempotency key, so that a retry finds the same task.
+pub(super) fn id_from_key(key: u128, namespace: &Namespace) -> TaskId {
+    let id = TaskId::parse(&format!("{key:032x}")).expect("32 hexadecimal digits");
+    id.within(namespace)
+}
+
+/// Checks the task id in a field or a parameter.
+pub(super) fn task_id(name: &str, id: &str, namespace: &Namespace) -> Result<TaskId, ApiError> {
+    let id = TaskId::parse(id).map_err(|error| ApiError::malformed(format!("`{name}` {error}")))?;
+    Ok(id.within(namespace))
+}
+
+/// The path of a resource, with its namespace unless that is `default`.
+pub(super) fn location(collection: &str, id: impl std::fmt::Display, namespace: &str) -> String {
+    match namespace {
+        xcron_types::id::DEFAULT => format!("/v1/{collection}/{id}"),
+        _ => format!("/v1/{collection}/{id}?namespace={namespace}"),
+    }
+}
