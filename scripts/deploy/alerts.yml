@@ -1,4 +1,4 @@
-# Alert rules for Prometheus, for a job named `xcron`. Put the address of your copy of the pages before each `runbook_url`.
+# Alert rules for Prometheus, for a job named `xcron`. Prefix each `runbook_url` with the URL of your copy of the docs.
 groups:
   - name: xcron
     rules:
@@ -8,7 +8,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A node does not answer
+          summary: A node is down
           runbook_url: doc/runbooks/node-down.md
       - alert: XcronGroupsWithoutLeader
         expr: xcron_groups_without_leader > 0
@@ -16,7 +16,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Some tasks cannot fire
+          summary: Some groups have no leader, so their tasks cannot run
           runbook_url: doc/runbooks/groups-without-leader.md
       - alert: XcronUnderReplicated
         expr: xcron_groups_under_replicated > 0
@@ -32,14 +32,14 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A due task has had no outcome for more than 5 s
+          summary: A run is more than 5 s overdue
           runbook_url: doc/runbooks/overdue.md
       - alert: XcronMissed
         expr: increase(xcron_outcomes_total{verdict=~"skipped_misfire|skipped_unknown"}[10m]) > 0
         labels:
           severity: critical
         annotations:
-          summary: Due times were skipped
+          summary: Scheduled runs were missed
           runbook_url: doc/runbooks/missed.md
       - alert: XcronLate
         expr: histogram_quantile(0.99, sum by (job, le) (rate(xcron_fire_lateness_seconds_bucket[5m]))) > 1
@@ -47,7 +47,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Callbacks begin more than a second late
+          summary: Callbacks start more than 1 s late (p99)
           runbook_url: doc/runbooks/late.md
       - alert: XcronDiskLow
         expr: xcron_disk_free_bytes / (xcron_disk_free_bytes + xcron_disk_used_bytes) < 0.15
@@ -55,7 +55,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Less than 15 % of a disk is free
+          summary: A data disk has less than 15% free space
           runbook_url: doc/runbooks/disk-low.md
       - alert: XcronDiskReserve
         expr: xcron_disk_in_reserve > 0
@@ -63,7 +63,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Only the reserve of a disk is free
+          summary: A data disk is full except for its reserve
           runbook_url: doc/runbooks/disk-reserve.md
       - alert: XcronStoreStalled
         expr: xcron_store_stalled > 0
@@ -71,7 +71,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The store of a node is stalled
+          summary: A node's store is stalled
           runbook_url: doc/runbooks/store-stalled.md
       - alert: XcronLinkDown
         expr: xcron_peers_unreachable > 0
@@ -87,7 +87,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: More than 1 % of API responses are server errors
+          summary: More than 1% of API responses are server errors
           runbook_url: doc/runbooks/api-errors.md
       - alert: XcronReceiversUnreachable
         expr: sum by (job, instance) (rate(xcron_attempt_answers_total{class="connect"}[5m])) / (sum by (job, instance) (rate(xcron_attempts_total[5m])) > 0) - on (job) group_left () min by (job) (sum by (job, instance) (rate(xcron_attempt_answers_total{class="connect"}[5m])) / (sum by (job, instance) (rate(xcron_attempts_total[5m])) > 0)) > 0.25
@@ -95,7 +95,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A node cannot reach receivers that other nodes reach
+          summary: A node cannot reach receivers that other nodes can reach
           runbook_url: doc/runbooks/receivers-unreachable.md
       - alert: XcronSlowDisk
         expr: histogram_quantile(0.99, rate(xcron_log_sync_seconds_bucket[5m])) > 0.1
@@ -103,7 +103,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Syncs of the log take more than 100 ms
+          summary: Log syncs take more than 100 ms (p99)
           runbook_url: doc/runbooks/slow-disk.md
       - alert: XcronClockWrong
         expr: abs(xcron_clock_offset_seconds) > 0.5 or xcron_clock_held > 0
@@ -111,7 +111,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The clock of a node is off, or has jumped
+          summary: A node's clock is skewed or has jumped
           runbook_url: doc/runbooks/clock-wrong.md
       - alert: XcronLeadersFlap
         expr: sum by (job) (increase(xcron_leaderships_total[10m])) / max by (job) (xcron_groups) > 3
@@ -119,7 +119,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Leaders keep changing
+          summary: Group leaders are changing frequently
           runbook_url: doc/runbooks/leaders-flap.md
       - alert: XcronBreakerOpen
         expr: max_over_time(xcron_breakers_open[5m]) > 0
@@ -127,14 +127,14 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A target does not answer
+          summary: A circuit breaker is open because a target is not responding
           runbook_url: doc/runbooks/breaker-open.md
       - alert: XcronFiresFail
         expr: increase(xcron_outcomes_total{verdict="failed"}[15m]) > 0
         labels:
           severity: warning
         annotations:
-          summary: Fires have failed for good
+          summary: Runs have failed permanently
           runbook_url: doc/runbooks/fires-fail.md
       - alert: XcronCannotCall
         expr: rate(xcron_attempts_not_tried_total[2m]) > 0
@@ -142,7 +142,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A node lacks the means to make callbacks
+          summary: A node is deferring callbacks because it is out of local resources
           runbook_url: doc/runbooks/cannot-call.md
       - alert: XcronCertificateExpires
         expr: (xcron_api_certificate_expiry_seconds > 0) - time() < 14 * 86400
@@ -158,7 +158,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A node cannot use a changed file
+          summary: A node cannot reload a changed file
           runbook_url: doc/runbooks/reload-fails.md
       - alert: XcronBackupOld
         expr: time() - max by (job) (xcron_last_backup_timestamp_seconds) > 26 * 3600
@@ -188,5 +188,5 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A safeguard has caught a fault of xcron
+          summary: A safety check has caught a bug in xcron
           runbook_url: doc/runbooks/bug.md

@@ -213,7 +213,7 @@ mod tests {
         assert_eq!(of("a"), of("a"));
         assert_ne!(of("a"), of("b"));
         let (code, _, err) = cron(&["next", "@daily", "--id", "a b"]);
-        assert!(code == 2 && err.contains("--id may hold only"), "{err}");
+        assert!(code == 2 && err.contains("--id must contain only"), "{err}");
     }
 
     #[test]

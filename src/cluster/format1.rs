@@ -1,8 +1,8 @@
 //! Migrates a data directory of format 1 when a node starts. See doc/decisions/038-migration.md.
 //!
-//! The new log and state are written to a subdirectory, and verified. One atomic write of the identity file then commits the
-//! migration: before it the old files are whole and a crash starts the migration again, after it the next start finishes the switch.
-//! Called by `node/open.rs` alone.
+//! The new log and state are written to a subdirectory, and verified. One atomic write of the identity file then
+//! commits the migration: before it the old files are whole and a crash starts the migration again, after it the next
+//! start finishes the switch.
 //!
 //! - `records.rs` has the old bytes, `machine.rs` what the old operations do, and `convert.rs` today's form of a task.
 //! - `state.rs` reads the old store, and `group.rs` migrates one group.
@@ -64,7 +64,7 @@ fn migrate_now(data: &DataDirectory, disk: &dyn Disk) -> Result<(), MigrationErr
     let work = data.path().join(WORK_DIRECTORY);
     let record = data.identity_record()?.unwrap_or_default();
     if record.first() == Some(&IDENTITY_V1) {
-        tracing::info!(directory = %data.path().display(), "the data has format 1, and is migrated");
+        tracing::info!(directory = %data.path().display(), "migrating the data directory from format 1");
         files::remove(&work)?;
         let prepared = records::identity(&record).and_then(|identity| prepare(data, &work, &identity, disk));
         if let Err(error) = prepared {
@@ -75,7 +75,7 @@ fn migrate_now(data: &DataDirectory, disk: &dyn Disk) -> Result<(), MigrationErr
         data.save_identity_record(&[IDENTITY_MIGRATED])?;
     }
     switch(data.path(), &work)?;
-    tracing::info!(directory = %data.path().display(), "the migration is finished");
+    tracing::info!(directory = %data.path().display(), "migration finished");
     Ok(())
 }
 

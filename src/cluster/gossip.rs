@@ -2,8 +2,7 @@
 //!
 //! [`Membership`] sends this node's [`Facts`] to the others, and publishes the received ones as a [`ClusterView`]. They
 //! are only used for discovery and as hints. Nothing here decides which node owns a group, so a wrong or lost message
-//! can cost time but not safety. doc/decisions/006-gossip.md describes the messages. Started by the node; used by
-//! placement, by the router, and for the addresses of peers.
+//! can cost time but not safety. doc/decisions/006-gossip.md describes the messages.
 mod contacts;
 mod driver;
 pub mod facts;
@@ -106,15 +105,13 @@ pub enum MembershipError {
     #[error(transparent)]
     Keys(#[from] KeysError),
     /// The facts are not valid.
-    #[error("this node's facts: {0}")]
+    #[error("invalid node metadata: {0}")]
     Facts(#[from] FactsError),
     /// Other nodes could not answer to this address.
-    #[error(
-        "{0} is not an address at which other nodes can reach this one: set one of the same IP version as the listen address"
-    )]
+    #[error("other nodes cannot reach this node at {0}: set an address of the same IP version as the listen address")]
     Peer(SocketAddr),
     /// A seed is not a valid address.
-    #[error("{0:?} among the peer addresses to join (--join) must be host:port, such as 10.0.0.2:8100")]
+    #[error("invalid --join address {0:?}: must be host:port, such as 10.0.0.2:8100")]
     Seed(String),
     /// The socket cannot be opened.
     #[error("gossip cannot listen on {address} (UDP): {error}")]

@@ -38,7 +38,7 @@ impl Call for NoPeers {
     fn tell(&self, _: NodeId, _: Lane, _: Bytes) {}
 
     fn call(&self, to: NodeId, _: Service, _: Bytes, _: Duration) -> BoxFuture<'_, Result<Bytes, CallError>> {
-        let error = CallError::NotSent(format!("node {to:016x} is not known here: this node has no peers"));
+        let error = CallError::NotSent(format!("unknown node {to:016x}: this node has no peers"));
         Box::pin(async move { Err(error) })
     }
 }

@@ -137,7 +137,7 @@ impl Placement {
                 biased;
                 Some(taken) = self.steps.join_next() => match taken {
                     Ok(taken) => self.taken(taken),
-                    Err(error) => tracing::error!(%error, "a step of placement has panicked"),
+                    Err(error) => tracing::error!(%error, "placement step panicked"),
                 },
                 _ = passes.tick() => self.pass(),
             }
@@ -330,10 +330,10 @@ impl Placement {
             Ok(Ok(())) => return self.moves.took(now, group, &step, None),
             // This may fail every few seconds while a target hangs.
             Ok(Err(error)) if mode == TransferMode::Planned => {
-                tracing::debug!(group = group.0, ?mode, %error, "a leadership could not be transferred yet");
+                tracing::debug!(group = group.0, ?mode, %error, "leadership transfer postponed");
             }
             Ok(Err(error)) => self.moves.took(now, group, &step, Some(&error.to_string())),
-            Err(_) => self.moves.took(now, group, &step, Some("it takes too long")),
+            Err(_) => self.moves.took(now, group, &step, Some("timed out")),
         }
         if let (Step::TransferLeadership(_), Some(state)) = (&step, self.led.get_mut(&group)) {
             let last = (state.transfer_backoff.1 * 2).clamp(BACKOFF_PASSES.0, BACKOFF_PASSES.1);

@@ -1,7 +1,7 @@
 //! The API's access to all tasks, whichever group and node they are on.
 //!
-//! Owns the trait [`Tasks`] and its outcomes, which distinguish "not done" from "may have been done". `call.rs` finds the leader
-//! of a task's group, `replica.rs` does the call there, and `wire.rs` encodes it for other nodes. Called only by `api`.
+//! Owns the trait [`Tasks`] and its outcomes, which distinguish "not done" from "may have been done". `call.rs` finds
+//! the leader of a task's group, `replica.rs` does the call there, and `wire.rs` encodes it for other nodes.
 
 mod backups;
 mod call;
@@ -177,7 +177,7 @@ pub trait Tasks: Send + Sync + 'static {
 
     /// The same for one namespace. An implementation that cannot tell namespaces apart must show none of the fires.
     fn forecast_of(&self, _namespace: Namespace, _from_ms: u64) -> BoxFuture<'_, Outlook> {
-        let (group, reason) = (GroupId(0), "it has no forecast for a namespace".to_owned());
+        let (group, reason) = (GroupId(0), "forecasts by namespace are not supported".to_owned());
         Box::pin(std::future::ready(Outlook {
             missing: vec![Missing { group, reason }],
             ..Outlook::default()

@@ -211,26 +211,26 @@ impl Default for DeliverOptions {
 
 #[derive(Debug, thiserror::Error)]
 pub enum DeliverBuildError {
-    #[error("timeout_ms is {0}: set 1 to {ATTEMPT_TIMEOUT_MS_MAX}")]
+    #[error("timeout_ms is {0}: must be 1 to {ATTEMPT_TIMEOUT_MS_MAX}")]
     Timeout(u64),
-    #[error("connect_timeout_ms is {0}: set 1 up to timeout_ms")]
+    #[error("connect_timeout_ms is {0}: must be 1 to timeout_ms")]
     ConnectTimeout(u64),
-    #[error("idle_per_target is {0}: set 0 to {IDLE_PER_TARGET_MAX}")]
+    #[error("idle_per_target is {0}: must be 0 to {IDLE_PER_TARGET_MAX}")]
     Idle(usize),
     /// `extra_roots_pem` contains no certificate, or one that cannot be read.
-    #[error("the extra root certificates cannot be used: give certificates in PEM as `ca_file`")]
+    #[error("invalid extra root certificates: `ca_file` must contain PEM certificates")]
     ExtraRoots(#[source] Option<Box<dyn std::error::Error + Send + Sync>>),
-    #[error("fire.ca_file: {} cannot be read: {error}", path.display())]
+    #[error("fire.ca_file: cannot read {}: {error}", path.display())]
     CaFile { path: PathBuf, error: std::io::Error },
     #[error("fire.proxy: {0}")]
     Proxy(#[from] NotAProxy),
     #[error(transparent)]
     Credentials(#[from] BadCredentials),
     /// The TLS library refused its own defaults, or a client certificate.
-    #[error("TLS to targets cannot be set up")]
+    #[error("cannot set up TLS for callbacks")]
     Tls(#[source] rustls::Error),
     /// The HTTP client refused to be built.
-    #[error("the HTTP client cannot be built")]
+    #[error("cannot build the HTTP client")]
     Client(#[source] reqwest::Error),
 }
 
@@ -343,7 +343,7 @@ impl Sender {
                     self.clients.look_up_again_soon(&attempt.url);
                 }
                 let (fire_id, failed, error) = (attempt.fire_id, failure.fault, failure.text.as_str());
-                tracing::debug!(%fire_id, ?failed, error, "an attempt got no response");
+                tracing::debug!(%fire_id, ?failed, error, "callback attempt got no response");
                 self.reports.failed(&attempt.url, &failure, is_sent)
             }
         }
@@ -357,9 +357,9 @@ impl Sender {
         mut time: Pin<&mut Sleep>,
     ) -> Result<TargetAnswer, Failure> {
         let request = request(attempt, &self.secret, look.clone());
-        let mut request = request.ok_or_else(|| Failure::new(NoAnswer::BadUrl, "the URL cannot be called"))?;
+        let mut request = request.ok_or_else(|| Failure::new(NoAnswer::BadUrl, "invalid callback URL"))?;
         if !self.clients.permits(request.url()) {
-            return Err(Failure::new(NoAnswer::NotAllowed, "its address or port is not allowed"));
+            return Err(Failure::new(NoAnswer::NotAllowed, "address or port not allowed"));
         }
         let credential = self.credentials.find(request.url(), attempt.task_id.namespace());
         let (mut clients, mut bearer) = (&self.clients, None);
@@ -369,19 +369,20 @@ impl Sender {
             if let Some(tokens) = &credential.tokens
                 && !request.headers().contains_key(AUTHORIZATION)
             {
-                let late = || Failure::caused(Cause::TokenFailed, "no token within the time of the attempt");
+                let late = || Failure::caused(Cause::TokenFailed, "timed out waiting for an access token");
                 let token = within(time.as_mut(), tokens.token()).await.ok_or_else(late)??;
                 request.headers_mut().insert(AUTHORIZATION, token.header.clone());
                 bearer = Some((tokens, token));
             }
         }
         // The slot is held until the connection is idle again.
-        let (response, _slot) =
-            match within(time.as_mut(), clients.execute(request, !attempt.needs_own_connection)).await {
-                Some(sent) => sent.map_err(|error| Failure::of(&*error, look.close()))?,
-                None if look.close() => return Err(Failure::new(NoAnswer::Timeout, "no response in time")),
-                None => return Err(Failure::new(NoAnswer::ConnectTimeout, "no connection in time")),
-            };
+        let (response, _slot) = match within(time.as_mut(), clients.execute(request, !attempt.needs_own_connection))
+            .await
+        {
+            Some(sent) => sent.map_err(|error| Failure::of(&*error, look.close()))?,
+            None if look.close() => return Err(Failure::new(NoAnswer::Timeout, "timed out waiting for a response")),
+            None => return Err(Failure::new(NoAnswer::ConnectTimeout, "timed out connecting")),
+        };
         // The request is not sent again here: the target may have acted on it. The next attempt has a new token.
         if let Some((tokens, token)) = bearer.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
             tokens.forget(&token);

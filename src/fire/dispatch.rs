@@ -136,7 +136,7 @@ struct Inner {
     /// When this dispatcher was created, by the monotonic clock.
     started_ms: u64,
     queues: Mutex<Queues<Target, Queued>>,
-    /// The fires in flight that have a second place: group, generation and number.
+    /// The fires in flight that have a second permit: group, generation and number.
     connecting: Mutex<BTreeSet<(GroupId, u64, u64)>>,
     recorder: Mutex<Recorder>,
     /// Limits the log lines about failed fires, by target, and about attempts that this node could not make.
@@ -166,7 +166,7 @@ impl Dispatcher {
         // An alert needs a series that is there before anything has happened.
         drop(parts.metrics.not_tried.of(LocalLimit::Files.name()));
         let started_ms = parts.clock.monotonic_ms();
-        // All groups together can fill the places of a target twice. A few busy groups can do so too.
+        // All groups together can fill the permits of a target twice. A few busy groups can do so too.
         let both = 2 * parts.limits.in_flight_per_target_max;
         let per_group_max = (both / parts.windows.count().max(1)).max(PER_GROUP_MIN);
         Self(Arc::new(Inner {
@@ -348,7 +348,7 @@ impl Dispatcher {
         });
     }
 
-    /// A fire in flight has its connection, or needs none. `true` if that frees a place.
+    /// A fire in flight has its connection, or needs none. `true` if that frees a permit.
     fn note_connected(&self, fire: Queued) -> bool {
         let had_two = self.0.parts.lacks_files && self.0.connecting.lock().remove(&fire.id());
         if had_two {

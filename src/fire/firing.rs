@@ -77,8 +77,9 @@ impl Firing {
                 biased;
                 () = self.dispatcher.idle() => {}
                 () = self.dispatcher.stranded() => tracing::warn!(
-                    "stopped with outcomes that this node cannot record, because another node leads their groups or there is no majority: \
-                     these fires will be repeated with the same webhook-id, or are unknown where they are delivered at most once"
+                    "stopped with unrecorded outcomes, because their groups have another leader or no quorum: these \
+                     runs will be repeated with the same webhook-id, or marked unknown if their delivery is at most \
+                     once"
                 ),
             }
         };

@@ -110,7 +110,7 @@ impl GroupFiring {
                 tracing::error!(
                     group = self.group.id().0,
                     at_ms,
-                    "due times were hidden below the low-water mark of this replica; this is a bug of xcron; they are fired now"
+                    "found due times below this replica's low-water mark; running them now. This is a bug in xcron"
                 );
                 self.metrics.low_water_healed.inc();
                 self.open_window(lead);

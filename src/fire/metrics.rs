@@ -9,39 +9,39 @@ use xcron_runtime::metrics::{Counter, Counters, Gauge, Gauges, Histogram, Regist
 declare! {
     /// The metrics of the firing.
     pub struct Metrics {
-        /// Time from the due instant to the start of a fire's first attempt.
+        /// Delay from a run's scheduled time to the start of its first attempt.
         lateness: Histogram = "fire_lateness_seconds", LATENESS_SECONDS;
-        /// Callback requests started, retries included.
+        /// Callback requests started, including retries.
         attempts: Counter = "attempts";
-        /// Callback requests ended, by what came back.
+        /// Callback requests completed, by response class.
         answers: Answers = "attempt_answers", "class";
-        /// Callback requests that were not answered with 2xx, by reason.
+        /// Callback requests without a 2xx response, by reason.
         failures: Counters = "attempt_failures", "reason";
-        /// Callback requests put off since this node had no means to make them, by what it lacks.
+        /// Callback requests deferred because this node ran out of a local resource, by resource.
         not_tried: Counters = "attempts_not_tried", "lacks";
-        /// Time from the start of a callback request to its answer, or to the end of waiting for one.
+        /// Time from the start of a callback request to its response or failure.
         callback: Histogram = "callback_duration_seconds", CALLBACK_SECONDS;
-        /// Fires whose time has come and that wait to start, as far as they are in memory; all in groups without a
-        /// leader.
+        /// Due runs waiting to start: those in memory, plus all in groups without a leader.
         overdue: Gauge = "fires_overdue";
-        /// Age of the oldest due without an outcome in the groups led here or by nobody, in milliseconds.
+        /// Age of the oldest due run without an outcome, in groups led by this node or without a leader, in
+        /// milliseconds.
         behind_ms: Gauge = "fires_behind_ms";
         /// Callback requests in progress.
         in_flight: Gauge = "fires_in_flight";
-        /// Fires held back by the limits per target or in all.
+        /// Runs held back by the per-target or global concurrency limit.
         queued: Gauge = "fires_queued";
         /// Fires that wait on this node for the limits or the pause of their flow.
         flow_waiting: Gauges = "flow_waiting", "flow";
         /// Callback requests in progress on this node, of the flows with limits.
         flow_in_flight: Gauges = "flow_in_flight", "flow";
-        /// Copies whose low-water mark hid dues and was lowered when their leadership began; each is a bug.
+        /// Replicas whose low-water mark hid due runs and was lowered on becoming leader. Each indicates a bug.
         low_water_healed: Counter = "low_water_healed";
-        /// 1 while firing is held after a restore or recovery, else 0.
+        /// 1 while runs are held after a restore or recovery, else 0.
         firing_held: Gauge = "firing_held";
-        /// When the last backup of the cluster was completed, in Unix seconds; 0 if none is recorded.
+        /// Unix time of the last completed cluster backup, or 0 if none is recorded.
         last_backup: Gauge = "last_backup_timestamp_seconds";
 
-        /// Tasks with a due or a retry ahead.
+        /// Tasks with an upcoming run or retry.
         tasks_pending: Gauge = "tasks_pending";
         /// Tasks created.
         creates: Counter = "creates";
@@ -49,31 +49,31 @@ declare! {
         updates: Counter = "updates";
         /// Tasks deleted by clients.
         deletes: Counter = "deletes";
-        /// Due instants that reached their final outcome.
+        /// Runs that reached a final outcome.
         outcomes: Outcomes = "outcomes", "verdict";
-        /// Next dues that were not what their schedules say, and were moved there.
+        /// Next run times that were corrected to match their schedules.
         dues_corrected: Counter = "dues_corrected";
-        /// Tasks with failed fires that can be sent again.
+        /// Tasks with failed runs that can be redriven.
         tasks_failed: Gauge = "tasks_failed";
         /// Tasks that are due within this time; the count stops at some thousand.
         due_soon: Gauges = "tasks_due_soon", "within";
-        /// Targets that do not answer, and for which fires wait or run.
+        /// Unresponsive targets with queued or in-flight runs.
         breakers_open: Gauge = "breakers_open";
         /// Time to read the next part of a due index.
         refill: Histogram = "refill_duration_seconds", WORK_SECONDS;
-        /// Rises about once a second while every group that is led here looks for due tasks.
+        /// Increases about once a second while every group led by this node is polling for due tasks.
         rounds: Counter = "fire_rounds";
-        /// Attempts after which another one was scheduled.
+        /// Retries scheduled after an attempt.
         retries: Counter = "retries_scheduled";
-        /// Fires that had to wait for a permit of their flow.
+        /// Runs that had to wait for a permit from their flow.
         throttled: Counter = "fires_throttled";
-        /// Attempts that were put off at the last look, since they would have been early.
+        /// Attempts deferred just before sending because they would have been early.
         early: Counter = "early_attempts_prevented";
-        /// Claims and outcomes that were rejected, since another leadership had begun.
+        /// Claims and outcomes rejected because the leader had changed.
         stale: Counter = "stale_reports";
-        /// Due times that are held in memory.
+        /// Upcoming runs held in memory.
         window_entries: Gauge = "window_entries";
-        /// Tasks that are paused; the count stops at some thousand.
+        /// Paused tasks. The count is capped at a few thousand.
         tasks_paused: Gauge = "tasks_paused";
     }
 }

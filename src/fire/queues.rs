@@ -1,8 +1,10 @@
 //! Fair and bounded dispatch: chooses the next flow among those with waiting fires.
 //!
-//! Pure; `fire/dispatch.rs` calls it under a lock. A place is a request in flight. Places are shared first among namespaces (here),
-//! then among hosts, then among flows (`queues/share.rs`). On each level the one with the fewest places is next, and nobody takes
+//! Pure; `dispatch.rs` calls it under a lock. A request in flight holds a permit. Permits are shared first among namespaces (here),
+//! then among hosts, then among flows (`queues/share.rs`). On each level the one with the fewest permits is next, and nobody takes
 //! all that are free (doc/decisions/018-targets.md). Tasks without a flow have that of their target.
+//!
+//! A flow permit is separate: it lets a limited flow start one more request.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::hash::Hash;
@@ -52,7 +54,7 @@ struct FlowQueue<K, T> {
     owner: FlowOwner<K>,
     waiting: VecDeque<T>,
     in_flight: usize,
-    /// Of those in flight, how many take a second place.
+    /// Of those in flight, how many take a second permit.
     connecting: usize,
     record: TrackRecord,
     /// When it was last served. Among equal flows the lowest turn is next.
@@ -77,11 +79,11 @@ struct Space<K> {
 /// The waiting items of many flows. `target` is the key of a flow.
 pub struct Queues<K, T> {
     limits: QueueLimits,
-    /// A request takes a second place until it has its connection.
+    /// A request takes a second permit until it has its connection.
     counts_connecting: bool,
     targets: HashMap<K, FlowQueue<K, T>>,
     spaces: BTreeMap<Arc<str>, Space<K>>,
-    /// The namespaces that want a place. Fewest places first, then by turn.
+    /// The namespaces that want a permit. Fewest permits first, then by turn.
     ready: BTreeSet<(usize, u64, Arc<str>)>,
     quotas: Option<FireQuotas>,
     /// Idle flows that are remembered, the oldest first.
@@ -89,17 +91,17 @@ pub struct Queues<K, T> {
     turns: u64,
     waiting: usize,
     in_flight: usize,
-    places: usize,
-    /// Flows whose items begin only with a permit, and how many permits they have.
-    permits: HashMap<K, u32>,
+    permits: usize,
+    /// Flows whose items begin only with a flow permit, and how many they have.
+    flow_permits: HashMap<K, u32>,
 }
 
 /// What a flow has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TargetLoad {
-    /// Items that wait for a permit.
+    /// Items that wait for a flow permit.
     pub wanting: usize,
-    /// Items in flight, and permits that are not used yet.
+    /// Items in flight, and flow permits that are not used yet.
     pub held: usize,
 }
 
@@ -116,12 +118,12 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             turns: 0,
             waiting: 0,
             in_flight: 0,
-            places: 0,
-            permits: HashMap::new(),
+            permits: 0,
+            flow_permits: HashMap::new(),
         }
     }
 
-    /// For a node whose places are open files: each request takes two until [`Self::connected`] is called for it.
+    /// For a node whose permits are open files: each request takes two until [`Self::connected`] is called for it.
     #[must_use]
     pub fn counting_connects(self, counts_connecting: bool) -> Self {
         Self {
@@ -168,7 +170,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 
     /// The next item that may start at the monotonic time `now`. It is in flight until [`Self::finish`] is called for its flow.
     pub fn pop_at(&mut self, now: Duration) -> Option<(K, T)> {
-        let free = self.limits.in_flight_max - self.places;
+        let free = self.limits.in_flight_max - self.permits;
         let extra = usize::from(self.counts_connecting);
         if free <= extra {
             return None;
@@ -180,8 +182,8 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         })?;
         let space = self.spaces.get_mut(name)?;
         space.used_until = space.allowance.use_up(space.used_until, now);
-        if let Some(permits) = self.permits.get_mut(&target) {
-            *permits -= 1;
+        if let Some(granted) = self.flow_permits.get_mut(&target) {
+            *granted -= 1;
         }
         self.turns += 1;
         let turn = self.turns;
@@ -195,7 +197,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         item.flatten().map(|item| (target, item))
     }
 
-    /// An item in flight gives back its second place. This must come before its end.
+    /// An item in flight gives back its second permit. This must come before its end.
     pub fn connected(&mut self, target: K) {
         self.change(target, |queue| queue.connecting = queue.connecting.saturating_sub(1));
     }
@@ -256,13 +258,13 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         self.counts_connecting || self.needs_permit(target) || has_quota()
     }
 
-    /// From now on the items of these flows, and no others, begin only with a permit.
+    /// From now on the items of these flows, and no others, begin only with a flow permit.
     pub fn limit(&mut self, targets: &BTreeSet<K>) {
-        let freed = self.permits.keys().filter(|target| !targets.contains(target));
+        let freed = self.flow_permits.keys().filter(|target| !targets.contains(target));
         let changed: BTreeSet<K> = freed.copied().chain(targets.iter().copied()).collect();
-        self.permits.retain(|target, _| targets.contains(target));
+        self.flow_permits.retain(|target, _| targets.contains(target));
         for target in targets {
-            self.permits.entry(*target).or_insert(0);
+            self.flow_permits.entry(*target).or_insert(0);
         }
         for target in changed {
             self.change(target, |_| ());
@@ -271,29 +273,29 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 
     /// So many more items of the flow may begin. Those that it does not need are dropped.
     pub fn permit(&mut self, target: K, count: u32) {
-        let Some(permits) = self
-            .permits
+        let Some(granted) = self
+            .flow_permits
             .get_mut(&target)
             .filter(|_| self.targets.contains_key(&target))
         else {
             return;
         };
-        *permits = permits.saturating_add(count);
+        *granted = granted.saturating_add(count);
         self.change(target, |_| ());
     }
 
-    /// Whether the items of the flow begin only with a permit.
+    /// Whether the items of the flow begin only with a flow permit.
     pub fn needs_permit(&self, target: K) -> bool {
-        !self.permits.is_empty() && self.permits.contains_key(&target)
+        !self.flow_permits.is_empty() && self.flow_permits.contains_key(&target)
     }
 
-    /// What a flow with permits has.
+    /// What a limited flow has.
     pub fn load(&self, target: K) -> TargetLoad {
-        let permits = self.permits.get(&target).map_or(0, |permits| *permits as usize);
+        let granted = self.flow_permits.get(&target).map_or(0, |granted| *granted as usize);
         let queue = self.targets.get(&target);
         TargetLoad {
-            wanting: queue.map_or(0, |queue| queue.waiting.len()).saturating_sub(permits),
-            held: queue.map_or(0, |queue| queue.in_flight) + permits,
+            wanting: queue.map_or(0, |queue| queue.waiting.len()).saturating_sub(granted),
+            held: queue.map_or(0, |queue| queue.in_flight) + granted,
         }
     }
 
@@ -347,11 +349,11 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         let result = change(queue);
         let mut is_permitted = true;
         // Most nodes have no such flow.
-        if !self.permits.is_empty()
-            && let Some(permits) = self.permits.get_mut(&target)
+        if !self.flow_permits.is_empty()
+            && let Some(granted) = self.flow_permits.get_mut(&target)
         {
-            *permits = u32::try_from(queue.waiting.len()).unwrap_or(u32::MAX).min(*permits);
-            is_permitted = *permits > 0;
+            *granted = u32::try_from(queue.waiting.len()).unwrap_or(u32::MAX).min(*granted);
+            is_permitted = *granted > 0;
         }
         let after = queue.stand(is_permitted);
         let name = &queue.owner.namespace;
@@ -367,7 +369,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         for count in [&mut space.in_flight, &mut self.in_flight] {
             *count = *count + queue.in_flight - in_flight;
         }
-        self.places = self.places + after.places - before.places;
+        self.permits = self.permits + after.permits - before.permits;
         if queue.in_flight > in_flight {
             space.turn = after.turn;
         }
@@ -414,9 +416,9 @@ impl<K, T> FlowQueue<K, T> {
     fn stand(&mut self, is_permitted: bool) -> Standing {
         self.standing = Standing {
             health: self.record.health(),
-            places: self.in_flight + self.connecting,
+            permits: self.in_flight + self.connecting,
             turn: self.turn,
-            wants_place: is_permitted && !self.waiting.is_empty() && self.in_flight < self.record.allowed,
+            wants_permit: is_permitted && !self.waiting.is_empty() && self.in_flight < self.record.allowed,
             has_priority: self.in_flight == 0 || self.record.credit > 0,
         };
         self.standing
@@ -435,10 +437,10 @@ impl<K: Copy + Ord + Hash> Space<K> {
         }
     }
 
-    /// Its key among those that want a place, if it does.
+    /// Its key among those that want a permit, if it does.
     fn key(&self, name: &Arc<str>) -> Option<(usize, u64, Arc<str>)> {
-        let wants_place = self.share.wants_place() && self.allowance.has_place(self.in_flight);
-        wants_place.then(|| (self.share.places(), self.turn, name.clone()))
+        let wants_permit = self.share.wants_permit() && self.allowance.has_permit(self.in_flight);
+        wants_permit.then(|| (self.share.permits(), self.turn, name.clone()))
     }
 }
 

@@ -75,8 +75,8 @@ impl Scrub {
                             moved,
                             group = group.id().0,
                             unlogged,
-                            "next due times did not match the schedules of their tasks and were corrected: \
-                             the clock was wrong when they were computed, or the rules of a time zone have changed"
+                            "corrected next run times that did not match their schedules: the clock was wrong when \
+                             they were computed, or time zone rules have changed"
                         );
                     }
                 }

@@ -46,8 +46,8 @@ enum Pattern {
 /// The text is not a list of targets.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no target: write a network such as 10.0.0.0/8, an address, a host name such as api.example or .example, or a port such \
-     as :25"
+    "invalid target {0:?}: must be a network such as 10.0.0.0/8, an address, a host name such as api.example or \
+     .example, or a port such as :25"
 )]
 pub struct NotATarget(String);
 

@@ -144,16 +144,17 @@ impl Space {
         }
         let (free_mib, reserve_mib) = (room.free_bytes >> 20, reserve_bytes >> 20);
         match level {
-            Level::Ample => tracing::info!(free_mib, "the disk of the data directory has enough space again"),
+            Level::Ample => tracing::info!(free_mib, "the data disk has enough free space again"),
             Level::Low => tracing::warn!(
                 free_mib,
                 reserve_mib,
-                "the disk of the data directory is nearly full: free some space; below the reserve creates and updates are refused"
+                "the data disk is nearly full: free some space. Creates and updates are refused once only the reserve \
+                 is left"
             ),
             Level::Reserve => tracing::error!(
                 free_mib,
                 reserve_mib,
-                "the disk of the data directory is full except for the reserve: creates and updates are refused until there is space"
+                "the data disk is full except for the reserve: creates and updates are refused until space is freed"
             ),
         }
     }
@@ -173,7 +174,7 @@ impl Space {
                 Ok(room) => self.see(room, merge_bytes(), &metrics),
                 Err(error) if !is_told => {
                     is_told = true;
-                    tracing::warn!(%error, "cannot read the free space on the disk of the data directory");
+                    tracing::warn!(%error, "cannot determine the free space on the data disk");
                 }
                 Err(_) => {}
             }

@@ -34,10 +34,8 @@ impl Failure {
         impl Drop for Guard<'_> {
             fn drop(&mut self) {
                 if std::thread::panicking() {
-                    self.0.report(format!(
-                        "{} has stopped unexpectedly; see the log for the cause",
-                        self.1
-                    ));
+                    self.0
+                        .report(format!("{} stopped unexpectedly; see the log for the cause", self.1));
                 }
             }
         }

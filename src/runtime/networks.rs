@@ -1,6 +1,4 @@
 //! A list of IP networks, as settings have it: `10.0.0.0/8,192.168.1.7`.
-//!
-//! Used by the API, for clients without a token and for proxies, and by callbacks, for targets.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -16,7 +14,7 @@ xcron_types::as_text!(Networks);
 
 /// The text is not a list of networks.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no network: write one such as 10.0.0.0/8 or fd00::/8, or an address")]
+#[error("invalid network {0:?}: must be a CIDR range such as 10.0.0.0/8 or fd00::/8, or an IP address")]
 pub struct NotANetwork(String);
 
 impl Networks {

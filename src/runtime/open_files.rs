@@ -1,8 +1,7 @@
 //! Divides the open files that the process may have among the store, peers, API connections and callbacks.
 //!
 //! If the store cannot open a file, the node stops. So every other part has a limit and cannot use the last file. Pure:
-//! `cli/process.rs` reads and raises the limit of the process. Used by `cli/serve.rs`; the shares are part of
-//! the settings.
+//! `cli/process.rs` reads and raises the limit of the process. The shares are part of the settings.
 
 use xcron_types::limits::CONNECTIONS_LEAVING_MAX;
 
@@ -58,8 +57,8 @@ pub struct Wanted {
 /// The process may open fewer files than the smallest node needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this process may have {limit} files open, but a node needs at least {needed}: raise the hard limit \
-     (LimitNOFILE= in a systemd unit, ulimit -Hn in a shell, nofile in /etc/security/limits.conf)"
+    "the open file limit is {limit}, but a node needs at least {needed}: raise the hard limit (LimitNOFILE= in a \
+     systemd unit, ulimit -Hn in a shell, nofile in /etc/security/limits.conf)"
 )]
 pub struct TooFew {
     /// The limit of the process.
@@ -186,7 +185,7 @@ mod tests {
             assert!(shares.connections >= 16 && shares.in_flight >= 8, "{limit}: {shares:?}");
         }
         let refused = divide(200, &DEFAULTS).expect_err("too few");
-        assert!(refused.to_string().contains("200 files") && refused.to_string().contains("LimitNOFILE"));
+        assert!(refused.to_string().contains("limit is 200,") && refused.to_string().contains("LimitNOFILE"));
         let alone = Wanted {
             has_peers: false,
             ..DEFAULTS

@@ -69,17 +69,19 @@ impl Judge {
             return Readiness::NotReady(why.clone());
         }
         if seen.is_stalled {
-            return Readiness::NotReady("the store is stalled: it applies no log entries. Check the disk".to_owned());
+            return Readiness::NotReady(
+                "the store is stalled: log entries are not being applied. Check the disk".to_owned(),
+            );
         }
         let grace = if self.has_served { UNLED_GRACE } else { Duration::ZERO };
         if self.unled_since.is_some_and(|since| now >= since + grace) {
             return Readiness::NotReady(self.without_leaders(seen));
         }
         if seen.lacks_directory {
-            return Readiness::NotReady("the node is starting: it has not read the cluster's directory yet".to_owned());
+            return Readiness::NotReady("the node is starting: it has not loaded the cluster directory yet".to_owned());
         }
         if seen.refuses_tokens {
-            let reason = "the leader of the cluster's directory does not answer, so this node cannot check tokens";
+            let reason = "the directory leader is not responding, so this node cannot check tokens";
             return Readiness::NotReady(reason.to_owned());
         }
         self.has_served = true;
@@ -97,21 +99,22 @@ impl Judge {
         let begin = if self.has_served { "" } else { "the node is starting: " };
         if *unled == 0 {
             return format!(
-                "{begin}no TCP connection to the leaders of {} of {groups} groups, nor through another node: {}",
+                "{begin}no TCP connection to the leaders of {} of {groups} groups, directly or through another node: \
+                 {}",
                 seen.unreached, seen.unreached_leaders
             );
         }
         let reason = format!("{begin}no leader for {unled} of {groups} groups");
         if seen.lacks_peer_port {
             return format!(
-                "{reason}: other nodes have replicas of them too, and this node was started without --peer-listen. Start it with \
-                 the options of before"
+                "{reason}: they have replicas on other nodes, but this node was started without --peer-listen. \
+                 Restart it with its previous options"
             );
         }
         if *silent == 0 {
             return reason;
         }
-        format!("{reason}; {silent} of {nodes} nodes do not answer")
+        format!("{reason}; {silent} of {nodes} nodes are not responding")
     }
 }
 
@@ -154,7 +157,7 @@ mod tests {
         let reason = judge.judge(&lost, at(10));
         assert_eq!(
             reason_of(&reason),
-            "no leader for 20 of 32 groups; 2 of 3 nodes do not answer"
+            "no leader for 20 of 32 groups; 2 of 3 nodes are not responding"
         );
         let alone = Observed {
             lacks_peer_port: true,
@@ -180,7 +183,7 @@ mod tests {
         assert_eq!(judge.judge(&cut, at(1)), Readiness::Ready);
         assert_eq!(
             reason_of(&judge.judge(&cut, at(1) + UNLED_GRACE)),
-            "no TCP connection to the leaders of 9 of 32 groups, nor through another node: ab"
+            "no TCP connection to the leaders of 9 of 32 groups, directly or through another node: ab"
         );
         let stalled = Observed {
             is_stalled: true,

@@ -38,40 +38,36 @@ pub type Key = [u8; 32];
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
     /// It has no key.
-    #[error("the file holds no key: put one of at least {KEY_CHARACTERS_MIN} characters on a line")]
+    #[error("the file contains no key: add a line with at least {KEY_CHARACTERS_MIN} characters")]
     Empty,
     /// A key is too short.
-    #[error(
-        "line {line} of the file: the key has {characters} characters; use at least {KEY_CHARACTERS_MIN} random ones"
-    )]
+    #[error("line {line}: the key has {characters} characters; use at least {KEY_CHARACTERS_MIN} random characters")]
     Short {
         /// Line number, from 1.
         line: usize,
         characters: usize,
     },
     /// A key has a control character. The file is probably not a secret.
-    #[error("line {line} of the file holds a control character: it must be text, one key a line")]
+    #[error("line {line} contains a control character: the file must be text, one key per line")]
     Control {
         /// Line number, from 1.
         line: usize,
     },
     /// A key that xcron has generated was changed.
-    #[error(
-        "line {line} of the file: the key is damaged, its checksum is wrong. Copy the file from another node or from a backup"
-    )]
+    #[error("line {line}: the key is damaged (checksum mismatch). Copy the file from another node or from a backup")]
     Damaged {
         /// Line number, from 1.
         line: usize,
     },
     /// A key is listed twice, probably by a mistake while changing the secret.
-    #[error("line {line} of the file repeats the key of line {first}: remove one of them")]
+    #[error("line {line} repeats the key on line {first}: remove one of them")]
     Repeated {
         /// Line number, from 1.
         line: usize,
         first: usize,
     },
     /// There are too many keys.
-    #[error("the file holds more than {KEYS_MAX} keys: drop those that no node uses any more")]
+    #[error("the file contains more than {KEYS_MAX} keys: remove those that are no longer in use")]
     TooMany,
 }
 
@@ -323,17 +319,14 @@ mod tests {
     #[test]
     fn a_bad_file_is_refused_with_the_line_number_and_without_the_key() {
         for (text, what) in [
-            (String::new(), "holds no key"),
-            ("# only a comment\n\n".into(), "holds no key"),
-            (
-                format!("{OLD}\n\nshort-key\n"),
-                "line 3 of the file: the key has 9 characters",
-            ),
-            ("fifteen-letters".into(), "line 1 of the file: the key has 15"),
-            (format!("{OLD}\n{NEW}\0\n"), "line 2 of the file holds a control"),
+            (String::new(), "contains no key"),
+            ("# only a comment\n\n".into(), "contains no key"),
+            (format!("{OLD}\n\nshort-key\n"), "line 3: the key has 9 characters"),
+            ("fifteen-letters".into(), "line 1: the key has 15"),
+            (format!("{OLD}\n{NEW}\0\n"), "line 2 contains a control"),
             (
                 format!("# a\n{NEW}\n{OLD}\n {NEW}\n"),
-                "line 4 of the file repeats the key of line 2",
+                "line 4 repeats the key on line 2",
             ),
             (KEYS.map(|n| NEW.to_owned() + n).join("\n"), "more than 8 keys"),
         ] {

@@ -29,7 +29,7 @@ pub fn certificates_in(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
         .replace('\0', "")
         .replace("-----BEGIN", "\n-----BEGIN");
     if text.contains("BEGIN TRUSTED CERTIFICATE") {
-        tracing::warn!("a TRUSTED CERTIFICATE in a PEM file is not used: convert it with 'openssl x509'");
+        tracing::warn!("ignoring a TRUSTED CERTIFICATE in a PEM file: convert it with 'openssl x509'");
     }
     let lines: Vec<&str> = text
         .lines()

@@ -197,8 +197,8 @@ impl TrustedClock {
         if is_far {
             tracing::warn!(
                 moved_ms = base_ms - kept_base_ms.unwrap_or(base_ms),
-                "the wall clock is far from the last trusted time of this node: tasks that are due only by the new time are held \
-                 (see /readyz); if the clock is right, run 'xcron clock accept'"
+                "the wall clock is far from this node's last trusted time: tasks that are due only by the new time \
+                 are held (see /readyz); if the clock is correct, run 'xcron clock accept'"
             );
         }
         let distrust = if is_far {
@@ -356,11 +356,11 @@ impl TrustedClock {
             tracing::warn!(
                 moved_ms,
                 by = by.label(),
-                "a large jump of this node's wall clock was accepted: tasks that are due by it fire"
+                "wall clock jump accepted: tasks that are due by the new time will run"
             );
             self.0.metrics.accepted.inc(by.label());
         } else {
-            tracing::info!("this node's clock is trusted again: its tasks fire");
+            tracing::info!("this node's clock is trusted again: resuming runs");
         }
         if distrust == Distrust::Jumped {
             self.0.corrections.send_modify(|corrections| *corrections += 1);
@@ -405,7 +405,8 @@ impl TrustedClock {
             tracing::warn!(
                 moved_ms,
                 is_large = state.is_held(),
-                "this node's wall clock has jumped: nothing fires until the peers confirm it, it is set back, or the waiting time is over"
+                "wall clock jump detected: runs are held until peers confirm the time, the clock is set back, or the \
+                 hold expires"
             );
         }
         (wall_ms, now, *state)
@@ -455,7 +456,7 @@ pub async fn keep_trusted(trusted_clock: TrustedClock, kept: Arc<dyn TrustedTime
                 Ok(()) => last_ms = Some(highest_ms),
                 Err(error) => {
                     if let Some(unlogged) = log.line((), trusted_clock.0.clock.monotonic()) {
-                        tracing::warn!(%error, unlogged, "cannot store the trusted time; trying again");
+                        tracing::warn!(%error, unlogged, "cannot persist the trusted time; retrying");
                     }
                 }
             }

@@ -40,75 +40,80 @@ const DAY_MS: u64 = DAY_SECS * 1_000;
 settings! {
     /// The settings of one node.
     pub struct Config in "" {
-        /// Address and port of the API; port 0 takes any free one
+        /// Address and port of the API. Port 0 picks a free port
         #[arg(value_parser = listen::parse)]
         #[serde(deserialize_with = "listen::deserialize")]
         listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 8_000)), "IP:PORT";
-        /// Let `listen` be an address that other machines reach without TLS and tokens: every client there may do everything
+        /// Allow a non-loopback `listen` address without TLS or tokens. Every client that reaches it has full access
         #[arg(action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
         #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         allow_remote: bool = false, "BOOL";
-        /// One more address and port, for monitoring: /metrics, /healthz and /readyz, over plain HTTP and without a token
+        /// Additional address for /metrics, /healthz and /readyz, over plain HTTP and without a token
         metrics_listen: OptionalAddress = OptionalAddress::default(), "IP:PORT";
-        /// Certificate of the API in PEM, with its chain; it is read again when it changes. Clients must then use https
+        /// PEM certificate chain of the API, reloaded when it changes. Clients must then use https
         tls_cert_file: PathBuf = PathBuf::new(), "FILE";
-        /// Private key of the certificate, in PEM
+        /// PEM private key of the certificate
         tls_key_file: PathBuf = PathBuf::new(), "FILE";
-        /// Refuse requests without a token also where `listen` is a loopback address, or `allow_remote` is set
+        /// Require a token even if `listen` is a loopback address or `allow_remote` is set
         #[arg(action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
         #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         require_token: bool = false, "BOOL";
-        /// Networks whose clients may use the original API (/xcron/) without a token, in the namespace `default`
+        /// Networks whose clients may use the original API (/xcron/) without a token, in the `default` namespace
         compat_without_token: Networks = Networks::default(), "NET[,NET]";
-        /// Networks of reverse proxies whose X-Forwarded-For and X-Forwarded-Proto are believed
+        /// Networks of reverse proxies whose X-Forwarded-For and X-Forwarded-Proto headers are trusted
         trusted_proxies: Networks = Networks::default(), "NET[,NET]";
-        /// Directory of everything the node stores; made when missing
+        /// Data directory, created if missing
         data: PathBuf = PathBuf::from("./xcron-data"), "DIR";
-        /// Raft groups of a new cluster, a divisor of 10240, best at most 1024; without effect on data that exists
+        /// Number of Raft groups in a new cluster: a divisor of 10240, preferably at most 1024. Ignored for existing
+        /// data
         #[arg(value_parser = cluster::parse_groups)]
         #[serde(deserialize_with = "cluster::deserialize_groups")]
         groups: GroupCount = GroupCount::new(GROUPS_DEFAULT).expect("limits.rs asserts that it divides SHARDS"), "COUNT";
-        /// Address and port for the other nodes (TCP and UDP), one that they can reach; empty: a node alone
+        /// Address and port for traffic from other nodes (TCP and UDP). Leave empty for a standalone node
         peer_listen: OptionalAddress = OptionalAddress::default(), "IP:PORT";
-        /// Address and port at which the other nodes reach this one, where that is not `peer_listen`: behind NAT or a port mapping
+        /// Address and port that other nodes connect to, if not `peer_listen` (behind NAT or a port mapping)
         peer_advertise: OptionalAddress = OptionalAddress::default(), "IP:PORT";
-        /// Peer addresses (host:port) of all other nodes of the cluster
+        /// Peer addresses (host:port) of all other nodes in the cluster
         join: Seeds = Seeds::default(), "ADDR[,ADDR]";
-        /// Whether a node without data founds a cluster by itself. auto: if it has neither `join` nor a given secret; never: only by `xcron cluster init`
+        /// Whether an empty node creates a cluster. auto: unless `join` or `secret_file` is set; never: only on `xcron
+        /// cluster init`
         found: Found = Found::Auto, "CHOICE";
-        /// What fails together with this node (a rack, a site): copies of a task are kept in different zones where possible
+        /// Failure domain of this node, such as a rack or site. Replicas are spread across zones where possible
         zone: String = String::new(), "NAME";
-        /// File with the cluster's secret, a key on each line; empty: the file `secret` of the data directory
+        /// Cluster secret file, one key per line. Defaults to `secret` in the data directory
         secret_file: PathBuf = PathBuf::new(), "FILE";
-        /// File with keys that encrypt the secret headers of tasks on disk, the same on every node; empty: they are not encrypted
+        /// File of keys that encrypt secret task headers at rest, the same on every node. If empty, they are not
+        /// encrypted
         header_key_file: PathBuf = PathBuf::new(), "FILE";
-        /// Copies of every task, where there are so many nodes: 1, 3, 5 or 7
+        /// Replicas of each task, given enough nodes: 1, 3, 5 or 7
         replicas: u8 = REPLICAS_DEFAULT, "COUNT";
-        /// Time a node must be dead before its copies are made elsewhere
+        /// How long a node must be down before its replicas are rebuilt on other nodes
         replace_after_secs: u64 = 5 * 60, "SECS", in 10..=30 * DAY_SECS;
-        /// Time a jump of the wall clock by more than five minutes is held that no other node can confirm
+        /// How long runs are held after a wall clock jump of more than five minutes that no other node can confirm
         clock_hold_secs: u64 = CLOCK_HOLD_SECS_DEFAULT, "SECS", in 1..=DAY_SECS;
-        /// Requests to the API that one token, or one address without a token, may make in a second; 0: no limit
+        /// API rate limit per token, or per address for requests without a token. 0 means no limit
         requests_per_second: u32 = 0, "COUNT", in 0..=1_000_000;
-        /// Record writes on tasks in the audit log too, and not only the operation of the cluster and refusals
+        /// Record task writes in the audit log, in addition to administrative actions and refused requests
         #[arg(action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
         #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         audit_writes: bool = false, "BOOL";
-        /// Connections to the API at the same time; for one more the longest idle one is closed
+        /// Maximum concurrent API connections. At the limit, the longest-idle one is closed
         connections_max: u32 = 10_000, "COUNT", in 1..=1_000_000;
-        /// Time one API request may take, from its first byte to its answer
+        /// Timeout for an API request, from its first byte to the response
         request_timeout_ms: u64 = 10_000, "MS", in 1..=TIMEOUT_MS_MAX;
-        /// Time a client may take to send the head of a request
+        /// Timeout for a client to send the request headers
         header_timeout_ms: u64 = 5_000, "MS", up to request_timeout_ms;
-        /// Time a client's connection to the API may stay idle between two requests
+        /// How long an API connection may stay idle between requests
         keep_alive_ms: u64 = 75_000, "MS", in 1..=DAY_MS;
-        /// Host names by which clients may call a node that listens on loopback, as behind a proxy; `.example.com` for all below
+        /// Host names that a node on loopback accepts, for example behind a proxy. `.example.com` matches all
+        /// subdomains
         allowed_hosts: HostNames = HostNames::default(), "NAME[,NAME]";
-        /// Time a stop may take, from the signal on: what runs then is cut, and done again by whoever leads next
+        /// Graceful shutdown timeout, counted from the signal. Unfinished work is aborted and repeated by the next
+        /// leader
         stop_timeout_ms: u64 = 8_000, "MS", in 100..=TIMEOUT_MS_MAX;
-        /// How long finished and deleted tasks can be queried, and their ids stay taken
+        /// How long finished and deleted tasks remain readable and their ids reserved
         retention_secs: u64 = DAY_SECS, "SECS", in 1..=10 * 366 * DAY_SECS;
-        /// How long finished tasks with failed fires are kept, so that these can be sent again; `retention_secs` if that is longer
+        /// How long finished tasks with failed runs are kept for redrive. `retention_secs` applies if it is longer
         failed_retention_secs: u64 = FAILED_MS_MAX / 1_000, "SECS", in 1..=10 * 366 * DAY_SECS;
     }
     tables {
@@ -130,32 +135,33 @@ settings! {
 settings! {
     /// How callbacks are made.
     pub struct Fire in "fire." {
-        /// Callbacks in flight at the same time, to all targets
+        /// Maximum concurrent callbacks across all targets
         in_flight_max: u32 = 1_024, "COUNT", in 1..=100_000;
-        /// Callbacks in flight at the same time to one target (scheme, host and port)
+        /// Maximum concurrent callbacks to one target (scheme, host and port)
         in_flight_per_target_max: u32 = 256, "COUNT", up to in_flight_max;
-        /// Time one attempt may take, connecting included
+        /// Timeout for one attempt, including connecting
         timeout_ms: u64 = 10_000, "MS", in 1..=TIMEOUT_MS_MAX;
-        /// Time one attempt may take to connect
+        /// Connection timeout for one attempt
         connect_timeout_ms: u64 = 3_000, "MS", up to timeout_ms;
-        /// Whether callbacks may go to private addresses and to this machine. auto: if the API needs no token
+        /// Whether callbacks may go to private addresses and this machine. auto: only if the API requires no token
         private_targets: PrivateTargets = PrivateTargets::Auto, "CHOICE";
-        /// Targets that are allowed in any case: networks, and host names such as api.example or .example
+        /// Networks and hosts (api.example, .example) allowed even if private or denied. Denied ports and link-local or
+        /// metadata addresses stay blocked
         allow_targets: Targets = Targets::default(), "TARGET[,TARGET]";
-        /// Targets that are refused unless `fire.allow_targets` has them: the same, and ports such as :25
+        /// Networks, hosts and ports (:25) to block. `fire.allow_targets` overrides networks and hosts, but not ports
         deny_targets: Targets = Targets::default(), "TARGET[,TARGET]";
-        /// File with headers and client certificates for certain targets, in TOML; it is read again when it changes
+        /// TOML file with headers and client certificates for specific targets, reloaded when it changes
         credentials_file: PathBuf = PathBuf::new(), "FILE";
-        /// Certificates in PEM that callbacks trust besides those of this machine, such as a company's CA
+        /// PEM certificates that callbacks trust in addition to the system's, such as a company CA
         ca_file: PathBuf = PathBuf::new(), "FILE";
-        /// HTTP proxy through which callbacks go, by CONNECT: `http://host:port`, with `user:password@` before the host if it needs them
+        /// HTTP CONNECT proxy for callbacks: `http://host:port` or `http://user:password@host:port`
         #[arg(hide_env_values = true)]
         proxy: ProxyUrl = ProxyUrl::default(), "URL";
-        /// Targets that are called without `fire.proxy`: networks, host names and ports
+        /// Networks, hosts and ports that bypass `fire.proxy`
         proxy_exceptions: Targets = Targets::default(), "TARGET[,TARGET]";
-        /// How far ahead of now dues are held in memory
+        /// How far ahead upcoming runs are loaded into memory
         window_ms: u64 = 60_000, "MS", in 1_000..=DAY_MS;
-        /// How many dues are held in memory at most, whatever `fire.window_ms` says
+        /// Maximum upcoming runs in memory, regardless of `fire.window_ms`
         window_tasks_max: u32 = 100_000, "COUNT", in 1..=10_000_000;
     }
 }
@@ -165,15 +171,15 @@ settings! {
     /// settings.
     #[derive(Copy)]
     pub struct Retry in "retry." {
-        /// Attempts of one fire in all, the first included
+        /// Maximum attempts per run, including the first
         attempts_max: u16 = RetryPolicy::default().attempts_max, "COUNT", in 1..=ATTEMPTS_MAX.into();
         /// Delay before the second attempt
         first_delay_ms: u64 = RetryPolicy::default().first_delay_ms, "MS", up to delay_max_ms;
-        /// Each further delay, as a part of the one before: 300 is three times as long
+        /// Backoff multiplier in percent: 300 triples the delay after each attempt
         factor_percent: u16 = RetryPolicy::default().factor_percent, "PERCENT", in 100..=1_000;
-        /// Longest delay between two attempts, unless the target asks for more
+        /// Maximum delay between attempts, unless the target requests a longer one
         delay_max_ms: u64 = RetryPolicy::default().delay_max_ms, "MS", in 1..=DELAY_MS_MAX;
-        /// Part of each delay that is drawn at random, so that fires that failed together do not come back together
+        /// Random share of each delay, so that runs that failed together are not retried together
         jitter_percent: u8 = RetryPolicy::default().jitter_percent, "PERCENT", in 0..=100;
     }
 }
@@ -181,9 +187,9 @@ settings! {
 settings! {
     /// How the state is stored.
     pub struct Store in "store." {
-        /// Memory for blocks of the state that were read from disk; new rows take up to three times this, 192 MiB at most
+        /// Block cache size. Write buffers take up to three times as much, at most 192 MiB
         cache_bytes: u64 = 64 << 20, "BYTES", in 1 << 20..=1 << 40;
-        /// How often the replicas of each group are checked and compared, plus the time that this takes at 2 % of a core
+        /// Interval between consistency checks of each group's replicas, plus the time a check takes at 2% of a core
         verify_interval_secs: u64 = 3_600, "SECS", in 1..=30 * 86_400;
     }
 }
@@ -191,9 +197,9 @@ settings! {
 settings! {
     /// What is logged, and how.
     pub struct Log in "log." {
-        /// Form of a log line
+        /// Log format
         format: LogFormat = LogFormat::Text, "FORMAT";
-        /// What is logged: a level (error, warn, info, debug, trace), or `target=level` pairs separated by commas
+        /// Log level (error, warn, info, debug, trace), or comma-separated `target=level` pairs
         filter: String = "info".to_owned(), "FILTER";
     }
 }
@@ -202,9 +208,9 @@ settings! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Found {
-    /// If no setting refers to other nodes, and none of them calls.
+    /// Create a cluster unless a setting refers to other nodes or another node makes contact.
     Auto,
-    /// Only `xcron cluster init` founds one.
+    /// Create a cluster only on `xcron cluster init`.
     Never,
 }
 
@@ -212,7 +218,7 @@ pub enum Found {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum PrivateTargets {
-    /// Only if whoever reaches the API could reach them too: it needs no token.
+    /// Allow them only if the API requires no token.
     Auto,
     Allow,
     Deny,
@@ -222,9 +228,9 @@ pub enum PrivateTargets {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 

@@ -105,7 +105,7 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
     let world = tokio::select! {
         biased;
         () = &mut shutdown => {
-            tracing::info!("the node was stopped before it was in a cluster");
+            tracing::info!("the node was stopped before it joined a cluster");
             front.stop().await;
             return Ok(());
         }
@@ -126,7 +126,7 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
         () = &mut shutdown => Ok(Reason::Told),
         never = serving => match never {},
         () = node.cluster.drained() => {
-            tracing::info!("this node is drained, and stops");
+            tracing::info!("this node is drained; shutting down");
             mark_drained(node.identity_store.as_ref()).map(|()| Reason::Drained)
         }
     };
@@ -161,14 +161,14 @@ fn certificate(
     let (current, metrics, clock) = (certificate.clone(), basics.metrics.api.clone(), basics.clock.clone());
     renewing.spawn(reload(
         basics.metrics.node.reload_failures.clone(),
-        "clients refuse the API: renew the certificate in tls_cert_file",
+        "clients will reject the API's certificate: renew the one in tls_cert_file",
         move || {
             let Some(expiry_secs) = current.expiry_secs() else {
                 return Ok(());
             };
             metrics.certificate_expiry.set(expiry_secs);
             if expiry_secs < clock.wall_ms() / 1_000 {
-                return Err(format!("it has expired at {}", rfc3339_ms(expiry_secs * 1_000)));
+                return Err(format!("it expired at {}", rfc3339_ms(expiry_secs * 1_000)));
             }
             Ok(())
         },
@@ -176,7 +176,7 @@ fn certificate(
     let current = certificate.clone();
     renewing.spawn(reload(
         basics.metrics.node.reload_failures.clone(),
-        "the API goes on with its old certificate",
+        "cannot reload the API's certificate; keeping the old one",
         move || current.renew(),
     ));
     Ok(Some(certificate))
@@ -264,7 +264,7 @@ impl Node {
         let leads = self.groups.iter().any(|group| group.leads().is_some());
         let longest = if leads { attempt } else { REQUESTS_TIMEOUT };
         if let (_, in_flight @ 1..) = self.dispatcher.load() {
-            tracing::info!(in_flight, "waiting for the callbacks in flight");
+            tracing::info!(in_flight, "waiting for in-flight callbacks");
         }
         self.firing
             .stop(longest.min(left().saturating_sub(CLOSE_TIMEOUT)))
@@ -278,9 +278,11 @@ impl Node {
         };
         match tokio::time::timeout(left().max(CLOSE_TIMEOUT), close).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "the store was not closed; everything acknowledged is in the log"),
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "the store did not close cleanly; all acknowledged writes are in the log")
+            }
             Err(_) => {
-                tracing::warn!("the groups were not closed in time; everything that they acknowledged is on disk");
+                tracing::warn!("timed out closing the groups; all acknowledged writes are on disk");
             }
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Also owns the directory itself: the lock that keeps out a second process, the remembered data of other nodes
 //! (`identity/peers.rs`), and `--rejoin`. `--rejoin` sets the content of a damaged or superseded directory aside, so
-//! that the node can return with a new id. Called by `node.rs` before anything else is opened.
+//! that the node can return with a new id. It is opened before anything else.
 
 mod peers;
 
@@ -61,46 +61,48 @@ pub enum IdentityError {
     InUse(PathBuf),
     /// The peers of this node know a later progress than the one in this directory.
     #[error(
-        "data directory {}: an older copy of this node's directory. The other nodes know a later state of this node, so it \
-         has lost data that it had confirmed, and must not vote. Start with --rejoin and --join to set the directory aside and \
-         return as a new node: it gets its data from the other nodes. If they are lost permanently, use xcron recover", .0.display()
+        "data directory {} is an older copy of this node's directory. Other nodes have seen a later state, so this \
+         node has lost acknowledged data and must not vote. Start with --rejoin and --join to set the directory aside \
+         and join as a new node, which gets its data from the other nodes. If they are lost permanently, use xcron \
+         recover", .0.display()
     )]
     Superseded(PathBuf),
     /// The node has left its cluster.
     #[error(
-        "data directory {}: this node was drained and has left its cluster, so it does not start. To add it again as a new node, \
-         start it once with --rejoin and --join, or with an empty directory", .0.display()
+        "data directory {}: this node was drained and has left its cluster, so it cannot start. To add it back as a \
+         new node, start it once with --rejoin and --join, or with an empty directory", .0.display()
     )]
     Drained(PathBuf),
     /// A restore has begun here, and has not ended.
-    #[error("data directory {}: the restore of a backup has not ended. Empty the directory, and restore again", .0.display())]
+    #[error("data directory {}: a restore from backup did not finish. Empty the directory and restore again", .0.display())]
     HalfRestored(PathBuf),
     /// The directory has no data of a node.
     #[error("data directory {}: {_1}", .0.display())]
     Nothing(PathBuf, String),
     /// The directory is not damaged.
     #[error(
-        "data directory {}: not set aside, since no start has found it damaged: --rejoin would discard a good replica of \
-         the tasks. Start without --rejoin. If the directory is damaged, that start reports it, and then --rejoin is accepted. \
-         To remove a healthy node, use xcron cluster drain", .0.display()
+        "data directory {}: not set aside, because it was never found damaged: --rejoin would discard a healthy \
+         replica of the tasks. Start without --rejoin; if that reports damage, --rejoin will be accepted. To remove a \
+         healthy node, use xcron cluster drain", .0.display()
     )]
     Healthy(PathBuf),
     /// The directory still has to be migrated.
     #[error(
-        "data directory {} has format 1. `xcron serve` migrates it when it starts, also without the other nodes; after that, \
-         other commands can read it. There is no way back, so copy the directory first", .0.display()
+        "data directory {} has format 1. `xcron serve` migrates it at startup, even without the other nodes; other \
+         commands can read it after that. The migration cannot be undone, so copy the directory first", .0.display()
     )]
     Format1(PathBuf),
     /// A file has a correct checksum and an unknown version.
     #[error(
-        "data directory {} was written by another release, in a format that this one does not read. Nothing was changed: start \
-         that release again, or a newer one", .0.display()
+        "data directory {} was written by another release, in an unsupported format. Nothing was changed: start that \
+         release again, or a newer one", .0.display()
     )]
     OtherRelease(PathBuf),
     /// The identity is damaged, or missing although there is data.
     #[error(
-        "data directory {}: {what}. The node has lost data and must not vote: start with --rejoin to set the directory aside and \
-         return as a new node. If no other node has its tasks, first save what `xcron export --data` can read, or restore a backup",
+        "data directory {}: {what}. The node has lost data and must not vote: start with --rejoin to set the \
+         directory aside and join as a new node. If no other node has its tasks, first save what `xcron export \
+         --data` can read, or restore a backup",
         path.display()
     )]
     Damaged { path: PathBuf, what: String },
@@ -378,7 +380,7 @@ impl DataDirectory {
             .split_last_chunk::<4>()
             .ok_or_else(|| self.damaged(format!("file {name} is too short")))?;
         if crc32fast::hash(body) != u32::from_be_bytes(*crc) {
-            return Err(self.damaged(format!("the checksum of file {name} is wrong")));
+            return Err(self.damaged(format!("checksum mismatch in file {name}")));
         }
         decode(name, body).map(Some).map_err(|error| match error {
             RecordError::Version { version: 1.., .. } => IdentityError::OtherRelease(self.path.clone()),
@@ -399,7 +401,7 @@ impl IdentityStore for DataDirectory {
         match self.stored()? {
             Some(identity) => self.with_its_data(identity).map(Some),
             None if self.log().exists() || self.state().exists() => {
-                Err(self.damaged("file identity is missing, but there is data".into()))
+                Err(self.damaged("file identity is missing, but the directory contains data".into()))
             }
             None => Ok(None),
         }

@@ -1,7 +1,7 @@
 //! The log stream of a node: the Raft logs of all groups, in checksummed segments, with one writer and shared syncs.
 //!
 //! Owns the format below, group commit, and the guarantee that a loss of acknowledged data is always detected. Does not
-//! know Raft: votes, marks and entries are opaque bytes. Called by `raft/`. All disk access goes through [`Files`].
+//! know Raft: votes, marks and entries are opaque bytes. All disk access goes through [`Files`].
 //!
 //! # Files
 //!

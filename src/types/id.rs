@@ -27,10 +27,10 @@ pub struct TaskId(Box<str>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TaskIdError {
     /// Empty, or longer than [`TASK_ID_BYTES_MAX`].
-    #[error("must have 1 to {TASK_ID_BYTES_MAX} characters")]
+    #[error("must be 1 to {TASK_ID_BYTES_MAX} characters long")]
     Length,
     /// A character outside `[A-Za-z0-9._:-]`.
-    #[error("may hold only letters, digits and . _ : -")]
+    #[error("must contain only letters, digits and . _ : -")]
     Character,
     /// `.` and `..` have a special meaning in the path of a URL, and most clients remove them.
     #[error("must not be . or ..")]

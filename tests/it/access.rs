@@ -286,7 +286,7 @@ async fn commands_speak_tls_with_a_token() {
     })
     .await;
     eventually("the node warns of it", async || {
-        node.stderr().contains("it has expired at 20").then_some(())
+        node.stderr().contains("it expired at 20").then_some(())
     })
     .await;
     node.terminate().await;

@@ -73,7 +73,7 @@ pub async fn becomes_ready(client: &mut Client) {
 async fn is_held(client: &mut Client) {
     eventually("the clock is held", async || {
         let reply = client.request(Method::GET, "/readyz", Bytes::new()).await.ok()?;
-        (reply.status == StatusCode::SERVICE_UNAVAILABLE && reply.text().contains("clock has jumped")).then_some(())
+        (reply.status == StatusCode::SERVICE_UNAVAILABLE && reply.text().contains("clock jumped")).then_some(())
     })
     .await;
 }

@@ -346,7 +346,7 @@ async fn a_copied_data_directory_is_refused_while_the_original_lives() {
     let Err(ended) = copy.try_start().await else {
         panic!("two processes are one node");
     };
-    assert!(ended.stderr.contains("is alive already, at "), "{}", ended.stderr);
+    assert!(ended.stderr.contains("is already running at "), "{}", ended.stderr);
     cluster.at_rest().await;
     let task = one_shot("undisturbed", FAR_SECS, "http://127.0.0.1:9/", "{}");
     cluster.client(2).create(task).await.done();

@@ -344,7 +344,7 @@ async fn every_failed_fire_has_a_reason_in_api_metrics_and_log() {
     }
     let log = node.stderr();
     let lines = |target: SocketAddr| {
-        let of_target = |line: &&str| line.contains("a fire has failed") && line.contains(&target.to_string());
+        let of_target = |line: &&str| line.contains("run failed") && line.contains(&target.to_string());
         log.lines().filter(of_target).count()
     };
     assert_eq!(lines(nobody), 1, "{log}");
@@ -399,9 +399,5 @@ async fn without_free_file_descriptors_no_attempt_is_counted() {
             "{id}: {outcome}"
         );
     }
-    assert!(
-        node.stderr().contains("no means to make a callback"),
-        "{}",
-        node.stderr()
-    );
+    assert!(node.stderr().contains("callback deferred"), "{}", node.stderr());
 }

@@ -374,7 +374,7 @@ async fn a_disk_that_is_full_at_start_is_refused_with_the_reason() {
     let launch = Launch::new(&disk.0.join("data"), &place.path("node.log"));
     let ended = launch.try_start().await.expect_err("the disk is too small");
     assert!(
-        ended.status.code() == Some(1) && ended.stderr.contains("has 200 MiB, and a node needs at least 256 MiB"),
+        ended.status.code() == Some(1) && ended.stderr.contains("has 200 MiB, but a node needs at least 256 MiB"),
         "{ended}"
     );
     disk.resize(400);

@@ -115,7 +115,7 @@ async fn too_few_open_files_are_refused_with_advice() {
         .expect_err("refused");
     assert_eq!(ended.status.code(), Some(1));
     assert!(
-        ended.stderr.contains("64 files") && ended.stderr.contains("LimitNOFILE"),
+        ended.stderr.contains("limit is 64,") && ended.stderr.contains("LimitNOFILE"),
         "{ended}"
     );
 }

@@ -162,7 +162,7 @@ async fn commands_say_how_a_directory_of_d25d430_becomes_readable() {
     let refused = rejoining.spawn().ended().await;
     assert!(refused.stderr.contains("not set aside"), "{refused}");
     let alone = fixture.launches()[1].spawn();
-    let is_migrated = async || alone.stderr().contains("the migration is finished").then_some(());
+    let is_migrated = async || alone.stderr().contains("migration finished").then_some(());
     eventually("a node migrates without the others", is_migrated).await;
     alone.kill();
     ends(&export, 0, "last-write");

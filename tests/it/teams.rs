@@ -389,14 +389,14 @@ async fn a_node_whose_directory_is_out_of_date_says_so() {
     let is_reported = async |client: &mut Client| {
         get(client, "/v1/cluster").await["problems"]
             .to_string()
-            .contains("may be out of date")
+            .contains("may be stale")
     };
     assert!(!is_reported(&mut client).await);
     cluster.kill(1);
     cluster.kill(2);
     eventually("the status, the metric and the log have it", async || {
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-        let is_logged = cluster.log_of(0).contains("copy of the directory may be out of date");
+        let is_logged = cluster.log_of(0).contains("cached directory may be stale");
         (is_logged && is_reported(&mut client).await && client.count("xcron_directory_age_seconds").await >= 30)
             .then_some(())
     })

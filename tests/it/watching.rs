@@ -130,7 +130,7 @@ fn doctor_finds_what_would_stop_a_node_and_leaves_nothing() {
     ends(
         &format!("{doctor} 127.0.0.1:0 --secret-file /dev/null"),
         1,
-        "holds no key",
+        "contains no key",
     );
     ends(&format!("{settings} --data /dev/null/a"), 1, "PROBLEM  disk");
     let free = free_address();

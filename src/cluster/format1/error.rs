@@ -14,28 +14,30 @@ use xcron_types::id::GroupId;
 pub enum MigrationError {
     /// One of the other errors, while the old files were still in use.
     #[error(
-        "data directory {} has format 1, and cannot be migrated: {cause}. It still has its old files", path.display()
+        "cannot migrate data directory {} from format 1: {cause}. Its old files are still in place", path.display()
     )]
     Refused { path: PathBuf, cause: Box<Self> },
     #[error(
-        "it needs {} MiB of free space, and the disk has {} MiB. Make room, and start again",
+        "it needs {} MiB of free space, but the disk has {} MiB. Free some space and restart",
         needed_bytes.div_ceil(1 << 20), free_bytes >> 20
     )]
     Space { needed_bytes: u64, free_bytes: u64 },
     #[error(
-        "it is damaged: {0}. Restore a copy of it, or, if other nodes have the tasks, start with --rejoin to return as a new node"
+        "it is damaged: {0}. Restore a copy of it or, if other nodes have the tasks, start with --rejoin to join as a \
+         new node"
     )]
     Damaged(String),
     #[error(
-        "the node was stopped while group {0} changed its voters. Run the release that has written it on all nodes until no \
-         replica moves any more. If other nodes are migrated already, start this one with --rejoin to return as a new node"
+        "the node was stopped while group {0} was changing its voters. Run the previous release on all nodes until \
+         replicas stop moving. If other nodes have already been migrated, start this one with --rejoin to join as a \
+         new node"
     )]
     ChangingVoters(GroupId),
-    #[error("the new files do not have the tasks that were written to them")]
+    #[error("the new files do not contain the tasks that were written to them")]
     Differs,
     #[error(
-        "the new files of an interrupted migration are missing from {}. Restore a copy of the data directory, or, if other \
-         nodes have the tasks, start with --rejoin to return as a new node", .0.display()
+        "the new files of an interrupted migration are missing from {}. Restore a copy of the data directory or, if \
+         other nodes have the tasks, start with --rejoin to join as a new node", .0.display()
     )]
     Lost(PathBuf),
     #[error("{}: {error}", path.display())]

@@ -114,7 +114,7 @@ impl GroupMigration<'_> {
         let is_alone = position.members.is_only_voter(self.identity.node);
         if applied.index < purged.index || is_alone && last.index < applied.index {
             return Err(MigrationError::Damaged(format!(
-                "group {}: the state is at entry {}, but the log has the entries after {} up to {}",
+                "group {}: the state is at entry {}, but the log covers the entries after {} up to {}",
                 self.source, applied.index, purged.index, last.index
             )));
         }
@@ -146,7 +146,7 @@ impl GroupMigration<'_> {
     }
 
     fn missing(&self, index: u64) -> MigrationError {
-        MigrationError::Damaged(format!("group {}: the log lacks entry {index}", self.source))
+        MigrationError::Damaged(format!("group {}: log entry {index} is missing", self.source))
     }
 
     /// Stores them as `cluster/raft/tombstone.rs` does.

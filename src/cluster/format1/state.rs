@@ -26,7 +26,7 @@ pub(super) struct OldState {
 }
 
 fn damaged(what: impl Display) -> MigrationError {
-    MigrationError::Damaged(format!("the state cannot be read: {what}"))
+    MigrationError::Damaged(format!("cannot read the state: {what}"))
 }
 
 impl OldState {
@@ -102,7 +102,7 @@ impl OldState {
         let (shards, mut found) = (groups.shards_of(group), 0_u64);
         for row in self.states.range(key::shard(shards.start)..key::shard(shards.end)) {
             let (row, state) = row.into_inner().map_err(damaged)?;
-            let key = key::parse_task(&row).ok_or_else(|| damaged("a row has another layout"))?;
+            let key = key::parse_task(&row).ok_or_else(|| damaged("a row has an unexpected layout"))?;
             found = found.wrapping_add(digest_of_row(key, &state));
             take(key, &self.with_spec(key, &state)?)?;
         }
@@ -118,7 +118,7 @@ impl OldState {
         let (spec, state) = (spec.as_deref().map(Spec::decode).transpose()?, State::decode(state)?);
         let wanted = (state.life != Life::Deleted).then_some((key, state.revision));
         if spec.as_ref().map(|spec| (spec.id.key(), spec.revision)) != wanted {
-            return Err(damaged(format!("task {key:?} lacks the definition of its revision")));
+            return Err(damaged(format!("task {key:?} has no definition for its revision")));
         }
         Ok(Rows { spec, state })
     }

@@ -198,7 +198,7 @@ fn too_little_space_is_refused() {
 
 #[test]
 fn lost_rows_are_refused() {
-    for (is_state, cause) in [(true, "do not match their digest"), (false, "lacks the definition")] {
+    for (is_state, cause) in [(true, "do not match their digest"), (false, "has no definition")] {
         let old = Old::of("one-clean", "n1");
         old.edit(|specs, states| if is_state { states } else { specs }.remove(row_of("updated")));
         let refusal = old.refusal(u64::MAX);
@@ -261,7 +261,7 @@ fn an_open_change_of_voters_is_refused() {
     log.append(2, index, vec![entry.into()], Box::new(drop));
     drop(log);
     assert_eq!(writer.run(), None);
-    assert!(old.refusal(u64::MAX).contains("group 2 changed its voters"));
+    assert!(old.refusal(u64::MAX).contains("group 2 was changing its voters"));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! member was alive.
 //!
 //! chitchat forgets dead nodes. Without these addresses, two halves of a cluster would never meet again after a long
-//! partition. Owns the addresses and their order. Does no I/O. Used by `driver.rs`.
+//! partition. Owns the addresses and their order. Does no I/O.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;

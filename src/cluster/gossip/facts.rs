@@ -1,7 +1,7 @@
 //! The facts that a node sends about itself, and the key-value pairs that carry them.
 //!
 //! Owns the text format. Received values are not trusted: they may come from another version or from a faulty node. The
-//! facts are only hints and never decide which node owns a group. Used by `driver.rs`.
+//! facts are only hints and never decide which node owns a group.
 
 use std::net::SocketAddr;
 
@@ -77,13 +77,13 @@ pub struct Facts {
 #[derive(Debug, thiserror::Error)]
 pub enum FactsError {
     /// The name of the member is not a node id.
-    #[error("{0:?} is not a node id: 16 hex digits")]
+    #[error("{0:?} is not a node id: must be 16 hex digits")]
     Node(String),
     /// A value is missing.
-    #[error("there is no value {0}")]
+    #[error("value {0} is missing")]
     Missing(&'static str),
     /// A value is longer than any valid one.
-    #[error("value {key} has {bytes} bytes; at most {VALUE_BYTES_MAX} are read")]
+    #[error("value {key} is {bytes} bytes; the limit is {VALUE_BYTES_MAX}")]
     Long { key: &'static str, bytes: usize },
     /// A value is not the expected JSON.
     #[error("value {key}: {error}")]
@@ -93,7 +93,7 @@ pub enum FactsError {
         error: serde_json::Error,
     },
     /// The zone or the version is too long, or has control characters.
-    #[error("{what} must have at most {bytes_max} bytes and no control characters")]
+    #[error("{what} must be at most {bytes_max} bytes, without control characters")]
     Text {
         what: &'static str,
         /// Maximum length in bytes.
@@ -101,8 +101,8 @@ pub enum FactsError {
     },
     /// The cluster id or the number of groups is not valid, or only one of them is present.
     #[error(
-        "cluster and groups must both be there or both be missing; the cluster's id is 32 hex digits other than 0, the \
-         number of groups divides {SHARDS}"
+        "cluster and groups must be set together; the cluster id must be 32 hex digits and not 0, and the number of \
+         groups must divide {SHARDS}"
     )]
     Cluster,
     /// The clock's offset is not a number.

@@ -1,5 +1,4 @@
-//! Counts and logs every dropped datagram with its reason. Owns the reasons and the limit on log lines. Used by
-//! everything in `membership`.
+//! Counts and logs every dropped datagram with its reason. Owns the reasons and the limit on log lines.
 
 use std::fmt::{self, Display};
 use std::net::SocketAddr;
@@ -85,20 +84,18 @@ impl Dropped {
     fn advice(self) -> &'static str {
         match self {
             Self::Truncated | Self::TooLarge | Self::Magic => {
-                "another program sends to this port: check who can reach it, and --join on the other nodes"
+                "another program is sending to this port: check who can reach it, and --join on the other nodes"
             }
             Self::Version | Self::Malformed => {
-                "the sender runs another version of xcron: upgrade one release at a time"
+                "the sender runs a different version of xcron: upgrade one release at a time"
             }
-            Self::UnknownKey => "the sender has another secret: compare the secret files",
+            Self::UnknownKey => "the sender has a different secret: compare the secret files",
             Self::OtherCluster => "the sender belongs to another cluster: check --join on both sides",
-            Self::Stale | Self::Future => "the clocks of the nodes differ: synchronize them",
-            Self::Replayed => "a datagram was received twice: the network or an attacker repeats datagrams",
-            Self::Forged => "a datagram was changed by the network, or an attacker sends forged ones",
-            Self::Oversized => {
-                "there were too many nodes or restarts recently: this resolves itself after some minutes"
-            }
-            Self::NotSent | Self::NotReceived => "check the network and the firewall of this machine",
+            Self::Stale | Self::Future => "the nodes' clocks differ: synchronize them",
+            Self::Replayed => "duplicate datagram: the network or an attacker is replaying datagrams",
+            Self::Forged => "a datagram was corrupted in transit or forged",
+            Self::Oversized => "too many nodes or recent restarts: this clears within a few minutes",
+            Self::NotSent | Self::NotReceived => "check this machine's network and firewall",
         }
     }
 }
@@ -129,13 +126,13 @@ impl Reporter {
     pub(super) fn unreadable(&self, node: &str, from: SocketAddr, error: &dyn Display, is_first: bool) {
         self.metrics.dropped.inc("unreadable");
         if is_first {
-            tracing::warn!(%node, %from, %error, "gossip: a node's facts cannot be read; it is left out");
+            tracing::warn!(%node, %from, %error, "gossip: ignoring a node with unreadable metadata");
         }
     }
 
     pub(super) fn reopened(&self, error: &dyn Display) {
         self.metrics.dropped.inc("reopened");
-        tracing::error!(%error, "gossip has failed and is restarted");
+        tracing::error!(%error, "gossip failed; restarting it");
     }
 
     /// Counts a dropped datagram. Returns whether it was logged too.

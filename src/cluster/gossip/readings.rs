@@ -1,5 +1,4 @@
-//! Reads the members' facts from chitchat's state. Each member is only read again when it has changed. Only used by
-//! `driver.rs`.
+//! Reads the members' facts from chitchat's state. Each member is only read again when it has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

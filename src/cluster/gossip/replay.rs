@@ -1,7 +1,7 @@
 //! Detects datagrams that were already received. Remembers those that are recent enough to be accepted again. The
 //! memory is bounded.
 //!
-//! Pure: the time is a parameter. Only used by `seal.rs`.
+//! Pure: the time is a parameter.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
 //! Encrypts and authenticates every gossip datagram, so that only nodes with the secret can read or write one. Owns the
-//! bytes of a datagram (doc/decisions/006-gossip.md); chitchat owns the content. Used by `transport.rs`.
+//! bytes of a datagram (doc/decisions/006-gossip.md); chitchat owns the content.
 //!
 //! ```text
 //! magic 3 | version 1 | key id 4 | cluster 16 | wall clock in ms 8 | nonce 12 | ciphertext | tag 16     (big-endian)
@@ -40,10 +40,10 @@ const JOINING: u128 = 0;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeysError {
     /// There is no key.
-    #[error("gossip needs at least one key: give the cluster's secret")]
+    #[error("gossip needs at least one key: provide the cluster secret")]
     None,
     /// Two keys have the same id and could be confused.
-    #[error("keys {first} and {second} of the secret (from 1) have the same key id: replace one of them")]
+    #[error("keys {first} and {second} of the secret (counting from 1) have the same key id: replace one of them")]
     SameId {
         /// Position of the first of the two keys, from 1.
         first: usize,

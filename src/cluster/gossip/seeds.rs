@@ -62,13 +62,13 @@ impl Seeds {
                         continue;
                     }
                     Ok(Err(error)) => error.to_string(),
-                    Err(_) => format!("no answer in {} s", RESOLVE_EVERY.as_secs()),
+                    Err(_) => format!("timed out after {} s", RESOLVE_EVERY.as_secs()),
                 };
                 if failing.insert(name) {
                     tracing::warn!(
                         seed = name,
                         error,
-                        "gossip: the name of a seed cannot be resolved; trying again"
+                        "gossip: cannot resolve a seed's host name; retrying"
                     );
                 }
             }

@@ -1,5 +1,5 @@
 //! Datagrams, and chitchat on top of them. Owns the interface to the network (real UDP or a simulation), and the socket
-//! that seals chitchat's messages. Used by `driver.rs`; the code that starts a node uses [`UdpNetwork`].
+//! that seals chitchat's messages.
 
 use std::fmt::Debug;
 use std::io;

@@ -1,5 +1,5 @@
 //! The cluster as this node knows it, computed from the gossip about each member. Pure: the time and the gossip are
-//! parameters. Computed by `driver.rs`; used by every module that needs the list of nodes.
+//! parameters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

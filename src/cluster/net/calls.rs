@@ -134,7 +134,7 @@ impl Calls {
         drop(remove_on_drop);
         match was_sent {
             Some(true) => Err(CallError::Unknown(format!(
-                "no answer within {} ms",
+                "no response within {} ms",
                 deadline.as_millis()
             ))),
             Some(false) => Err(CallError::NotSent(format!(
@@ -144,7 +144,7 @@ impl Calls {
             // The answer arrived at the same moment.
             None => answered
                 .try_recv()
-                .unwrap_or_else(|_| Err(CallError::Unknown("the connection ended".into()))),
+                .unwrap_or_else(|_| Err(CallError::Unknown("connection closed".into()))),
         }
     }
 
@@ -204,14 +204,12 @@ impl Calls {
     pub(super) fn answer(&self, frame: PeerFrame) -> Option<Moment> {
         let waiting = self.inner.lock().remove(frame.id)?;
         let answer = match frame.kind {
-            Kind::Busy => Err(CallError::NotSent(
-                "the peer is busy: it has reached its limit of requests".into(),
-            )),
+            Kind::Busy => Err(CallError::NotSent("the peer is busy: request limit reached".into())),
             Kind::Unserved => Err(CallError::NotSent(
-                "the peer does not know this service: it runs an older release".into(),
+                "the peer does not support this service: it runs an older release".into(),
             )),
             Kind::Failed => Err(CallError::Unknown(
-                "the peer accepted the request but has no answer".into(),
+                "the peer accepted the request but sent no response".into(),
             )),
             Kind::Response | Kind::Pong | Kind::Request | Kind::Ping | Kind::Notice | Kind::Part => Ok(frame.body),
         };
@@ -258,7 +256,7 @@ impl Inner {
         }
         if self.waiting.len() >= CALLS_MAX {
             return Err(CallError::NotSent(format!(
-                "{CALLS_MAX} calls to the peer are already waiting"
+                "{CALLS_MAX} requests to the peer are already pending"
             )));
         }
         let (id, is_in_parts) = (self.last_id + 1, needs_parts(frame.body.len()));
@@ -285,7 +283,7 @@ impl Inner {
     fn queue(&mut self, frame: &PeerFrame) -> Result<(), CallError> {
         if self.queued_bytes + frame.bytes() > QUEUE_BYTES_MAX {
             return Err(CallError::NotSent(format!(
-                "{} bytes are already waiting to be sent to the peer",
+                "{} bytes are already queued for the peer",
                 self.queued_bytes
             )));
         }

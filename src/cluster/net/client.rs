@@ -84,10 +84,7 @@ impl Peers {
 
     fn calls(&self, to: NodeId) -> Result<Arc<Calls>, CallError> {
         let Some(address) = self.0.link_parts.parts.addresses.address(to) else {
-            return Err(CallError::NotSent(format!(
-                "no address is known for node {}",
-                NodeHex(to)
-            )));
+            return Err(CallError::NotSent(format!("no known address for node {}", NodeHex(to))));
         };
         let link = self.link(to);
         link.calls(&self.0.link_parts, address)

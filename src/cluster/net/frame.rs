@@ -118,19 +118,19 @@ impl PeerFrame {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Breach {
     /// The length of a frame is above the limit.
-    #[error("a frame of {0} bytes: at most {PEER_MESSAGE_BYTES_MAX} are allowed")]
+    #[error("a frame of {0} bytes: the limit is {PEER_MESSAGE_BYTES_MAX}")]
     Oversized(u32),
     /// The parts of a message add up to more than the limit.
-    #[error("a message in parts of more than {PEER_PARTS_BYTES_MAX} bytes")]
+    #[error("a multipart message of more than {PEER_PARTS_BYTES_MAX} bytes")]
     TooManyParts,
     /// The bytes are not a frame.
-    #[error("bytes that are not a frame")]
+    #[error("a malformed frame")]
     Garbage,
     /// A message was not encrypted by the peer, or was changed, repeated or left out during transport.
-    #[error("a message that was not encrypted with the key of this connection")]
+    #[error("a message that was not encrypted with this connection's key")]
     Unsealed,
     /// The bytes end within a frame.
-    #[error("the connection ended within a frame")]
+    #[error("a truncated frame")]
     Cut,
 }
 

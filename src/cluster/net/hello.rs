@@ -65,19 +65,19 @@ impl Hello {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HelloRefusal {
     /// The secrets differ.
-    #[error("it does not know this cluster's secret: give both nodes the same --secret-file")]
+    #[error("it has a different cluster secret: give both nodes the same --secret-file")]
     Secret,
     /// Its bytes are not a handshake.
-    #[error("it does not speak this protocol: is it the peer port of an xcron node?")]
+    #[error("it does not speak the peer protocol: is this the peer port of an xcron node?")]
     Protocol,
     /// It belongs to another cluster.
     #[error("it belongs to cluster {theirs:032x}, this node to {own:032x}: check --join")]
     Cluster { own: u128, theirs: u128 },
     /// One of the two nodes does not serve yet.
-    #[error("one of the two nodes is starting, or waits for its cluster")]
+    #[error("one of the two nodes is starting or waiting for its cluster")]
     Starting,
     /// The two nodes have no common protocol version.
-    #[error("it speaks versions {} to {} of the protocol, this node {} to {}: upgrade one release at a time",
+    #[error("it supports protocol versions {} to {}, this node {} to {}: upgrade one release at a time",
         theirs.0, theirs.1, own.0, own.1)]
     Version {
         /// The lowest and highest version of this node.
@@ -85,36 +85,37 @@ pub enum HelloRefusal {
         theirs: (u16, u16),
     },
     /// Another node answers at this address.
-    #[error("node {} answers at this address instead of node {}: the address is out of date", NodeHex(*found), NodeHex(*wanted))]
+    #[error("found node {} at this address instead of node {}: the address is out of date", NodeHex(*found), NodeHex(*wanted))]
     Node { wanted: NodeId, found: NodeId },
     /// It has this node's own id.
-    #[error("it has this node's own id {}: was a data directory copied?", NodeHex(*.0))]
+    #[error("it has the same id as this node, {}: was a data directory copied?", NodeHex(*.0))]
     OwnId(NodeId),
     /// A node runs on an older copy of its data directory: its peer knows a later progress.
     #[error(
-        "node {0:016x} runs on an older copy of its data directory, and must not vote: its peers know a later state of it"
+        "node {0:016x} is running on an older copy of its data directory and must not vote: its peers have seen a \
+         later state"
     )]
     Superseded(NodeId),
     /// Another key belongs to this id.
     #[error(
-        "it claims to be node {0:016x}, but does not have the key of that node. Whoever runs it knows the cluster's secret: if it is \
-         none of yours, change the secret"
+        "it claims to be node {0:016x} but does not have that node's key. Whoever runs it knows the cluster secret: \
+         if it is not your node, rotate the secret"
     )]
     Key(NodeId),
     /// The progress of the other node could not be stored, so it is not served.
-    #[error("its progress cannot be stored: {0}")]
+    #[error("cannot persist its progress: {0}")]
     NotKept(String),
     /// The handshake took too long.
-    #[error("the handshake did not end within {} ms", HANDSHAKE.as_millis())]
+    #[error("handshake timed out after {} ms", HANDSHAKE.as_millis())]
     Deadline,
     /// There are too many connections. Unauthenticated ones are closed first.
-    #[error("too many connections are open")]
+    #[error("too many open connections")]
     Crowded,
     /// It was not possible to connect.
-    #[error("it cannot be reached: {0}")]
+    #[error("unreachable: {0}")]
     Unreachable(String),
     /// The connection ended before the handshake did.
-    #[error("the connection broke during the handshake: {0}")]
+    #[error("connection lost during the handshake: {0}")]
     Broken(String),
 }
 

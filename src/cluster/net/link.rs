@@ -88,7 +88,7 @@ impl Link {
         let wait = state.retry_at.saturating_sub(local.clock.monotonic());
         // A new address is tried immediately, because the peer may be reachable there.
         if state.tried == Some(address) && !wait.is_zero() {
-            let why = format!("{}; not tried again for {} ms", state.why, wait.as_millis());
+            let why = format!("{}; next attempt in {} ms", state.why, wait.as_millis());
             return Err(CallError::NotSent(why));
         }
         state.tried = Some(address);
@@ -98,7 +98,7 @@ impl Link {
             link: self.clone(),
             calls: calls.clone(),
             is_heard: false,
-            why: "this node is stopping".into(),
+            why: "this node is shutting down".into(),
         };
         state.active = Some(Active {
             calls: calls.clone(),
@@ -172,19 +172,19 @@ async fn run(mut ending: Ending, address: SocketAddr) {
     let (who, shown) = (Who::Node(node), NodeHex(node));
     let why = match connect(&link_parts, node, address).await {
         Ok((stream, session)) => {
-            debug!(node = %shown, %address, version = session.version, "connected to a peer");
+            debug!(node = %shown, %address, version = session.version, "connected to peer");
             let _open = local.metrics.connections.hold();
             let end = run_session(&mut ending, stream, session).await;
             if let End::Breach(breach) = end {
                 local.metrics.refusals.inc(breach.name());
             }
-            debug!(node = %shown, %address, %end, "the connection to a peer ended");
+            debug!(node = %shown, %address, %end, "connection to peer closed");
             end.to_string()
         }
         Err(refusal) => {
             local.refused(&refusal);
             if let Some(unlogged) = link_parts.log.line((who, refusal.name()), local.clock.monotonic()) {
-                warn!(node = %shown, %address, %refusal, unlogged, "no connection to a peer");
+                warn!(node = %shown, %address, %refusal, unlogged, "cannot connect to peer");
             }
             refusal.to_string()
         }
@@ -201,7 +201,7 @@ async fn connect(
     let mut stream = match dialed {
         Err(_) => {
             return Err(HelloRefusal::Unreachable(format!(
-                "no answer within {} ms",
+                "no response within {} ms",
                 DIAL.as_millis()
             )));
         }

@@ -1,7 +1,7 @@
 //! Estimates the offset between a peer's wall clock and this node's, from single exchanges of messages. Pure.
 //!
 //! The peer reads its clock at an unknown moment during the round trip. So the estimate can be wrong by half the round
-//! trip, which is the uncertainty. Short round trips give the best estimates. Called by `link.rs` for each answer.
+//! trip, which is the uncertainty. Short round trips give the best estimates.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -22,9 +22,11 @@ pub(super) fn needs_parts(bytes: usize) -> bool {
 /// Why a message cannot be sent in parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoParts {
-    #[error("a message of {0} bytes: the peer runs an older release, which takes at most {PEER_MESSAGE_BYTES_MAX}")]
+    #[error(
+        "message too large ({0} bytes): the peer runs an older release, which accepts at most {PEER_MESSAGE_BYTES_MAX}"
+    )]
     OlderPeer(usize),
-    #[error("a message of {0} bytes: at most {PEER_PARTS_BYTES_MAX} can wait to be sent in parts")]
+    #[error("cannot queue a message of {0} bytes: the limit for queued multipart messages is {PEER_PARTS_BYTES_MAX}")]
     Full(usize),
 }
 

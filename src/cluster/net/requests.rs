@@ -107,7 +107,7 @@ impl Requests {
         let id = frame.id;
         let whole = if needs_parts(frame.body.len()) {
             inner.parts.push(frame).err().map(|why| {
-                tracing::debug!(%why, "an answer to a peer was not sent");
+                tracing::debug!(%why, "failed to send a response to peer");
                 PeerFrame::bare(Kind::Failed, id)
             })
         } else {

@@ -68,11 +68,13 @@ pub async fn serve<L: ListenPeers>(
             Ok((io, address)) => {
                 connections.spawn(connection(io, address, shared.clone(), admissions.admit()));
             }
-            Err(error) if is_of_one_connection(&error) => debug!(%error, "a connection ended before it was accepted"),
+            Err(error) if is_of_one_connection(&error) => {
+                debug!(%error, "peer connection closed before it was accepted")
+            }
             Err(error) => {
                 let now = shared.local.clock.monotonic();
                 if let Some(unlogged) = refused.line("accept", now) {
-                    warn!(%error, unlogged, "cannot accept peer connections; trying again");
+                    warn!(%error, unlogged, "cannot accept peer connections; retrying");
                 }
                 sleep(ACCEPT_PAUSE).await;
             }
@@ -103,19 +105,19 @@ async fn connection<S: PeerStream>(stream: S, address: SocketAddr, shared: Arc<S
             local.refused(&refusal);
             let who = Who::Address(address.ip());
             if let Some(unlogged) = shared.log.line((who, refusal.name()), local.clock.monotonic()) {
-                warn!(%address, %refusal, unlogged, "a connection was refused");
+                warn!(%address, %refusal, unlogged, "peer connection refused");
             }
             return;
         }
     };
     let node = welcome.node;
     let shown = NodeHex(node);
-    debug!(node = %shown, %address, version = welcome.version, "a peer connected");
+    debug!(node = %shown, %address, version = welcome.version, "peer connected");
     let _open = local.metrics.connections.hold();
     let end = tokio::select! {
         biased;
         () = admission.must_close() => {
-            debug!(node = %shown, %address, "a peer replaced its connection");
+            debug!(node = %shown, %address, "peer reconnected");
             return;
         }
         end = run_session(welcome, &shared) => end,
@@ -123,7 +125,7 @@ async fn connection<S: PeerStream>(stream: S, address: SocketAddr, shared: Arc<S
     if let End::Breach(breach) = end {
         local.metrics.refusals.inc(breach.name());
     }
-    debug!(node = %shown, %address, %end, "a peer's connection ended");
+    debug!(node = %shown, %address, %end, "peer disconnected");
 }
 
 /// A connection whose peer has proved its identity.

@@ -30,10 +30,10 @@ pub(super) enum End {
     #[error("the peer was silent for {} s", SILENCE.as_secs())]
     Silent,
     /// The key of its handshake is not in the cluster's secret any more.
-    #[error("the key of the connection was removed from the cluster's secret")]
+    #[error("the connection's key was removed from the cluster secret")]
     KeyRemoved,
     /// An error of the network.
-    #[error("the connection broke: {0}")]
+    #[error("connection lost: {0}")]
     Io(#[from] io::Error),
     /// The peer sent invalid bytes.
     #[error("the peer sent {0}")]

@@ -46,7 +46,7 @@ pub async fn remove_lost_replicas(groups: Groups, view: watch::Receiver<Arc<Clus
                 Ok(true) => removed.push(id.0),
                 Ok(false) => {}
                 Err(error) => {
-                    tracing::error!(group = id.0, %error, "a replica that is no longer needed cannot be removed");
+                    tracing::error!(group = id.0, %error, "cannot remove an obsolete replica");
                 }
             }
         }
@@ -54,7 +54,7 @@ pub async fn remove_lost_replicas(groups: Groups, view: watch::Receiver<Arc<Clus
             tracing::info!(
                 groups = removed.len(),
                 numbers = ?removed,
-                "this node's replicas of these groups were no longer needed and have been removed"
+                "removed this node's obsolete replicas of these groups"
             );
         }
     }
@@ -86,8 +86,8 @@ pub async fn settle_members(groups: &Groups, longest: Duration) {
         let open = groups.iter().filter(needs_it).count();
         tracing::warn!(
             groups = open,
-            "this node's vote is still needed: these groups are changing their members, or have no other voter yet. Without it their \
-             tasks may not fire"
+            "this node's vote is still needed: these groups are changing membership or have no other voter yet. \
+             Without it, their tasks may not run"
         );
     }
 }
@@ -114,14 +114,14 @@ pub async fn hand_everything_over(groups: &Groups, view: &watch::Receiver<Arc<Cl
     });
     let Ok(ended) = timeout(longest, join_all(handed_over)).await else {
         tracing::warn!(
-            "not every leadership was transferred in time: the other nodes will elect leaders when this node has stopped"
+            "leadership transfer timed out for some groups: the other nodes will elect leaders after this node stops"
         );
         return;
     };
     let mut failed = ended.into_iter().flatten();
     if let Some(error) = failed.next() {
         let groups = 1 + failed.count();
-        tracing::warn!(groups, %error, "leaderships were not transferred: the other nodes will elect leaders when this node has stopped");
+        tracing::warn!(groups, %error, "leadership was not transferred: the other nodes will elect leaders after this node stops");
     }
 }
 

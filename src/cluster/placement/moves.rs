@@ -24,7 +24,7 @@ pub(super) struct Moves {
 impl Moves {
     /// Counts a step at `now` (monotonic). `error`: why it failed.
     pub(super) fn took(&mut self, now: Duration, group: GroupId, step: &Step, error: Option<&str>) {
-        tracing::debug!(group = group.0, step = %shown(step), error, "a step towards the plan");
+        tracing::debug!(group = group.0, step = %shown(step), error, "rebalancing step");
         self.since.get_or_insert(now);
         if let Some(error) = error {
             self.failed += 1;
@@ -59,7 +59,7 @@ impl Moves {
                 voters_changed = voters,
                 copies_dropped = dropped,
                 leaderships_moved = leaders,
-                "groups of this node have moved towards the plan (see xcron cluster status)"
+                "rebalanced groups on this node (see xcron cluster status)"
             );
         }
         if let Some((group, error)) = done.last_error {
@@ -67,7 +67,7 @@ impl Moves {
                 failed = done.failed,
                 group = group.0,
                 error,
-                "steps towards the plan have failed and will be tried again; this is the last error"
+                "rebalancing steps failed and will be retried; showing the last error"
             );
         }
     }

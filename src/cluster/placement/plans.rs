@@ -1,6 +1,4 @@
 //! The plan for the nodes that count now, from what gossip, the directory and the groups of this node show.
-//!
-//! Used by the loop of `placement.rs`, and by `cluster.rs` to show what is still to be moved.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

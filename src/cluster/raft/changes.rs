@@ -25,7 +25,10 @@ impl Group {
     pub async fn remove_learners(&self, nodes: BTreeSet<NodeId>) -> Result<(), ChangeError> {
         let remove = |members: &mut Configuration| {
             if !members.voters.is_disjoint(&nodes) {
-                return Err(ChangeError(format!("there is a voter among {}", nodes_text(&nodes))));
+                return Err(ChangeError(format!(
+                    "cannot remove learners {}: at least one is a voter",
+                    nodes_text(&nodes)
+                )));
             }
             members.learners = &members.learners - &nodes;
             Ok(())
@@ -47,7 +50,7 @@ impl Group {
             };
             if let Err(error) = change.check() {
                 self.parts().metrics.unsafe_changes.inc();
-                tracing::warn!(group = self.id().0, ?change, %error, "a change of voters was refused");
+                tracing::warn!(group = self.id().0, ?change, %error, "voter change refused");
                 return Err(ChangeError(error.to_string()));
             }
             members.learners = members.nodes().filter(|node| !voters.contains(node)).collect();
@@ -87,9 +90,8 @@ impl Group {
         change: impl FnOnce(&mut Configuration) -> Result<(), ChangeError>,
     ) -> Result<(), ChangeError> {
         let committed = self.with(|replica| replica.change_members(change))?.await;
-        committed.map_err(|_| {
-            ChangeError("it is unknown whether the change was made: this node has lost the leadership".into())
-        })
+        committed
+            .map_err(|_| ChangeError("this node lost leadership; the change may or may not have been applied".into()))
     }
 
     /// Whether this node leads the group now, and `node` is no member according to the last committed membership.

@@ -54,10 +54,10 @@ impl Groups {
         let progress = (self.0.checks.lock().get(&group))
             .filter(|check| check.after == after)
             .map(|check| check.progress.clone());
-        let mut progress = progress.ok_or("this replica has no such check")?;
+        let mut progress = progress.ok_or("unknown check on this replica")?;
         let done = progress.wait_for(|progress| matches!(progress, Progress::Done(_)));
         if timeout(REPORT_EVERY, done).await.is_ok_and(|done| done.is_err()) {
-            return Err("the check has ended without a result".into());
+            return Err("the check ended without a result".into());
         }
         Ok(match &*progress.borrow() {
             Progress::Steps(steps) => RaftAnswer::Checking(*steps),
@@ -116,13 +116,14 @@ impl Group {
         }
         let (group, parts) = (self.id().0, self.parts());
         match integrity {
-            Integrity::Intact => tracing::info!(group, "the replicas of this group agree again"),
+            Integrity::Intact => tracing::info!(group, "the replicas of this group are consistent again"),
             Integrity::Disputed(cause) => {
                 parts.metrics.replica_faults.inc();
                 tracing::error!(
                     group,
                     cause,
-                    "a replica on this node may be damaged, and cannot be repaired automatically; see doc/runbooks/replica-damaged.md"
+                    "a replica on this node may be damaged and cannot be repaired automatically; see \
+                     doc/runbooks/replica-damaged.md"
                 );
             }
             Integrity::Damaged(cause) => {
@@ -130,8 +131,8 @@ impl Group {
                 tracing::error!(
                     group,
                     cause,
-                    "a replica on this node is damaged; it is out of service until it has a snapshot from the leader. Check the \
-                     disk and the memory of this machine"
+                    "a replica on this node is damaged and out of service until it receives a snapshot from the \
+                     leader. Check this machine's disk and memory"
                 );
                 // In a task of its own, because the request that has brought the verdict may be dropped.
                 tokio::spawn(self.clone().take_out_of_service(cause));

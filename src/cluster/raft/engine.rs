@@ -35,7 +35,7 @@ struct Engine {
 
 /// Runs until the future is dropped.
 pub(super) async fn run(shared: Arc<Shared>, slots: Arc<Slots>) {
-    let _guard = shared.parts.failure.on_panic("the loop of the Raft groups");
+    let _guard = shared.parts.failure.on_panic("the Raft loop");
     let mut engine = Engine {
         outbox: Outbox::new(shared.parts.call.clone()),
         shared: shared.clone(),

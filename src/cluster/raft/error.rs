@@ -35,7 +35,7 @@ pub enum StartError {
         last: u64,
     },
     /// An earlier replica of the group on this node is still being removed.
-    #[error("group {0}: an earlier replica on this node is still being removed; try again")]
+    #[error("group {0}: the previous replica on this node is still being removed; retry")]
     Leaving(GroupId),
     /// The log or the disk reported an error.
     #[error("group {group}: {what}")]
@@ -54,10 +54,12 @@ pub(super) fn refused<E: ToString>(group: GroupId) -> impl FnOnce(E) -> StartErr
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Not done: too many operations are waiting already.
-    #[error("too many requests are waiting for group leader; limit proposals_per_group ({PROPOSALS_PER_GROUP_MAX})")]
+    #[error(
+        "too many requests are waiting for the group's leader; limit proposals_per_group ({PROPOSALS_PER_GROUP_MAX})"
+    )]
     Overloaded,
     /// Not done: this node does not lead the group.
-    #[error("this node does not lead the task's group")]
+    #[error("this node is not the leader of the task's group")]
     NotLeader,
     /// The operation may or may not have been applied.
     #[error("the outcome is unknown")]
@@ -71,10 +73,10 @@ pub struct ChangeError(pub(super) String);
 
 impl ChangeError {
     pub(super) fn not_leader() -> Self {
-        Self("this node does not lead the group any more".into())
+        Self("this node is no longer the group's leader".into())
     }
 
     pub(super) fn unfinished() -> Self {
-        Self("another change of members is not finished".into())
+        Self("another membership change is in progress".into())
     }
 }

@@ -1,7 +1,7 @@
 //! The Raft groups that this node hosts. Recovers the groups on its disk, creates those of a new cluster, and starts a
 //! replica when the leader of another group contacts this node.
 //!
-//! `group.rs` is one group; `serve.rs` answers its other replicas. Called by `node.rs`.
+//! `group.rs` is one group; `serve.rs` answers its other replicas.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -259,7 +259,7 @@ impl Groups {
             tracing::error!(
                 group = id.0,
                 cause,
-                "a replica on this node is still damaged, and waits for a snapshot"
+                "a replica on this node is still damaged; waiting for a snapshot"
             );
             machine.close(&parts.blocking).await;
             replica.set_integrity(Integrity::Damaged(cause));

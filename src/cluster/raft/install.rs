@@ -2,8 +2,7 @@
 //! therefore not sent again only because its install takes long.
 //!
 //! The sender repeats its request until the install has finished (`sending.rs`). The first request starts the install,
-//! which continues even if no request is waiting. Each request is answered after one second at the latest. Called by
-//! `serve.rs`.
+//! which continues even if no request is waiting. Each request is answered after one second at the latest.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,12 +31,12 @@ impl Groups {
             result
         };
         let Some(mut result) = self.0.installs.follow(id, &wanted, begin) else {
-            return RaftAnswer::Failed("another snapshot of this group is being installed: try again".into());
+            return RaftAnswer::Failed("another snapshot of this group is being installed; retry".into());
         };
         let ended = tokio::time::timeout(REPORT_EVERY, result.wait_for(Option::is_some)).await;
         match ended {
             Err(_) => RaftAnswer::Installing(self.inbox().progress(id).unwrap_or(0)),
-            Ok(Err(_)) => RaftAnswer::Failed("the install was interrupted: send the snapshot again".into()),
+            Ok(Err(_)) => RaftAnswer::Failed("snapshot installation was interrupted: resend the snapshot".into()),
             Ok(Ok(result)) => match result.clone() {
                 None => unreachable!("waited for"),
                 Some(Ok(())) => RaftAnswer::Installed,
@@ -58,7 +57,7 @@ async fn install(group: Group, inbox: Arc<Inbox>, Wanted { from, term, last }: W
     // The sender may have started a newer snapshot, whose install request has not arrived yet.
     let position = AppliedPosition::decode(&snapshot.meta.applied).map_err(|error| error.to_string())?;
     if position.applied != last {
-        return Err("the request does not match the snapshot that was received: send the snapshot again".into());
+        return Err("the request does not match the received snapshot: resend the snapshot".into());
     }
     if !group.with(|replica| replica.begin_install(from, term, last))? {
         let spools = parts.spools.clone();

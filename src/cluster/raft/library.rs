@@ -1,5 +1,5 @@
-//! Translates between xcron's records and the types of raft-rs. Only what is translated here can reach the library from another
-//! node: no proposal, no priority, no snapshot, and no protobuf. Used by `log.rs` and `replica/`.
+//! Translates between xcron's records and the types of raft-rs. Only what is translated here can reach the library from
+//! another node: no proposal, no priority, no snapshot, and no protobuf.
 
 use bytes::Bytes;
 use raft_rs::eraftpb::{

@@ -1,5 +1,4 @@
-//! The members of a group as its leader sees them, and the facts by which a change of voters is judged. Created in
-//! `group.rs`, used by placement.
+//! The members of a group as its leader sees them, and the facts by which a change of voters is judged.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,31 +6,31 @@ use xcron_runtime::metrics::{Counter, Gauge, Histogram, Histograms, declare};
 declare! {
     /// The metrics of the groups of a node.
     pub struct Metrics {
-        /// Operations in one log entry.
+        /// Operations per log entry.
         proposal_ops: Histogram = "proposal_batch_ops", BATCH_COUNTS;
         /// Time to apply one batch of entries to the state.
         apply: Histogram = "apply_seconds", WORK_SECONDS;
-        /// Snapshots of groups that another node has installed.
+        /// Snapshots sent to and installed by other nodes.
         snapshots_sent: Counter = "snapshots_sent";
         /// Bytes of snapshots sent to other nodes.
         snapshot_bytes: Counter = "snapshot_sent_bytes";
-        /// Terms that have begun in the groups of which this node has a copy.
+        /// Raft terms started in groups with a replica on this node.
         elections: Counter = "elections";
-        /// Leaderships that this node has begun.
+        /// Times this node became the leader of a group.
         leaderships: Counter = "leaderships";
-        /// Changes of voters that would have lowered a group's safety, and were refused.
+        /// Voter changes refused because they would have made a group less safe.
         unsafe_changes: Counter = "unsafe_changes_refused";
-        /// Checks of the rows of a replica that this node has finished.
+        /// Replica consistency checks completed by this node.
         replica_checks: Counter = "replica_checks";
-        /// Times that a replica on this node was found damaged, or different from others.
+        /// Times a replica on this node was found damaged or diverged.
         replica_faults: Counter = "replica_faults";
         /// Damaged replicas on this node that were replaced by a snapshot.
         replica_repairs: Counter = "replica_repairs";
-        /// Replicas on this node that are damaged, or differ from others.
+        /// Replicas on this node that are damaged or diverged.
         replicas_damaged: Gauge = "replicas_damaged";
-        /// Time for one step of the check of a replica.
+        /// Duration of one step of a replica check.
         check_step: Histogram = "replica_check_step_seconds", API_SECONDS;
-        /// Time from the proposal of a client's write to its answer.
+        /// Time from proposing a client's write to its result.
         proposal: Histogram = "proposal_duration_seconds", API_SECONDS;
         /// Time to send a snapshot and have it installed.
         snapshot: Histogram = "snapshot_duration_seconds", LATENESS_SECONDS;

@@ -1,4 +1,4 @@
-//! Packs the messages of all groups into frames, as few as possible for each peer. Used by `engine.rs`.
+//! Packs the messages of all groups into frames, as few as possible for each peer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Whether this node applies its logs, and how long it lets the others stand first in elections. Used by `cluster/admin/health.rs`.
+//! Whether this node applies its logs, and how long it lets the others stand first in elections.
 
 use std::time::Duration;
 

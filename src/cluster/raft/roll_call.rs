@@ -31,7 +31,7 @@ impl Group {
                 return Ok(());
             }
             if self.parts().clock.monotonic() >= began + ANSWER_TIMEOUT {
-                return Err(ChangeError(format!("no answer from {}", nodes_text(&silent))));
+                return Err(ChangeError(format!("no response from {}", nodes_text(&silent))));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

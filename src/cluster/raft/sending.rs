@@ -114,7 +114,7 @@ impl Sender {
     async fn snapshot(&self) {
         let sent = self.send_snapshot().await;
         if let Err(error) = &sent {
-            tracing::debug!(node = %NodeHex(self.to), group = self.group.id().0, error, "a snapshot was not installed");
+            tracing::debug!(node = %NodeHex(self.to), group = self.group.id().0, error, "failed to install snapshot");
             sleep(PAUSE).await;
         }
         self.group
@@ -165,7 +165,7 @@ impl Sender {
                 refused => return Err(format!("{refused:?}")),
             }
         }
-        Err("a chunk was not answered".into())
+        Err("no response to a snapshot chunk".into())
     }
 
     /// Waits until the other node has installed the snapshot, as long as it makes progress. Sending it again would take as long
@@ -183,7 +183,7 @@ impl Sender {
                 Err(_) => sleep(PAUSE).await,
             }
         }
-        Err("the install makes no progress".into())
+        Err("snapshot installation stalled".into())
     }
 
     async fn ask(&self, request: &RaftRequest) -> Result<RaftAnswer, CallError> {

@@ -1,7 +1,7 @@
 //! Takes the messages and requests of other nodes. Passes each to its group, and starts a replica when a leader contacts this
 //! node for the first time. A request for a vote starts none, because an empty replica would vote for any candidate.
 //!
-//! Owns no state: `store` keeps the snapshots that are being received. Called by the server for peers through `node.rs`.
+//! Owns no state: `store` keeps the snapshots that are being received.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ impl Groups {
         if let Err(error) = self.receive(from, bundle)
             && let Some(unlogged) = self.0.log_limit.line("unreadable", self.parts().clock.monotonic())
         {
-            tracing::warn!(node = %NodeHex(from), %error, unlogged, "the messages of a peer cannot be read");
+            tracing::warn!(node = %NodeHex(from), %error, unlogged, "cannot decode Raft messages from peer");
         }
     }
 

@@ -59,7 +59,10 @@ pub(super) async fn finish(parts: &RaftParts, id: GroupId) -> Result<(), StartEr
     }
     departure.is_done = true;
     departure::keep(parts.kv.as_ref(), id, &departure).await?;
-    tracing::debug!(group = id.0, "a replica that is no longer a member is removed");
+    tracing::debug!(
+        group = id.0,
+        "removing a replica that is no longer a member of its group"
+    );
     Ok(())
 }
 

@@ -103,5 +103,5 @@ impl Group {
 }
 
 fn in_flight() -> ChangeError {
-    ChangeError("callbacks in flight did not end in time: leadership stays on this node for now".into())
+    ChangeError("in-flight callbacks did not finish in time: this node remains the leader for now".into())
 }

@@ -152,7 +152,7 @@ pub fn decode_request(bytes: &[u8]) -> Result<(GroupId, RaftRequest), RecordErro
 }
 
 pub fn decode_answer(bytes: &[u8]) -> Result<RaftAnswer, RecordError> {
-    records::decode("raft answer", bytes)
+    records::decode("raft response", bytes)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The views of groups that backups are reading on this node, and the cursor that leads to one.
 //!
-//! A view is taken at the group's leader. It stays on that node, whoever leads later. Called by `replica.rs`.
+//! A view is taken at the group's leader. It stays on that node, whoever leads later.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

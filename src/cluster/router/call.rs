@@ -91,7 +91,7 @@ impl Router {
         }
         let end = self.0.clock.monotonic() + SEARCH;
         let (mut is_unknown, mut trail) = (false, Trail::default());
-        let mut why = "the group that this request needs has no leader at the moment".to_owned();
+        let mut why = "the group for this request currently has no leader".to_owned();
         loop {
             let leader = trail.next(self, group);
             let left = end.saturating_sub(self.0.clock.monotonic());
@@ -172,7 +172,7 @@ impl Router {
         match reply {
             GroupReply::Task(Some(task)) => Ok(*task),
             GroupReply::Task(None) => Err(Failed::Rejected(Rejection::NotFound)),
-            _ => Err(unavailable("the task's group gave another answer")),
+            _ => Err(unavailable("unexpected response from the task's group")),
         }
     }
 
@@ -181,7 +181,7 @@ impl Router {
         match self.search(group, &GroupCall::Fires { id, before, limit }).await? {
             GroupReply::Fires(Some(fires)) => Ok(fires),
             GroupReply::Fires(None) => Err(Failed::Rejected(Rejection::NotFound)),
-            _ => Err(unavailable("the task's group gave another answer")),
+            _ => Err(unavailable("unexpected response from the task's group")),
         }
     }
 
@@ -204,7 +204,7 @@ impl Router {
         });
         match named? {
             GroupReply::Page(rows) => Ok(rows.page(from.group, groups)),
-            _ => Err(unavailable("the group gave another answer")),
+            _ => Err(unavailable("unexpected response from the group")),
         }
     }
 
@@ -220,7 +220,7 @@ impl Router {
         };
         match self.ask_newest(from.group, &call).await? {
             GroupReply::Page(rows) => Ok(rows.page(from.group, groups)),
-            _ => Err(unavailable("the group gave another answer")),
+            _ => Err(unavailable("unexpected response from the group")),
         }
     }
 
@@ -296,7 +296,7 @@ fn last(refusal: Refusal, is_unknown: bool) -> Failed {
         Refusal::DiskReserve => Failed::NotDone(NotDone::DiskReserve),
         Refusal::Quota(exceeded) => Failed::NotDone(NotDone::Quota(exceeded)),
         Refusal::Failed(why) => unavailable(&why),
-        Refusal::NotLeader(_) => unavailable("the group that this request needs has no leader at the moment"),
+        Refusal::NotLeader(_) => unavailable("the group for this request currently has no leader"),
         Refusal::Unknown => Failed::Unknown,
     }
 }

@@ -117,10 +117,10 @@ impl DirectoryFollower {
             match (std::mem::replace(&mut was_outdated, is_outdated), is_outdated) {
                 (false, true) => tracing::warn!(
                     age_secs = self.age.ms() / 1_000,
-                    "this node's copy of the directory may be out of date, because the directory's leader does not answer: it may \
-                     miss revoked tokens, pauses and quotas"
+                    "the directory leader is not responding; this node's cached directory may be stale and miss token \
+                     revocations, pauses and quotas"
                 ),
-                (true, false) => tracing::info!("this node's copy of the directory is up to date again"),
+                (true, false) => tracing::info!("this node's cached directory is up to date again"),
                 _ => {}
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -207,7 +207,7 @@ impl DirectoryFollower {
 
 fn no_leader() -> Failed {
     Failed::NotDone(NotDone::Unavailable(
-        "the leader of the cluster's directory does not answer".to_owned(),
+        "the directory leader is not responding".to_owned(),
     ))
 }
 

@@ -39,7 +39,7 @@ impl Router {
         };
         let why = match reply {
             Ok(GroupReply::Page(rows)) => return Ok(rows.page(group, groups)),
-            Ok(_) => "it gave another answer".to_owned(),
+            Ok(_) => "unexpected response".to_owned(),
             Err(Failed::NotDone(NotDone::Unavailable(why))) => why,
             Err(failed) => return Err(failed),
         };

@@ -49,7 +49,7 @@ pub struct Page {
 /// The text is not a valid cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "it was cut or changed, or is that of another export: use the one in the header Link of the answer before, or none"
+    "it is truncated, modified or from another export: use the one in the previous response's Link header, or omit it"
 )]
 pub struct NoCursor;
 

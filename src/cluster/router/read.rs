@@ -30,5 +30,5 @@ pub(super) fn look_up_in(store: &GroupStore, id: &TaskId) -> Result<Option<TaskV
             _ => return Ok(None),
         }
     }
-    Err(Refusal::Failed("other clients change the task all the time".into()))
+    Err(Refusal::Failed("too many concurrent updates; retry".into()))
 }

@@ -45,7 +45,7 @@ const LEASE_POLLS_MAX: u32 = 4;
 
 /// The error while a node of an older release is in the cluster.
 pub(super) const OLDER_RELEASE: &str =
-    "a node of an older release, which cannot do this, is in the cluster or has just left it; upgrade every node first";
+    "not supported by a node of an older release that is in the cluster or has just left it; upgrade every node first";
 
 pub struct ReplicaParts {
     pub groups: Groups,
@@ -227,7 +227,7 @@ impl Replicas {
             refused?;
             is_settled = true;
         }
-        Err(Refusal::Failed("other clients change the task all the time".into()))
+        Err(Refusal::Failed("too many concurrent updates; retry".into()))
     }
 
     /// The time and the settings for a decision.
@@ -290,7 +290,7 @@ impl Replicas {
     /// Proposes operations for one log entry. They have passed [`Limits::check`].
     async fn propose_all(&self, group: &Group, ops: EncodedOps) -> Result<Vec<Reply>, Refusal> {
         if !ops.fits_entry() {
-            let what = format!("the task has {} bytes, more than a log entry can hold", ops.bytes());
+            let what = format!("the task is {} bytes, too large for a log entry", ops.bytes());
             return Err(Refusal::Failed(what));
         }
         let proposed = while_leading(group, group.propose_all(ops));

@@ -240,7 +240,7 @@ impl Router {
                 Ok(GroupReply::Forecast(forecast)) => outlook.forecast.add(forecast),
                 Ok(_) => outlook.missing.push(Missing {
                     group,
-                    reason: "it gave another answer".to_owned(),
+                    reason: "unexpected response".to_owned(),
                 }),
                 Err(failed) => outlook.missing.push(Missing {
                     group,
@@ -299,6 +299,6 @@ impl Router {
 fn reason(failed: Failed) -> String {
     match failed {
         Failed::NotDone(NotDone::Unavailable(why)) => why,
-        Failed::Rejected(_) | Failed::NotDone(_) | Failed::Unknown => "it did not answer".to_owned(),
+        Failed::Rejected(_) | Failed::NotDone(_) | Failed::Unknown => "no response".to_owned(),
     }
 }

@@ -173,7 +173,7 @@ impl GroupCall {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
-        let mut call = stored::decode("group call", MESSAGE_V1, bytes)?;
+        let mut call = stored::decode("group request", MESSAGE_V1, bytes)?;
         if let Self::Dues { limit, .. } | Self::Fires { limit, .. } | Self::Failures { limit, .. } = &mut call {
             *limit = LIST_TASKS_MAX.min(*limit);
         }
@@ -217,10 +217,10 @@ pub(super) fn encode_answer(answer: &Result<GroupReply, Refusal>) -> Bytes {
 /// The reverse of [`encode_answer`]. If the answer cannot be decoded, the result of the call is unknown.
 pub(super) fn decode_answer(bytes: &[u8]) -> Result<GroupReply, Refusal> {
     let unreadable = |error: RecordError| {
-        tracing::warn!(%error, "another node's answer to a call cannot be read");
+        tracing::warn!(%error, "cannot decode another node's response");
         Refusal::Unknown
     };
-    match stored::decode("group reply", MESSAGE_V1, bytes).map_err(unreadable)? {
+    match stored::decode("group response", MESSAGE_V1, bytes).map_err(unreadable)? {
         ReplyV1::Written(written) => Ok(GroupReply::Written(written)),
         ReplyV1::Task(None) => Ok(GroupReply::Task(None)),
         ReplyV1::Task(Some(view)) => {

@@ -227,7 +227,7 @@ impl Clients {
             match Kept::new(&self.parts) {
                 Ok(new) => *kept = new,
                 Err(error) => {
-                    tracing::warn!(error = %chain(&error), "cannot build an HTTP client that keeps connections: each attempt makes a new one");
+                    tracing::warn!(error = %chain(&error), "cannot build a pooling HTTP client: each attempt will open a new connection");
                     return self.fresh.clone();
                 }
             }

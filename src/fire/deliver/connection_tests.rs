@@ -276,6 +276,6 @@ async fn without_a_free_file_there_is_no_attempt() {
         assert_eq!(sent(&deliver, own(target.url("/status/200"))).await, status(200));
         return;
     }
-    let test = "fire::deliver::connection_tests::without_a_free_file_there_is_no_attempt";
+    let test = "deliver::connection_tests::without_a_free_file_there_is_no_attempt";
     run_in_shell("ulimit -n 64 && exec \"$@\"", test, marker, &[]);
 }

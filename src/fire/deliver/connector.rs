@@ -69,7 +69,7 @@ impl Connector {
             return Ok(MaybeHttpsStream::Http(stream));
         }
         let name = ServerName::try_from(without_brackets(host).to_owned());
-        let name = name.map_err(|_| Failure::caused(Cause::CertificateName, "no certificate can have this name"))?;
+        let name = name.map_err(|_| Failure::caused(Cause::CertificateName, "invalid TLS server name"))?;
         let handshake = TlsConnector::from(self.tls).connect(name, TokioIo::new(stream));
         tokio::select! {
             biased;
@@ -77,7 +77,7 @@ impl Connector {
                 Ok(tls) => Ok(MaybeHttpsStream::Https(TokioIo::new(tls))),
                 Err(error) => Err(Failure::of(&error, false)),
             },
-            () = time => Err(Failure::new(NoAnswer::ConnectTimeout, "the TLS handshake did not end in time")),
+            () = time => Err(Failure::new(NoAnswer::ConnectTimeout, "TLS handshake timed out")),
         }
     }
 

@@ -1,8 +1,8 @@
 //! What certain targets want to see from this cluster: headers such as an API key, an OAuth token, or a client certificate.
 //!
-//! A file on each node has them, so they are in no task, answer or export. They belong to a target (scheme, host and port) and not to the
-//! name of a flow: whoever may create tasks could use that name, and have the API key sent anywhere.
-//! Used only by `deliver.rs`.
+//! A file on each node has them, so they are in no task, answer or export. They belong to a target (scheme, host and
+//! port) and not to the name of a flow: whoever may create tasks could use that name, and have the API key sent
+//! anywhere.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
@@ -31,13 +31,13 @@ mod oauth;
 /// The file of credentials cannot be used. Never contains a credential.
 #[derive(Debug, thiserror::Error)]
 pub enum BadCredentials {
-    #[error("{} cannot be read: {error}", path.display())]
+    #[error("cannot read {}: {error}", path.display())]
     Read { path: PathBuf, error: io::Error },
     /// It is not TOML, or has other fields.
     #[error("{} line {line}: {what}", path.display())]
     Form { path: PathBuf, line: usize, what: String },
     /// One of its targets is wrong.
-    #[error("{}: the target {url:?}: {what}", path.display())]
+    #[error("{}: target {url:?}: {what}", path.display())]
     Target { path: PathBuf, url: String, what: String },
 }
 
@@ -118,7 +118,7 @@ impl Credentials {
         let targets: Result<Vec<_>, BadCredentials> =
             read.into_iter().map(|read| read.credential(path, clients)).collect();
         let targets = targets?;
-        tracing::info!(path = %path.display(), targets = targets.len(), "the file of credentials is in use");
+        tracing::info!(path = %path.display(), targets = targets.len(), "loaded the credentials file");
         *self.current.write() = Current {
             hash: Some(hash),
             targets,
@@ -219,20 +219,20 @@ impl ReadEntry {
             oauth2,
             ..
         } = self.entry;
-        let target = bare_target(&url).ok_or("give scheme, host and port alone, such as https://api.example:8443")?;
+        let target = bare_target(&url).ok_or("must be only scheme, host and port, such as https://api.example:8443")?;
         if target.contains('*') {
             tracing::warn!(
                 url,
-                "no callback gets this credential: there are no wildcards, so name each host"
+                "matches no callback: wildcards are not supported, so list each host"
             );
         }
         let namespaces = namespaces.iter().map(|name| Namespace::parse(name));
         let namespaces: Result<Vec<_>, _> = namespaces.collect();
-        let namespaces = namespaces.map_err(|error| format!("the name of a namespace {error}"))?;
+        let namespaces = namespaces.map_err(|error| format!("namespace name {error}"))?;
         let identity = identity(self.cert.as_deref(), self.key.as_deref())?;
         let needs_tls = identity.is_some() || self.roots.is_some();
         if needs_tls && !target.starts_with("https:") && oauth2.is_none() {
-            return Err("certificates need https".to_owned());
+            return Err("certificates require https".to_owned());
         }
         let own = needs_tls.then(|| {
             let name = format!("{target} of {namespaces:?} ");
@@ -241,7 +241,7 @@ impl ReadEntry {
         let own = own.transpose().map_err(|error| chain(&error))?;
         let headers = header_map(&headers)?;
         if oauth2.is_some() && headers.contains_key(AUTHORIZATION) {
-            return Err("give either `oauth2` or the header `authorization`".to_owned());
+            return Err("set either `oauth2` or the `authorization` header, not both".to_owned());
         }
         let tokens = oauth2.map(|grant| {
             let clients = own.as_ref().unwrap_or(clients).for_the_operator();
@@ -261,7 +261,7 @@ impl ReadEntry {
 fn without_value(message: &str) -> String {
     match message.rsplit_once(", expected ") {
         Some(("invalid type: map", "a sequence")) => "expected a list: begin each target with [[target]]".to_owned(),
-        Some((_, expected)) if !message.starts_with("unknown field") => format!("wrong value, expected {expected}"),
+        Some((_, expected)) if !message.starts_with("unknown field") => format!("invalid value, expected {expected}"),
         _ => message.to_owned(),
     }
 }
@@ -272,8 +272,8 @@ fn identity(cert: Option<&[u8]>, key: Option<&[u8]>) -> Result<Option<Identity>,
         (Some(cert), Some(key)) => (cert, key),
         _ => return Err("a client certificate needs both `cert_file` and `key_file`".to_owned()),
     };
-    let chain = certificates_in(cert).ok_or("`cert_file` holds no certificate in PEM")?;
-    let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| "`key_file` holds no private key in PEM")?;
+    let chain = certificates_in(cert).ok_or("`cert_file` contains no PEM certificate")?;
+    let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| "`key_file` contains no PEM private key")?;
     Ok(Some((chain, key)))
 }
 
@@ -282,7 +282,7 @@ fn header_map(headers: &BTreeMap<String, String>) -> Result<HeaderMap, String> {
     for (name, value) in headers {
         let name = name.to_ascii_lowercase();
         if let Some(why) = header_fault(&name, value) {
-            return Err(format!("the header {name:?}: {why}"));
+            return Err(format!("header {name:?}: {why}"));
         }
         let name = HeaderName::from_bytes(name.as_bytes()).map_err(|error| error.to_string())?;
         let mut value = HeaderValue::from_str(value).map_err(|error| error.to_string())?;

@@ -1,9 +1,8 @@
 //! Limits the number of idle connections to all targets together. The HTTP client limits them only for each target.
 //!
-//! The client does not tell how many connections it has, so this counts from outside. An attempt over a kept connection takes a
-//! slot of its target. A slot is released when its connection must have been closed. An attempt that gets no slot makes a new
-//! connection and closes it.
-//! Used only by `deliver.rs`.
+//! The client does not tell how many connections it has, so this counts from outside. An attempt over a kept connection
+//! takes a slot of its target. A slot is released when its connection must have been closed. An attempt that gets no
+//! slot makes a new connection and closes it.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -6,9 +6,9 @@
 //! request's body: it runs once, directly before the write. If the answer is no, the body fails, and hyper closes the connection
 //! without sending the head.
 //!
-//! hyper never asks an empty body for data, but in the same step it asks whether the body has ended. An empty body runs the check
-//! then. If the answer is no, it claims to have one byte, and fails when hyper asks for that.
-//! Used only by `deliver.rs`; the dispatcher decides the answer.
+//! hyper never asks an empty body for data, but in the same step it asks whether the body has ended. An empty body runs
+//! the check then. If the answer is no, it claims to have one byte, and fails when hyper asks for that. The dispatcher
+//! decides the answer.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -85,7 +85,7 @@ pub(super) struct CheckedBody {
 
 /// The last check has refused the attempt.
 #[derive(Debug, thiserror::Error)]
-#[error("the attempt was withdrawn before its first byte")]
+#[error("the attempt was cancelled before anything was sent")]
 pub(super) struct Withdrawn;
 
 impl CheckedBody {

@@ -1,10 +1,9 @@
 //! Resolves the host names of targets. There is at most one lookup for a name at a time. Its answer is kept as long as the name
 //! server allows, and longer while no name server answers.
 //!
-//! Owns the times of an answer; `names/system.rs` asks the name servers. Used by the HTTP clients of `deliver.rs`, and through
-//! [`PeerNames`] for the names of other nodes.
-//! A name without an answer does not delay others: a lookup needs no thread, and namespaces share the running lookups
-//! (`names/places.rs`) and the cache (`names/cache.rs`).
+//! Owns the times of an answer; `names/system.rs` asks the name servers. A name without an answer does not delay
+//! others: a lookup needs no thread, and namespaces share the running lookups (`names/permits.rs`) and the cache
+//! (`names/cache.rs`).
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -20,7 +19,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use self::cache::Cache;
-use self::places::Places;
+use self::permits::Permits;
 use crate::target_rules::TargetRules;
 use xcron_cluster::gossip;
 use xcron_cluster::peer::BoxFuture;
@@ -31,7 +30,7 @@ use xcron_types::limits::{
 };
 
 mod cache;
-mod places;
+mod permits;
 mod system;
 
 pub(super) use self::system::SystemLookup;
@@ -48,19 +47,19 @@ pub(super) struct Found {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum LookupError {
     /// A name server has answered that there is none.
-    #[error("there is no such name, or it has no address")]
+    #[error("host not found, or it has no address")]
     NoAddress,
     /// There was no answer.
-    #[error("no name server answered in time")]
+    #[error("DNS lookup timed out")]
     NoAnswer,
     /// A name server reported an error, or its answer cannot be read.
-    #[error("the name servers failed: {0}")]
+    #[error("DNS lookup failed: {0}")]
     Failed(String),
     /// The name servers do not take the question.
-    #[error("the name servers refused the question: {0}")]
+    #[error("DNS query refused: {0}")]
     Refused(String),
     /// No name server could be asked: this node lacks a file, a port or a route. Carries the number of the system's error.
-    #[error("no name server could be asked: {}", std::io::Error::from_raw_os_error(*.0))]
+    #[error("cannot query any name server: {}", std::io::Error::from_raw_os_error(*.0))]
     Local(i32),
 }
 
@@ -102,7 +101,7 @@ struct Inner {
     lookup: Arc<dyn Lookup>,
     clock: Arc<dyn Clock>,
     names: Mutex<Cache<Known>>,
-    places: Places,
+    permits: Permits,
     /// Longest wait for a lookup. It is shorter than the time for a connection, so that a failure is reported as one of the name.
     patience: Duration,
 }
@@ -165,7 +164,7 @@ enum Next {
 /// A lookup is running.
 struct Waiting {
     running: Running,
-    /// How much longer it is new enough to hold a place in flight for it.
+    /// How much longer it is new enough to hold a permit for it.
     prompt: Duration,
     /// The expired addresses, and how much longer they must not be used.
     old: Option<(Arc<[IpAddr]>, Duration)>,
@@ -183,7 +182,7 @@ impl Names {
             lookup,
             clock,
             names: Mutex::default(),
-            places: Places::new(lookups_max),
+            permits: Permits::new(lookups_max),
             patience: (connect_time * 4 / 5).min(Duration::from_millis(LOOKUP_PATIENCE_MS)),
         }))
     }
@@ -289,7 +288,7 @@ impl Names {
             began,
             adopted: adopted.clone(),
         };
-        // A lookup that ended sooner for want of a place would let the old address be used too early.
+        // A lookup that ended sooner for want of a permit would let the old address be used too early.
         let insists_until = began + Duration::from_millis(if has_old { NAME_STALE_AFTER_MS } else { 0 });
         tokio::spawn(async move {
             let time = Duration::from_millis(LOOKUP_MS_MAX);
@@ -300,14 +299,14 @@ impl Names {
         running
     }
 
-    /// Asks in a place of the namespace for which the name counts.
+    /// Asks with a permit of the namespace for which the name counts.
     async fn ask(&self, name: &str, adopted: &Notify, insists_until: Duration) -> Result<Found, LookupError> {
         loop {
             let owner = self.0.names.lock().owner(name).unwrap_or_else(|| NOBODY.into());
             let lookup = async { self.0.lookup.lookup(name).await };
             tokio::select! {
                 biased;
-                answer = self.0.places.run(owner, lookup) => match answer {
+                answer = self.0.permits.run(owner, lookup) => match answer {
                     Some(answer) => return answer,
                     None if self.0.clock.monotonic() < insists_until => {}
                     None => return Err(LookupError::NoAnswer),
@@ -396,7 +395,7 @@ pub(super) struct TargetNames {
 
 /// The settings of this node do not allow callbacks to any address of the name.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("no address of the target is allowed by the settings of this node")]
+#[error("this node's settings allow none of the target's addresses")]
 pub(super) struct NotAllowed;
 
 impl Resolve for TargetNames {

@@ -20,7 +20,7 @@ pub(super) async fn race<T, F: Future<Output = Result<T, Failure>>>(
     mut time: Pin<&mut Sleep>,
     mut connect: impl FnMut(SocketAddr) -> F,
 ) -> Result<(SocketAddr, T), Failure> {
-    let silent = |(address, _)| (address, Failure::new(NoAnswer::ConnectTimeout, "no answer in time"));
+    let silent = |(address, _)| (address, Failure::new(NoAnswer::ConnectTimeout, "timed out"));
     let mut waiting = interleaved(addresses).into_iter();
     let (mut running, mut failed) = (Vec::new(), Vec::new());
     loop {

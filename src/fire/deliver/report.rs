@@ -68,7 +68,7 @@ impl Reports {
                 cause = cause.name(),
                 error = text.chars().take(ERROR_CHARS_MAX).collect::<String>(),
                 left_out,
-                "a callback cannot reach its target; left_out is the number of omitted lines"
+                "callback target unreachable; left_out counts suppressed log lines"
             );
         }
     }

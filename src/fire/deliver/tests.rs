@@ -406,17 +406,17 @@ fn options_out_of_bounds_are_refused_by_name() {
         timeout_ms: 0,
         ..good()
     };
-    assert_eq!(message(zero), "timeout_ms is 0: set 1 to 600000");
+    assert_eq!(message(zero), "timeout_ms is 0: must be 1 to 600000");
     let late = DeliverOptions {
         connect_timeout_ms: 10_001,
         ..good()
     };
-    assert_eq!(message(late), "connect_timeout_ms is 10001: set 1 up to timeout_ms");
+    assert_eq!(message(late), "connect_timeout_ms is 10001: must be 1 to timeout_ms");
     let idle = DeliverOptions {
         idle_per_target: 1_025,
         ..good()
     };
-    assert_eq!(message(idle), "idle_per_target is 1025: set 0 to 1024");
+    assert_eq!(message(idle), "idle_per_target is 1025: must be 0 to 1024");
     for pem in [
         "",
         "x",
@@ -426,10 +426,7 @@ fn options_out_of_bounds_are_refused_by_name() {
             extra_roots_pem: Some(pem.into()),
             ..good()
         };
-        assert!(
-            message(roots).starts_with("the extra root certificates cannot be used"),
-            "{pem}"
-        );
+        assert!(message(roots).starts_with("invalid extra root certificates"), "{pem}");
     }
 }
 
@@ -477,7 +474,7 @@ async fn a_proxy_of_the_environment_is_ignored() {
         "all_proxy",
     ];
     let variables = names.map(|name| (name, &*url));
-    let test = "fire::deliver::tests::a_proxy_of_the_environment_is_ignored";
+    let test = "deliver::tests::a_proxy_of_the_environment_is_ignored";
     let variables = variables.map(|(name, url)| (name.to_owned(), url.to_owned()));
     let child = tokio::task::spawn_blocking(move || {
         let variables: Vec<_> = variables.iter().map(|(name, url)| (&**name, &**url)).collect();
@@ -495,7 +492,7 @@ async fn a_machine_without_root_certificates_still_calls_http_targets() {
         assert_eq!(answer_of(&patient(), target.url("/status/200")).await, status(200));
         return;
     }
-    let test = "fire::deliver::tests::a_machine_without_root_certificates_still_calls_http_targets";
+    let test = "deliver::tests::a_machine_without_root_certificates_still_calls_http_targets";
     let variables = [("SSL_CERT_FILE", "/no/such/file"), ("SSL_CERT_DIR", "/no/such/dir")];
     run_in_child(test, marker, &variables);
 }

@@ -36,7 +36,8 @@ pub(super) fn tls(
         Err(error) => {
             tracing::warn!(
                 error = %chain(&error),
-                "no root certificates on this machine: callbacks to https fail; install ca-certificates or set fire.ca_file"
+                "no root certificates on this machine: https callbacks will fail; install ca-certificates or set \
+                 fire.ca_file"
             );
             config.with_root_certificates(RootCertStore::empty())
         }

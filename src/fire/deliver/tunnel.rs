@@ -44,7 +44,7 @@ impl Proxy {
                 400..=499 => Cause::ProxyDenied,
                 _ => Cause::ProxyFailed,
             };
-            Failure::caused(cause, format!("the proxy answered CONNECT with {status}"))
+            Failure::caused(cause, format!("the proxy responded to CONNECT with {status}"))
         })
     }
 

@@ -65,7 +65,7 @@ impl Dispatcher {
                 return Ok(Made::nothing(put_back(fire, &task.state)));
             };
             let task = task.requesting(attempt.fire);
-            let claim = if task.is_once && attempt.skip.is_none() {
+            let claim = if task.at_most_once && attempt.skip.is_none() {
                 // `None`: this node is about to stop, and another one claims the fire.
                 Some(group.begin_claim().ok_or(Requeue)?)
             } else {
@@ -106,7 +106,7 @@ impl Dispatcher {
         let now_ms = self
             .look(fire, attempt, || group.may_fire())
             .map_err(|blocked| blocked.then(fire, &task.state))?;
-        if !task.is_once {
+        if !task.at_most_once {
             return Ok(now_ms);
         }
         if !self.claim(group, fire, &task.state, attempt, now_ms).await {
@@ -166,14 +166,14 @@ impl Dispatcher {
 
     /// The same check again, for directly before the first byte: connecting may have taken seconds.
     fn may_send(&self, group: &Group, fire: Queued, task: &Fired, attempt: DueAttempt) -> MaySend {
-        let (dispatcher, group, is_once) = (self.clone(), group.clone(), task.is_once);
+        let (dispatcher, group, at_most_once) = (self.clone(), group.clone(), task.at_most_once);
         Box::new(move || {
             if dispatcher.note_connected(fire) {
                 dispatcher.start_allowed();
             }
             // A claimed fire is attempted even while the node stops or transfers leadership: no other leadership may do it.
             let may_lead = || {
-                if is_once {
+                if at_most_once {
                     group.may_act()
                 } else {
                     !dispatcher.0.is_stopping.load(Ordering::SeqCst) && group.may_fire()
@@ -185,7 +185,7 @@ impl Dispatcher {
 
     /// Makes one attempt if it is allowed. Returns the report for the log, or what happens to the task instead.
     async fn attempt(&self, group: &Group, fire: Queued, task: &Fired, attempt: DueAttempt) -> Result<Settle, Then> {
-        // This comes before the claim. While a name server has not answered, the task leaves its place to others and comes back
+        // This comes before the claim. While a name server has not answered, the task leaves its permit to others and comes back
         // later.
         if !self.0.parts.deliver.is_ready_for(&task.id, &task.url).await {
             return Err(Then::Requeue);
@@ -212,12 +212,12 @@ impl Dispatcher {
                 }
                 Delivered::NotTried(limit) => {
                     self.log_not_tried(limit);
-                    if !task.is_once {
+                    if !task.at_most_once {
                         return Err(Then::Requeue);
                     }
                     tokio::time::sleep(LOCAL_LIMIT_PAUSE).await;
                 }
-                Delivered::Withdrawn if task.is_once => {}
+                Delivered::Withdrawn if task.at_most_once => {}
                 Delivered::Withdrawn => {
                     let blocked = self.look(fire, attempt, || group.may_fire()).err();
                     return Err(blocked.unwrap_or(Blocked::Unsure).then(fire, &task.state));
@@ -252,7 +252,7 @@ impl Dispatcher {
             now_ms,
             timeout_ms: task.timeout_ms,
             sign_with: task.sign_with.clone(),
-            needs_own_connection: task.is_once || attempt.attempt > 1,
+            needs_own_connection: task.at_most_once || attempt.attempt > 1,
         };
         let began = parts.clock.monotonic();
         self.0.recorder.lock().begin(now_ms, fire.target, || task.flow_key());
@@ -337,7 +337,7 @@ impl Dispatcher {
             timeout_ms: definition.callback.timeout_ms,
             success: definition.callback.success,
             retry: definition.retry.unwrap_or(parts.retry),
-            is_once: definition.delivery == Delivery::AtMostOnce,
+            at_most_once: definition.delivery == Delivery::AtMostOnce,
             sign_with: definition.callback.sign_with.map(Into::into),
             on_result: definition.callback.on_result.map(|told| told.url.into()),
             state,

@@ -1,4 +1,4 @@
-//! Counts the end of an attempt: in the metrics, in the node's activity, and for the health of its target. Called by `attempt.rs`.
+//! Counts the end of an attempt: in the metrics, in the node's activity, and for the health of its target.
 
 use std::time::Duration;
 

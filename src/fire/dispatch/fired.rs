@@ -30,7 +30,7 @@ pub(super) struct Fired {
     pub(super) timeout_ms: u64,
     pub(super) success: Success,
     pub(super) retry: RetryPolicy,
-    pub(super) is_once: bool,
+    pub(super) at_most_once: bool,
     /// The name of the secret that signs the requests.
     pub(super) sign_with: Option<Arc<str>>,
     /// Where outcomes are told.
@@ -55,7 +55,7 @@ impl Fired {
             body: body.unwrap_or_default().into(),
             success: Success::default(),
             retry: RetryPolicy::QUICK,
-            is_once: false,
+            at_most_once: false,
             ..self
         }
     }

@@ -51,7 +51,7 @@ impl Dispatcher {
         let decided = task.retry.decide(tried, &answer, at_ms, parts.entropy.next_u64());
         let result = match decided {
             // The request may have done its work. An attempt that sent no byte may be repeated.
-            AttemptResult::Retry { .. } if task.is_once && is_sent => AttemptResult::Failed,
+            AttemptResult::Retry { .. } if task.at_most_once && is_sent => AttemptResult::Failed,
             // It says that nobody wants to be told. The task goes on.
             AttemptResult::Stop if attempt.fire.trigger == Trigger::Result => AttemptResult::Failed,
             AttemptResult::DeliveredLast if attempt.fire.trigger == Trigger::Result => AttemptResult::Delivered,
@@ -99,7 +99,7 @@ impl Dispatcher {
     pub(super) fn unknown(&self, fire: Queued, task: &Fired, claimed: &LiveFire) -> Settle {
         let claimed = DueAttempt::of(claimed, &task.state);
         let at_ms = self.0.parts.trusted_clock.best_ms();
-        let result = if task.is_once {
+        let result = if task.at_most_once {
             AttemptResult::Unknown
         } else {
             // An update has made the task at least once since the claim.
@@ -152,7 +152,7 @@ impl Dispatcher {
             cause = settle.reason.cause(),
             attempts = settle.attempt,
             left_out,
-            "a fire has failed; left_out is the number of omitted lines for this target"
+            "run failed; left_out counts suppressed log lines for this target"
         );
     }
 
@@ -164,7 +164,7 @@ impl Dispatcher {
             tracing::warn!(
                 lacks = limit.name(),
                 left_out,
-                "this node has no means to make a callback, and will try again; left_out is the number of omitted lines"
+                "callback deferred: out of local resources; left_out counts suppressed log lines"
             );
         }
     }
@@ -257,7 +257,7 @@ impl Dispatcher {
                     return Some(reply);
                 }
                 Err(error @ (ProposeError::NotLeader | ProposeError::Unknown | ProposeError::Overloaded)) => {
-                    tracing::debug!(task = ?fire.key, %error, "a claim or an outcome was not recorded");
+                    tracing::debug!(task = ?fire.key, %error, "failed to record a claim or an outcome");
                 }
             }
             let leads = self.0.parts.windows.of(fire.group).with(|window| window.generation());

@@ -14,7 +14,7 @@ use crate::window::Next;
 use xcron_cluster::raft::{FireGuard, Group};
 use xcron_core::apply::{DueEntry, TimerKind};
 
-/// A fire that has its place among those in flight.
+/// A fire that holds a permit to be in flight.
 struct Begun {
     fire: Queued,
     group: Group,

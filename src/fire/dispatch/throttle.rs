@@ -1,6 +1,6 @@
 //! Limits log lines that would repeat: one line for each subject in a while, with the number of omitted lines.
 //!
-//! Pure and bounded. Used by the dispatcher for failed fires, and for attempts that this node could not make.
+//! Pure and bounded.
 
 use std::collections::HashMap;
 use std::hash::Hash;

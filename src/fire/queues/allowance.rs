@@ -29,7 +29,7 @@ impl Allowance {
         }
     }
 
-    pub(super) fn has_place(self, in_flight: usize) -> bool {
+    pub(super) fn has_permit(self, in_flight: usize) -> bool {
         self.in_flight_max.is_none_or(|most| in_flight < most)
     }
 

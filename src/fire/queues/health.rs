@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Places for a target that does not answer. They test whether it has recovered.
+/// Permits for a target that does not answer. They test whether it has recovered.
 pub const PROBES: usize = 4;
 /// Consecutive attempts without an answer after which a target counts as silent.
 pub(super) const SILENCES: u32 = 3;
@@ -13,7 +13,7 @@ const HUNG_WEIGHT: u32 = 8;
 /// A target is erratic from three such requests on. More than eight are not held against it.
 const HUNG_ERRATIC: u32 = SILENCES * HUNG_WEIGHT;
 pub(super) const HUNG_MAX: u32 = 8 * HUNG_WEIGHT;
-/// Requests that an answer lets begin while places are scarce. With two, a target doubles its requests in each round trip.
+/// Requests that an answer lets begin while permits are scarce. With two, a target doubles its requests in each round trip.
 const CREDIT: u8 = 2;
 
 /// What the end of an attempt tells about its target.
@@ -98,7 +98,7 @@ impl TrackRecord {
         (self.credit, self.is_answering) = (0, false);
     }
 
-    /// Whether a missing answer tells only about its request. With fewer places, a few such requests would hold all of them.
+    /// Whether a missing answer tells only about its request. With fewer permits, a few such requests would hold all of them.
     fn blames_request(&self, reaction: Reaction, began: Duration) -> bool {
         let was_overtaken = self.answered_began >= Some(began);
         was_overtaken || reaction == Reaction::RetryTimeout && self.answered_began.is_some()

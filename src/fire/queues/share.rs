@@ -1,4 +1,4 @@
-//! The places of one namespace, and which of its flows gets the next one: the host with the fewest places, then its flow with the
+//! The permits of one namespace, and which of its flows gets the next one: the host with the fewest permits, then its flow with the
 //! fewest. The rules are in doc/decisions/018-targets.md.
 
 use std::collections::{BTreeSet, HashMap};
@@ -6,12 +6,12 @@ use std::hash::Hash;
 
 use crate::queues::health::Health;
 
-/// A namespace, and a host within it, takes at most so many places for each one that it leaves free.
+/// A namespace, and a host within it, takes at most so many permits for each one that it leaves free.
 const TAKEN_PER_FREE: usize = 3;
-/// A flow whose target may never answer takes a further place only while this many times more places are free than it has.
+/// A flow whose target may never answer takes a further permit only while this many times more permits are free than it has.
 pub(super) const UNKNOWN_FREE_FACTOR: usize = 8;
 
-/// Those who wait for a place: their places, their turn, and their key.
+/// Those who wait for a permit: their permits, their turn, and their key.
 type Line<K> = BTreeSet<(usize, u64, K)>;
 /// For each health: a line for flows without priority, and one for those with it.
 type Lines<K> = [[Line<K>; 2]; Health::ALL.len()];
@@ -20,23 +20,23 @@ type Lines<K> = [[Line<K>; 2]; Health::ALL.len()];
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Standing {
     pub(super) health: Health,
-    pub(super) places: usize,
+    pub(super) permits: usize,
     pub(super) turn: u64,
-    pub(super) wants_place: bool,
-    /// It has no place, or has just been answered. So it may take the places that are kept free.
+    pub(super) wants_permit: bool,
+    /// It has no permit, or has just been answered. So it may take the permits that are kept free.
     pub(super) has_priority: bool,
 }
 
 #[derive(Debug)]
 struct Host<K> {
-    places: [usize; Health::ALL.len()],
+    permits: [usize; Health::ALL.len()],
     turn: u64,
     flows: Lines<K>,
 }
 
 #[derive(Debug)]
 pub(super) struct Share<K> {
-    places: [usize; Health::ALL.len()],
+    permits: [usize; Health::ALL.len()],
     hosts: HashMap<K, Host<K>>,
     lines: Lines<K>,
 }
@@ -44,7 +44,7 @@ pub(super) struct Share<K> {
 impl<K> Default for Share<K> {
     fn default() -> Self {
         Self {
-            places: Default::default(),
+            permits: Default::default(),
             hosts: HashMap::new(),
             lines: Default::default(),
         }
@@ -52,59 +52,59 @@ impl<K> Default for Share<K> {
 }
 
 impl<K: Copy + Ord + Hash> Share<K> {
-    pub(super) fn places(&self) -> usize {
-        self.places.iter().sum()
+    pub(super) fn permits(&self) -> usize {
+        self.permits.iter().sum()
     }
 
-    pub(super) fn wants_place(&self) -> bool {
+    pub(super) fn wants_permit(&self) -> bool {
         self.lines.iter().flatten().any(|line| !line.is_empty())
     }
 
     /// A flow of this host has changed from `before` to `after`.
     pub(super) fn update(&mut self, key: K, flow: K, before: Standing, after: Standing) {
         let host = self.hosts.entry(key).or_insert_with(|| Host {
-            places: Default::default(),
+            permits: Default::default(),
             turn: after.turn,
             flows: Default::default(),
         });
         for (health, priority) in host.lines() {
-            self.lines[health][priority].remove(&(host.places[health], host.turn, key));
+            self.lines[health][priority].remove(&(host.permits[health], host.turn, key));
         }
         let (from, to) = (before.health as usize, after.health as usize);
-        if before.wants_place {
-            host.flows[from][usize::from(before.has_priority)].remove(&(before.places, before.turn, flow));
+        if before.wants_permit {
+            host.flows[from][usize::from(before.has_priority)].remove(&(before.permits, before.turn, flow));
         }
-        if after.wants_place {
-            host.flows[to][usize::from(after.has_priority)].insert((after.places, after.turn, flow));
+        if after.wants_permit {
+            host.flows[to][usize::from(after.has_priority)].insert((after.permits, after.turn, flow));
         }
-        for places in [&mut host.places, &mut self.places] {
-            places[from] -= before.places;
-            places[to] += after.places;
+        for permits in [&mut host.permits, &mut self.permits] {
+            permits[from] -= before.permits;
+            permits[to] += after.permits;
         }
-        if after.places > before.places {
+        if after.permits > before.permits {
             host.turn = after.turn;
         }
         for (health, priority) in host.lines() {
-            self.lines[health][priority].insert((host.places[health], host.turn, key));
+            self.lines[health][priority].insert((host.permits[health], host.turn, key));
         }
-        if host.lines().next().is_none() && host.places == [0; Health::ALL.len()] {
+        if host.lines().next().is_none() && host.permits == [0; Health::ALL.len()] {
             self.hosts.remove(&key);
         }
     }
 
-    /// The flow that may take `cost` places now, while the node has `free` ones.
+    /// The flow that may take `cost` permits now, while the node has `free` ones.
     pub(super) fn next(&self, free: usize, cost: usize) -> Option<K> {
-        let all = ((self.places() + free) * TAKEN_PER_FREE).div_ceil(TAKEN_PER_FREE + 1);
+        let all = ((self.permits() + free) * TAKEN_PER_FREE).div_ceil(TAKEN_PER_FREE + 1);
         let mut left = usize::MAX;
         let mut best = None;
         for health in Health::ALL {
-            // The places of one health are shared with all worse ones.
-            let used: usize = self.places[health as usize..].iter().sum();
+            // The permits of one health are shared with all worse ones.
+            let used: usize = self.permits[health as usize..].iter().sum();
             left = left.min(open_to(health, all).max(cost).saturating_sub(used));
             if left < cost {
                 break;
             }
-            // Hosts that begin to hang one after the other must leave a place for each that follows.
+            // Hosts that begin to hang one after the other must leave a permit for each that follows.
             let is_scarce = matches!(health, Health::Answers | Health::Unknown) && left <= all / 2;
             let factor = if health == Health::Unknown {
                 UNKNOWN_FREE_FACTOR
@@ -135,7 +135,7 @@ impl<K> Host<K> {
     }
 }
 
-/// Of `all` places, those for flows of this health and all worse ones. The rest is reserved for better ones.
+/// Of `all` permits, those for flows of this health and all worse ones. The rest is reserved for better ones.
 fn open_to(health: Health, all: usize) -> usize {
     match health {
         Health::Answers => all,

@@ -10,7 +10,7 @@ use super::*;
 
 mod shares;
 
-/// A namespace that is alone gets 16 of these places.
+/// A namespace that is alone gets 16 of these permits.
 const LIMITS: QueueLimits = QueueLimits {
     in_flight_max: 21,
     in_flight_per_target_max: 8,
@@ -40,10 +40,14 @@ fn answer<K: Copy + Ord + Hash, T: Default>(queues: &mut Queues<K, T>, target: K
 }
 
 #[test]
-fn a_hanging_target_leaves_places_for_others() {
+fn a_hanging_target_leaves_permits_for_others() {
     let mut queues = Queues::new(LIMITS);
     (0..100).for_each(|n| queues.push("hangs", n));
-    assert_eq!(drain(&mut queues).len(), 2, "a ninth of the places for unknown targets");
+    assert_eq!(
+        drain(&mut queues).len(),
+        2,
+        "a ninth of the permits for unknown targets"
+    );
     for other in ["a", "b", "c", "d"] {
         queues.push(other, 0);
         assert_eq!(queues.pop(), Some((other, 0)), "{other} has nothing in flight");
@@ -52,7 +56,7 @@ fn a_hanging_target_leaves_places_for_others() {
 
 #[test]
 fn a_timeout_counts_against_its_target_only_if_no_later_request_was_answered() {
-    for (hung_at_secs, is_silent, places) in [(4, false, 4), (5, false, 4), (6, true, 2)] {
+    for (hung_at_secs, is_silent, permits) in [(4, false, 4), (5, false, 4), (6, true, 2)] {
         let mut queues = Queues::new(LIMITS);
         (0..100).for_each(|n| queues.push("shop", n));
         // The answer that comes last is not that of the latest request.
@@ -64,7 +68,7 @@ fn a_timeout_counts_against_its_target_only_if_no_later_request_was_answered() {
         }
         assert_eq!(
             (queues.is_silent("shop"), drain(&mut queues).len()),
-            (is_silent, places)
+            (is_silent, permits)
         );
     }
 }
@@ -83,7 +87,7 @@ fn the_timeouts_of_retries_count_only_against_a_target_that_has_never_answered()
 }
 
 #[test]
-fn targets_whose_requests_often_hang_share_half_of_the_places_until_they_answer_again() {
+fn targets_whose_requests_often_hang_share_half_of_the_permits_until_they_answer_again() {
     let mut queues = Queues::new(LIMITS);
     for target in 0..20 {
         (0..100).for_each(|n| queues.push(target, n));
@@ -98,7 +102,7 @@ fn targets_whose_requests_often_hang_share_half_of_the_places_until_they_answer_
 }
 
 #[test]
-fn hanging_targets_leave_a_place_for_the_next_target() {
+fn hanging_targets_leave_a_permit_for_the_next_target() {
     let mut queues = Queues::new(QueueLimits {
         in_flight_max: 64,
         in_flight_per_target_max: 64,
@@ -110,7 +114,7 @@ fn hanging_targets_leave_a_place_for_the_next_target() {
 }
 
 #[test]
-fn the_first_answer_opens_half_of_the_places() {
+fn the_first_answer_opens_half_of_the_permits() {
     let mut queues = Queues::new(LIMITS);
     (0..100).for_each(|n| queues.push("t", n));
     drain(&mut queues);
@@ -143,7 +147,7 @@ fn the_items_of_a_limited_target_begin_with_permits_alone() {
     assert_eq!(
         drain(&mut queues).len(),
         1,
-        "a place is left for another unknown target"
+        "a permit is left for another unknown target"
     );
     assert!(!queues.needs_permit("t") && queues.needs_permit("u"));
 }
@@ -165,14 +169,14 @@ fn a_target_that_gets_too_much_gets_less_and_then_more_again() {
 }
 
 #[test]
-fn many_hanging_targets_leave_a_place_for_one_that_answers() {
+fn many_hanging_targets_leave_a_permit_for_one_that_answers() {
     let mut queues = Queues::new(LIMITS);
     answer(&mut queues, 0, ANSWERS_TRUSTED);
     (1..1_000).for_each(|target| (0..10).for_each(|n| queues.push(target, n)));
     assert_eq!(
         drain(&mut queues).len(),
         14,
-        "two places are reserved for targets that answer"
+        "two permits are reserved for targets that answer"
     );
     (0..5).for_each(|n| queues.push(0, n));
     assert_eq!(drain(&mut queues), [(0, 0)]);
@@ -274,19 +278,19 @@ proptest! {
         }
     }
 
-    /// Unknown targets: each has one place before one of them has two, as long as there are enough places.
+    /// Unknown targets: each has one permit before one of them has two, as long as there are enough permits.
     #[test]
-    fn places_are_shared_fairly(others in 1..13_usize, each in 1..30_usize) {
+    fn permits_are_shared_fairly(others in 1..13_usize, each in 1..30_usize) {
         let mut queues = Queues::new(LIMITS);
         for target in 0..others {
             (0..each).for_each(|_| queues.push(target, ()));
         }
-        let mut places = vec![0_usize; others];
+        let mut permits = vec![0_usize; others];
         for (target, ()) in drain(&mut queues) {
-            places[target] += 1;
+            permits[target] += 1;
         }
-        let (least, most) = (places.iter().min().expect("some"), places.iter().max().expect("some"));
-        prop_assert!(most - least <= 1, "{places:?}");
+        let (least, most) = (permits.iter().min().expect("some"), permits.iter().max().expect("some"));
+        prop_assert!(most - least <= 1, "{permits:?}");
         queues.push(usize::MAX, ());
         prop_assert_eq!(queues.pop(), Some((usize::MAX, ())), "a new target starts immediately");
     }
@@ -302,7 +306,7 @@ proptest! {
         queues.push(usize::MAX, ());
         let mut served = Vec::new();
         for _ in 0..=others {
-            let (target, ()) = queues.pop().expect("one place is free");
+            let (target, ()) = queues.pop().expect("one permit is free");
             end(&mut queues, target, None);
             served.push(target);
         }

@@ -29,12 +29,13 @@ pub struct ProxyServer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAProxy {
     #[error(
-        "write http://host:port or http://user:password@host:port, with / ? # \\ in a user or password as %2F %3F %23 %5C"
+        "must be http://host:port or http://user:password@host:port; encode / ? # \\ in the user or password as %2F \
+         %3F %23 %5C"
     )]
     Form,
-    #[error("only a proxy with http:// is supported; TLS to receivers passes through it unchanged")]
+    #[error("only http:// proxies are supported; TLS to receivers is tunneled through unchanged")]
     Scheme,
-    #[error("{HIDDEN} stands for a user and a password that are not shown: write them in its place")]
+    #[error("{HIDDEN} is a placeholder for a redacted user and password: replace it with the real ones")]
     Hidden,
 }
 

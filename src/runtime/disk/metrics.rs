@@ -5,9 +5,9 @@ use crate::metrics::{Gauge, declare};
 declare! {
     /// The metrics of the disk.
     pub struct Metrics {
-        /// Bytes free on the disk of the data directory.
+        /// Free bytes on the data disk.
         free: Gauge = "disk_free_bytes";
-        /// Bytes used on the disk of the data directory, by whomever.
+        /// Used bytes on the data disk, including files of other programs.
         used: Gauge = "disk_used_bytes";
     }
 }

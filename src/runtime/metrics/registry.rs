@@ -28,7 +28,7 @@ impl Default for Registry {
             ("commit", version::commit().unwrap_or_default()),
             ("tzdata", version::tzdata().unwrap_or_default()),
         ]);
-        own.register("build", "The running program", build);
+        own.register("build", "Build information", build);
         Self { process, own }
     }
 }

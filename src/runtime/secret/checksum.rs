@@ -1,6 +1,6 @@
 //! The checksum in a generated key: `xcron-key-`, the random part, and the CRC-32 of that part in eight hexadecimal digits.
 //!
-//! It is part of the key, so it goes wherever the key is copied. A key that somebody has chosen has none. Used by `secret.rs`.
+//! It is part of the key, so it goes wherever the key is copied. A key that somebody has chosen has none.
 
 const PREFIX: &str = "xcron-key-";
 const RANDOM_DIGITS: usize = 64;

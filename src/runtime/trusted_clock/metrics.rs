@@ -5,7 +5,7 @@ use crate::metrics::{Counters, declare};
 declare! {
     /// The metrics of the trusted clock.
     pub struct Metrics {
-        /// Large jumps of the wall clock that were accepted, by who confirmed them.
+        /// Large wall clock jumps accepted, by source of confirmation.
         accepted: Counters = "clock_jumps_accepted", "by";
     }
 }

@@ -1,4 +1,4 @@
-//! Checks the bounds of settings, and the relations between them. Called by `config/load.rs`.
+//! Checks the bounds of settings, and the relations between them.
 //!
 //! The bounds of a number are declared in `config.rs`.
 
@@ -21,36 +21,37 @@ pub enum InvalidSetting {
     Range(Number),
     /// Other machines could read the tokens on their way.
     #[error(
-        "listen = {listen}: other machines can reach this address, so the API needs TLS: set tls_cert_file and tls_key_file. \
-         Or listen on 127.0.0.1, or set allow_remote = true (--allow-remote) if the network keeps strangers out"
+        "listen = {listen}: other machines can reach this address, so the API requires TLS: set tls_cert_file and \
+         tls_key_file. Alternatively, listen on 127.0.0.1, or set allow_remote = true (--allow-remote) on a trusted \
+         network"
     )]
     Remote { listen: SocketAddr },
     /// A certificate without a key, or a key without a certificate.
-    #[error("{has} is set, and {lacks} is not: TLS needs both")]
+    #[error("{has} is set but {lacks} is not: TLS requires both")]
     Tls { has: &'static str, lacks: &'static str },
     /// The path is empty or not UTF-8.
-    #[error("data: must be a path that is not empty and is UTF-8")]
+    #[error("data: must be a non-empty UTF-8 path")]
     Data,
     /// An even number of voters tolerates no more failures than the odd number below it.
-    #[error("replicas = {replicas}: must be odd, from 1 to {REPLICAS_MAX}: an even number survives no more failures")]
+    #[error("replicas = {replicas}: must be odd, from 1 to {REPLICAS_MAX}: an even number adds no fault tolerance")]
     Replicas { replicas: u8 },
     /// Other nodes could not connect to this address.
     #[error(
-        "peer_listen = {listen}: other nodes are told this address, so it must be one of this machine's; or name the one at \
-         which they reach it with peer_advertise (--peer-advertise)"
+        "peer_listen = {listen}: this address is advertised to other nodes, so it must be a specific address of this \
+         machine; or set peer_advertise (--peer-advertise) to the address they should use"
     )]
     PeerListen { listen: SocketAddr },
     /// Other nodes could not connect to the advertised address.
     #[error(
-        "peer_advertise = {advertise}: must be an address and port at which other nodes reach this one, of the same kind \
-         (IPv4 or IPv6) as peer_listen, which is needed too"
+        "peer_advertise = {advertise}: must be an address and port that other nodes can reach; requires peer_listen, \
+         with the same IP version"
     )]
     PeerAdvertise { advertise: SocketAddr },
     /// A node that joins a cluster must have an address for the other nodes.
-    #[error("join: needs peer_listen (--peer-listen), the address at which the other nodes reach this one")]
+    #[error("join: requires peer_listen (--peer-listen), the address at which other nodes reach this one")]
     Join,
     /// The zone is too long, or has characters that a table cannot show.
-    #[error("zone = {zone:?}: must have at most {ZONE_BYTES_MAX} letters, digits, and . _ -")]
+    #[error("zone = {zone:?}: must be at most {ZONE_BYTES_MAX} characters: letters, digits and . _ -")]
     Zone { zone: String },
     #[error("fire.proxy: {0}")]
     Proxy(NotAProxy),
@@ -131,8 +132,8 @@ impl Config {
             .map_err(|error| refused(error.to_string()))?;
         match misspelt_level(filter) {
             Some(word) => Err(refused(format!(
-                "{word:?} is no level, and as the name of a module it would silence all others: give trace, debug, info, warn, error \
-                 or off, and a module as in info,xcron::raft=debug"
+                "{word:?} is not a log level, and as a module name it would silence all other modules: use trace, \
+                 debug, info, warn, error or off, or set a module's level as in info,xcron::raft=debug"
             ))),
             None => Ok(()),
         }

@@ -11,12 +11,12 @@ use xcron_types::as_text;
 /// Why a text is not an address to listen on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAListen {
-    #[error("{0:?} has no port from 0 to 65535: write IP:PORT, such as 127.0.0.1:8000 or [::1]:8000")]
+    #[error("{0:?} has no valid port (0 to 65535): use IP:PORT, such as 127.0.0.1:8000 or [::1]:8000")]
     NoPort(String),
     /// A host name instead of an IP address.
     #[error(
-        "{0:?} is no IP address: write one of this machine's, such as 127.0.0.1:8000 or [::1]:8000; of host names only \
-         localhost is known here"
+        "{0:?} is not an IP address: use an address of this machine, such as 127.0.0.1:8000 or [::1]:8000; the only \
+         host name accepted is localhost"
     )]
     Name(String),
 }
@@ -48,7 +48,7 @@ pub struct HostNames(pub Vec<String>);
 
 /// The text is not a list of host names.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no host name: write names alone, without scheme and port, such as timer.example.com")]
+#[error("{0:?} is not a host name: use a name without scheme or port, such as timer.example.com")]
 pub struct NotAName(String);
 
 impl FromStr for HostNames {
@@ -86,8 +86,8 @@ mod tests {
         assert_eq!(parse("[::1]:0"), Ok("[::1]:0".parse().expect("an address")));
         for (text, part) in [
             ("timer:8000", "127.0.0.1:8000"),
-            ("127.0.0.1", "no port"),
-            ("localhost:x", "no port"),
+            ("127.0.0.1", "no valid port"),
+            ("localhost:x", "no valid port"),
         ] {
             let error = parse(text).expect_err("refused").to_string();
             assert!(error.contains(part) && error.contains(text), "{error}");

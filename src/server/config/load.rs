@@ -1,8 +1,7 @@
 //! Reads the settings. Flags have priority over the variables `XCRON_*`, those over the TOML file, and that over the
 //! defaults.
 //!
-//! clap reads flags and variables, toml reads the file. This file merges them, and remembers the source of each value. Called
-//! by `cli/`.
+//! clap reads flags and variables, toml reads the file. This file merges them, and remembers the source of each value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -53,7 +52,7 @@ pub enum LoadError {
     #[error("cannot read {}: {error}", path.display())]
     Read { path: PathBuf, error: io::Error },
     /// The file is too large for a configuration.
-    #[error("{} is larger than {CONFIG_BYTES_MAX} bytes: not a configuration", path.display())]
+    #[error("{} is too large for a configuration file: the limit is {CONFIG_BYTES_MAX} bytes", path.display())]
     TooLarge { path: PathBuf },
     /// The file is not valid TOML, or it has an unknown key or a value of the wrong type.
     #[error("{}: {}", path.display(), without_passwords(&error.to_string()))]
@@ -139,7 +138,7 @@ impl Args for Flags {
             .env(FILE_ENV)
             .value_name("FILE")
             .value_parser(clap::value_parser!(PathBuf))
-            .help("TOML file of settings; flags and variables win over it");
+            .help("TOML configuration file; flags and environment variables take precedence");
         let defaults: BTreeMap<String, String> = values(&Config::default()).into_iter().collect();
         let of_its_key = |arg: Arg| match defaults.get_key_value(arg.get_id().as_str()) {
             Some((key, default)) => {

@@ -1,4 +1,4 @@
-//! Prints the settings as a TOML file. Called by `cli/config.rs`.
+//! Prints the settings as a TOML file.
 
 use std::fmt::Write;
 

@@ -280,7 +280,7 @@ fn the_credentials_of_a_proxy_are_never_shown() {
         assert!(text.contains("prox") && !text.contains("s3cret"), "{text}");
     }
     assert!(
-        refusal(&shown).contains("*** stands for"),
+        refusal(&shown).contains("*** is a placeholder"),
         "it must not be taken for a user"
     );
 }

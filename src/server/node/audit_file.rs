@@ -65,7 +65,7 @@ fn audit_file(path: PathBuf, bytes_max: u64) -> io::Result<AuditSink> {
         if queue.lock().push(&share, line) == queue::Pushed::FirstLost {
             tracing::warn!(
                 %share,
-                "the audit log cannot be written fast enough, or not at all: entries of this share are missing in its file"
+                "audit log writes are too slow or failing: entries of this share were dropped from its file"
             );
         }
         // If the channel is full, the thread will look anyway.
@@ -114,7 +114,7 @@ impl Log {
                 Ok(done) => return done,
                 Err(_) if has_warned => {}
                 Err(error) => {
-                    tracing::warn!(%error, path = %self.path.display(), "the audit log cannot be written; trying again");
+                    tracing::warn!(%error, path = %self.path.display(), "cannot write the audit log; retrying");
                     has_warned = true;
                 }
             }

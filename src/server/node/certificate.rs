@@ -20,13 +20,13 @@ use xcron_runtime::trust::certificates_in;
 /// The files cannot be used as a certificate and its key.
 #[derive(Debug, thiserror::Error)]
 pub enum BadCertificate {
-    #[error("{} cannot be read: {error}", path.display())]
+    #[error("cannot read {}: {error}", path.display())]
     Read { path: PathBuf, error: io::Error },
     /// The file is not PEM, or contains something else.
-    #[error("{} holds no {what} in PEM", path.display())]
+    #[error("{} contains no PEM {what}", path.display())]
     Form { path: PathBuf, what: &'static str },
     /// The key is of another certificate, or of an unknown kind.
-    #[error("{} does not go with {}: {error}", key.display(), cert.display())]
+    #[error("{} does not match {}: {error}", key.display(), cert.display())]
     Key {
         cert: PathBuf,
         key: PathBuf,
@@ -72,7 +72,7 @@ impl CertificateFiles {
         let found = read(&self.cert, &self.key)?;
         let mut current = self.current.write();
         if found.cert != current.cert {
-            tracing::info!(path = %self.cert.display(), "the API has a new certificate");
+            tracing::info!(path = %self.cert.display(), "reloaded the API's certificate");
             *current = Arc::new(found);
         }
         Ok(())

@@ -96,10 +96,10 @@ fn give_back(kv: &Arc<dyn Kv>, disk: &dyn Disk) {
         Ok(()) => tracing::info!(
             free_mib = before >> 20,
             given_back_mib = free().saturating_sub(before) >> 20,
-            "the disk is nearly full: the store has freed the space of deleted tasks"
+            "the disk is nearly full: reclaimed the space of deleted tasks"
         ),
         // If the store itself has failed, the next check reports it.
-        Err(error) => tracing::warn!(%error, "the store cannot free the space of deleted tasks"),
+        Err(error) => tracing::warn!(%error, "cannot reclaim the space of deleted tasks"),
     }
 }
 

@@ -27,8 +27,8 @@ pub enum NodeError {
     Enter(#[from] BootstrapError),
     /// The disk is too small for a node.
     #[error(
-        "the disk of data directory {} has {} MiB, and a node needs at least {} MiB: for its log, its state, and a reserve with which it \
-         can always start and delete tasks. Choose another with --data",
+        "the disk of data directory {} has {} MiB, but a node needs at least {} MiB for its log, its state and a \
+         reserve that lets it always start and delete tasks. Choose another with --data",
         data.display(), total_bytes >> 20, DISK_BYTES_MIN >> 20
     )]
     SmallDisk {
@@ -36,7 +36,7 @@ pub enum NodeError {
         /// Size of the file system.
         total_bytes: u64,
     },
-    #[error("cannot listen on {address} for other nodes: {error}; choose another address with --peer-listen")]
+    #[error("cannot listen for peers on {address}: {error}; choose another address with --peer-listen")]
     PeerListen { address: SocketAddr, error: io::Error },
     #[error(transparent)]
     Certificate(#[from] BadCertificate),
@@ -48,14 +48,15 @@ pub enum NodeError {
     Groups(#[from] raft::StartError),
     #[error(transparent)]
     Deliver(#[from] DeliverBuildError),
-    #[error("the audit log in the data directory cannot be written: {0}")]
+    #[error("cannot write the audit log in the data directory: {0}")]
     Audit(io::Error),
-    #[error("cannot start a thread for the disk: {0}")]
+    #[error("cannot start a disk I/O thread: {0}")]
     Thread(io::Error),
     /// A fault while the node was running. Everything that was acknowledged before is on disk, and nothing was acknowledged after
     /// it.
     #[error(
-        "the node has stopped itself: {0}. Everything that it acknowledged is on disk; remove the cause and start it again"
+        "the node shut down after a fatal error: {0}. All acknowledged writes are on disk; fix the cause and restart \
+         it"
     )]
     Fault(String),
 }
@@ -82,8 +83,8 @@ pub enum BootstrapError {
     HeaderKeys { path: PathBuf, what: String },
     /// A node needs the cluster's secret to join.
     #[error(
-        "to join a cluster this node needs its secret: copy the file {} of the first node's data directory (or the file its \
-         --secret-file names) and start with --secret-file FILE", path.display()
+        "joining a cluster requires its secret: copy the file {} from the first node's data directory (or that node's \
+         --secret-file) and start with --secret-file FILE", path.display()
     )]
     NoSecret {
         /// The path where it was expected.
@@ -91,12 +92,12 @@ pub enum BootstrapError {
     },
     /// The data directory is a copy, and the original node is running.
     #[error(
-        "node {node:016x} is alive already, at {peer}: this data directory is a copy of that node's. To add a new node, start \
-         with an empty --data"
+        "node {node:016x} is already running at {peer}: this data directory is a copy of that node's. To add a new \
+         node, start with an empty --data"
     )]
     DuplicateNode { node: NodeId, peer: SocketAddr },
     /// The nodes of `--join` are in different clusters.
-    #[error("the addresses of --join belong to {0} different clusters: give the addresses of one cluster")]
+    #[error("the --join addresses belong to {0} different clusters: use the addresses of one cluster")]
     TwoClusters(usize),
 }
 

@@ -1,12 +1,10 @@
 //! Checks whether a node may found a cluster. That never happens if another cluster can be reached.
 //!
-//! The node first announces at its peer port that it is founding. Then it asks every address that it knows over TCP. If one of
-//! them belongs to a cluster, the attempt ends. It also ends if a member of a cluster calls this node: then the node was a member
-//! too, and has lost its disk.
-//! If two nodes are founding at the same time, the one with the lower id continues when the other has given up. Each announces
-//! before it asks, so at least one of them sees the other.
-//! Nodes that cannot be reached cannot be asked. So two separated nodes that are both told to found create two clusters. Used by
-//! `wait.rs`.
+//! The node first announces at its peer port that it is founding. Then it asks every address that it knows over TCP. If
+//! one of them belongs to a cluster, the attempt ends. It also ends if a member of a cluster calls this node: then the
+//! node was a member too, and has lost its disk. If two nodes are founding at the same time, the one with the lower id
+//! continues when the other has given up. Each announces before it asks, so at least one of them sees the other. Nodes
+//! that cannot be reached cannot be asked. So two separated nodes that are both told to found create two clusters.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -146,14 +144,16 @@ pub(super) fn warn_of_groups(config: &crate::config::Config, groups: xcron_types
     if groups.get() > GROUPS_MAX {
         tracing::warn!(
             groups = groups.get(),
-            "more than {GROUPS_MAX} groups make starts, elections and lists slow, and gain nothing: every group costs time when idle"
+            "more than {GROUPS_MAX} groups slow down startup, elections and listing for no benefit: even idle groups \
+             use CPU"
         );
     }
     if config.chose_groups && config.groups != groups {
         tracing::warn!(
             groups = groups.get(),
             setting = config.groups.get(),
-            "the setting groups has no effect: this cluster was founded with another number, which cannot be changed"
+            "ignoring the groups setting: this cluster was created with a different number of groups, which cannot be \
+             changed"
         );
     }
 }

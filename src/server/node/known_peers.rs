@@ -1,8 +1,8 @@
 //! What this node remembers of its peers, and its own progress. With this, a node detects that a data directory is an older copy.
 //!
-//! Owns the table of known peers: in memory for every handshake, and on disk through [`IdentityStore::keep_peers`], which one
-//! task calls. A new start of a peer is on disk before its handshake is answered. The progress of its log is written every ten
-//! seconds. Used by `net` as [`Remember`], and by `bootstrap.rs` for addresses.
+//! Owns the table of known peers: in memory for every handshake, and on disk through [`IdentityStore::keep_peers`],
+//! which one task calls. A new start of a peer is on disk before its handshake is answered. The progress of its log is
+//! written every ten seconds.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -268,9 +268,9 @@ impl Remember for Memory {
             let mut table = self.0.table.lock();
             let known = table.peers.get(&node).cloned().unwrap_or_default();
             if progress.is_behind(known.progress()) {
-                Err("a later state of this node was seen a moment ago".to_owned())
+                Err("a later state of this node was just seen".to_owned())
             } else if known.key.is_some_and(|known| known != key) {
-                Err("another key of this node was seen a moment ago".to_owned())
+                Err("a different key for this node was just seen".to_owned())
             } else {
                 if known.start != progress.start || known.key.is_none() {
                     let entry = table.entry(node, self.0.clock.wall_ms());

@@ -15,27 +15,27 @@ declare! {
     pub struct Metrics {
         /// 1 while the node serves requests, else 0.
         ready: Gauge = "ready";
-        /// Groups of the cluster.
+        /// Number of Raft groups in the cluster.
         groups: Gauge = "groups";
         /// Groups that this node leads.
         groups_led: Gauge = "groups_led";
-        /// Groups of which this node knows no leader that could act: their tasks do not fire.
+        /// Groups with no working leader known to this node. Their tasks do not run.
         groups_without_leader: Gauge = "groups_without_leader";
-        /// Groups led here of which fewer live and caught-up copies exist than wanted.
+        /// Groups led by this node that have too few live, caught-up replicas.
         groups_under_replicated: Gauge = "groups_under_replicated";
-        /// Log entries that the slowest copy of a group led here lacks.
+        /// Log entries by which the slowest replica lags, among the groups led by this node.
         replication_lag: Gauge = "replication_lag_entries";
-        /// Time since the directory's leader has confirmed this node's copy of tokens, flows and quotas.
+        /// Time since the directory leader last confirmed this node's cached tokens, flows and quotas.
         directory_age: Gauge = "directory_age_seconds";
-        /// Nodes that are silent and have not left in order.
+        /// Nodes that stopped responding without leaving gracefully.
         nodes_dead: Gauge = "nodes_dead";
-        /// Live nodes whose groups are moving away.
+        /// Live nodes that are being drained.
         nodes_draining: Gauge = "nodes_draining";
-        /// How far the store's merges are behind: above 0 batches are slowed down, and at 12 creates are refused.
+        /// Compaction backlog of the store. Above 0, batches are throttled; at 12, creates are refused.
         store_backlog: Gauge = "store_backlog";
-        /// Bytes of the store's tables, without logs.
+        /// Size of the store's tables in bytes, excluding logs.
         store_bytes: Gauge = "store_bytes";
-        /// Times that a secret, certificate or file of credentials could not be used when it was read again.
+        /// Failed reloads of a secret, certificate or credentials file.
         reload_failures: Counter = "reload_failures";
         /// Calls for groups that were sent to other nodes, by result.
         forwarded: Counters = "forwarded_calls", "result";

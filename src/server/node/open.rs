@@ -135,11 +135,11 @@ fn read_again(
     failures: &Counter,
 ) -> JoinSet<()> {
     let mut loops = JoinSet::new();
-    let old = "the file of the cluster's secret cannot be used: the old keys stay in use";
+    let old = "cannot reload the cluster secret file; keeping the old keys";
     loops.spawn(reload(failures.clone(), old, move || {
         secret::renew(&path, &secret, gossip.as_ref())
     }));
-    let old = "the file of credentials cannot be used: the old ones stay in use";
+    let old = "cannot reload the credentials file; keeping the old credentials";
     loops.spawn(reload(failures.clone(), old, move || deliver.renew_credentials()));
     loops
 }
@@ -152,7 +152,7 @@ fn open_data(config: &Config, clock: &dyn Clock) -> Result<Arc<DataDirectory>, N
             return Err(data.healthy().into());
         }
         if let Some(aside) = data.set_aside(clock.wall_ms() / 1_000)? {
-            tracing::warn!(directory = %aside.display(), "the old data was moved away; this node starts as a new one");
+            tracing::warn!(directory = %aside.display(), "moved the old data aside; starting as a new node");
         }
     }
     // A directory of another release is refused before a secret or an audit log is made in it.
@@ -180,7 +180,7 @@ fn deliver_options(config: &Config) -> Result<DeliverOptions, DeliverBuildError>
     let named = |file: &PathBuf| Some(file.clone()).filter(|file| file != Path::new(""));
     let read = |path: PathBuf| {
         let no_pem =
-            || io::Error::other("it has no certificate in PEM, or a broken one; openssl converts DER and PKCS #7");
+            || io::Error::other("it contains no valid PEM certificate; convert DER and PKCS #7 files with openssl");
         let pem = std::fs::read(&path).and_then(|pem| certificates_in(&pem).map(|_| pem).ok_or_else(no_pem));
         pem.map_err(|error| DeliverBuildError::CaFile { path, error })
     };
@@ -223,13 +223,13 @@ pub fn note_damage(config: &Config, error: &NodeError) {
     // An export cannot read what a migration cannot.
     if !matches!(error, NodeError::Migration(_)) {
         tracing::warn!(
-            "{REJOIN} gives up the tasks in this directory. If no other node has them, first save those that can be read: \
-             xcron export --data {} > tasks.ndjson",
+            "{REJOIN} abandons the tasks in this directory. If no other node has them, first save those that are \
+             readable: xcron export --data {} > tasks.ndjson",
             config.data.display()
         );
     }
     if let Err(error) = DataDirectory::note_damage(&config.data, &text) {
-        tracing::warn!(%error, "cannot note the damage in the data directory: --rejoin will be refused until this works");
+        tracing::warn!(%error, "cannot record the damage in the data directory: --rejoin will be refused until this succeeds");
     }
 }
 

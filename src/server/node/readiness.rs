@@ -188,7 +188,7 @@ impl Watched {
 fn held(hold: &Hold) -> String {
     let way = if hold.moved_ms > 0 { "ahead" } else { "back" };
     format!(
-        "the wall clock has jumped {} s {way}: fires that are due only by the new time are held for another {} s. The hold \
+        "the wall clock jumped {} s {way}: runs that are due only by the new time are held for another {} s. The hold \
          ends earlier if the clock is corrected, if peers confirm it, or with 'xcron clock accept'",
         hold.moved_ms.unsigned_abs() / 1_000,
         hold.left.as_secs()

@@ -1,6 +1,6 @@
 //! Works on a data directory while no node runs on it: reads its content, and does the work of `xcron recover`.
 //!
-//! Every operation holds the lock of the directory. Called by the command line.
+//! Every operation holds the lock of the directory.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -36,7 +36,7 @@ const PAGE: usize = 1_000;
 const END: [u8; 2] = [0xff, 0xff];
 
 fn never_used(path: &Path) -> NodeError {
-    let what = "no node of a cluster has ever run here".to_owned();
+    let what = "no cluster node has ever run here".to_owned();
     IdentityError::Nothing(path.to_owned(), what).into()
 }
 
@@ -105,7 +105,7 @@ impl Offline {
     pub fn salvage(config: &Config) -> Result<(Self, Option<NodeError>), NodeError> {
         let path: &Path = &config.data;
         if !path.is_dir() {
-            let what = "there is no such directory".to_owned();
+            let what = "no such directory".to_owned();
             return Err(IdentityError::Nothing(path.to_owned(), what).into());
         }
         // Before the lock, whose file would be the first trace of xcron in a wrong directory.

@@ -1,6 +1,6 @@
 //! Makes a data directory of a backup: the only node of a new cluster, with any number of groups.
 //!
-//! No node starts on a restore that has not ended. Called by `cli/backup.rs`.
+//! No node starts on a restore that has not ended.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -21,9 +21,9 @@ use xcron_types::id::GroupId;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    #[error("{} is not empty, and a restore writes over nothing: choose another --data", .0.display())]
+    #[error("{} is not empty, and a restore never overwrites data: choose another --data", .0.display())]
     NotEmpty(PathBuf),
-    #[error("what was written is not what the backup has")]
+    #[error("the restored data does not match the backup")]
     Differs,
     #[error(transparent)]
     Backup(#[from] BrokenBackup),

@@ -1,4 +1,4 @@
-//! Reads or creates the file of the cluster's secret. Called by `open.rs`.
+//! Reads or creates the file of the cluster's secret.
 
 use std::fs;
 use std::io::{self, Write};
@@ -16,8 +16,8 @@ use xcron_storage::header_keys::HeaderKeys;
 use xcron_storage::identity::{DataDirectory, SECRET_FILE};
 
 /// Why a new secret is not taken over.
-const UNKNOWN_KEYS: &str = "it has none of the keys that this node uses, so the nodes would lose each other. Add a new key on a line of its own, \
-                            and remove the old one when every node has the new one";
+const UNKNOWN_KEYS: &str = "it contains none of the keys in use, so the nodes would lose contact. Add the new key on its own line, and \
+     remove the old one once every node has the new one";
 
 const READABLE_BY_ALL: u32 = 0o004;
 
@@ -48,8 +48,8 @@ pub(super) fn secret(
             if data.stored().is_ok_and(|identity| identity.is_some()) {
                 tracing::warn!(
                     path = %path.display(),
-                    "the file of the cluster's secret was missing, and a new one is made: receivers refuse signed callbacks until they \
-                     have the new secrets ('xcron secret NAME')"
+                    "the cluster secret file was missing; generated a new one. Receivers will reject signed callbacks \
+                     until they have the new secrets ('xcron secret NAME')"
                 );
             }
             let (text, secret) = ClusterSecret::generate(entropy);
@@ -111,7 +111,7 @@ pub(super) fn warn_about_readable(config: &Config, secret: &Path) {
     ] {
         let mode = fs::metadata(path).map_or(0, |file| file.permissions().mode());
         if mode & READABLE_BY_ALL != 0 {
-            tracing::warn!(path = %path.display(), "every user of this machine can read this file, which has secrets: use chmod 600");
+            tracing::warn!(path = %path.display(), "this file contains secrets but is world-readable: use chmod 600");
         }
     }
 }
@@ -135,7 +135,7 @@ pub(super) fn renew(path: &Path, secret: &ClusterSecret, gossip: Option<&Members
     let changed = gossip.map_or(Ok(()), |gossip| gossip.change_keys(&found.gossip_keys()));
     changed.map_err(|error| error.to_string())?;
     if secret.replace(&found) {
-        tracing::info!(path = %path.display(), "the cluster's secret has changed: its new keys are used from now on");
+        tracing::info!(path = %path.display(), "the cluster secret changed; using the new keys");
     }
     Ok(())
 }

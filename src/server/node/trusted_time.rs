@@ -30,13 +30,13 @@ impl TrustedTime for TrustedTimeFile {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
             Err(error) => {
-                tracing::warn!(file = %self.0.display(), %error, "the trusted time cannot be read: an earlier clock jump is not detected");
+                tracing::warn!(file = %self.0.display(), %error, "cannot read the trusted time: a clock jump before this start will not be detected");
                 return None;
             }
         };
         let time = decode(&bytes);
         if time.is_none() {
-            tracing::warn!(file = %self.0.display(), "the trusted time is damaged: an earlier clock jump is not detected");
+            tracing::warn!(file = %self.0.display(), "the trusted time is damaged: a clock jump before this start will not be detected");
         }
         time
     }

@@ -1,5 +1,5 @@
 //! A node without data that others can reach: it waits for a cluster to join, or for a request to found one. A first
-//! node founds one by itself if no other cluster calls. Used by `bootstrap.rs`.
+//! node founds one by itself if no other cluster calls.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -32,8 +32,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) fn waits(config: &Config, api: SocketAddr) -> Readiness {
     let scheme = config.scheme();
     Readiness::NotReady(format!(
-        "waiting for a cluster: no node of --join that is in one has answered. Nodes with another secret do not answer. If this is the first start of a new cluster, \
-         tell one of its nodes, once: xcron cluster init --api {scheme}://{api}"
+        "waiting for a cluster: no cluster member among the --join addresses has responded. Nodes with a different \
+         secret do not respond. To create a new cluster, run this once against one of its nodes: xcron cluster init \
+         --api {scheme}://{api}"
     ))
 }
 
@@ -58,9 +59,9 @@ pub(super) fn answer_request(
         Ok(founded) => tracing::info!(
             cluster = format!("{:032x}", founded.cluster),
             silent = founded.silent.join(","),
-            "a cluster is founded, as `xcron cluster init` asked"
+            "created a cluster at the request of `xcron cluster init`"
         ),
-        Err(error) => tracing::warn!(%error, "no cluster is founded"),
+        Err(error) => tracing::warn!(%error, "failed to create a cluster"),
     }
     // The client may have left. If it asks again, the node answers that it is a member.
     let _ = request.send(founded);
@@ -77,7 +78,7 @@ pub(super) fn found_by_itself(
     waiting.requests.founded_by_itself(identity.cluster, identity.node);
     tracing::info!(
         cluster = format!("{:032x}", identity.cluster),
-        "this is a first node: it has founded a cluster"
+        "first node: created a new cluster"
     );
     Ok(identity)
 }
@@ -107,7 +108,7 @@ impl Wait<'_> {
             match self.listen(foreign, &waiting.readiness).await {
                 Ok(()) => return found_by_itself(self.identity_store, self.founding(), waiting),
                 Err(why) => {
-                    tracing::warn!("no cluster is founded: {why}");
+                    tracing::warn!("not creating a cluster: {why}");
                     state = Readiness::NotReady(format!("waiting for a cluster: {why}"));
                 }
             }
@@ -140,7 +141,7 @@ impl Wait<'_> {
     /// found a cluster wait meanwhile.
     async fn listen(&self, foreign: &ForeignTraffic, readiness: &watch::Sender<Readiness>) -> Result<(), String> {
         let listens = format!(
-            "this first node listens at its peer port for {} s, and founds a cluster unless another one calls",
+            "listening on the peer port for {} s; this node will create a cluster unless another node contacts it",
             FIRST_NODE_LISTENS.as_secs()
         );
         tracing::info!("{listens}");
@@ -152,8 +153,9 @@ impl Wait<'_> {
         };
         self.greeting.set_founding(false);
         Err(format!(
-            "another node has called from {stranger}, so this one may be a member of a cluster that has lost its disk. To bring it \
-             back, start it with --join and that cluster's secret. To found a new cluster instead: xcron cluster init --api {}://{}",
+            "contacted by another node at {stranger}, so this node may be a cluster member that lost its disk. To \
+             bring it back, start it with --join and that cluster's secret. To create a new cluster instead: xcron \
+             cluster init --api {}://{}",
             self.config.scheme(),
             self.api
         ))
@@ -191,8 +193,7 @@ impl Wait<'_> {
             node = %NodeHex(self.node),
             api = %self.api,
             join = %self.config.join,
-            "this node waits for its cluster, and joins the cluster of these addresses. For the first start of a new cluster: \
-             xcron cluster init --api {}://{}",
+            "waiting to join the cluster at these addresses. To create a new cluster: xcron cluster init --api {}://{}",
             self.config.scheme(),
             self.api
         );
@@ -206,8 +207,8 @@ impl Wait<'_> {
             if tokio::time::timeout(LOG_INTERVAL, view.changed()).await.is_err() {
                 tracing::warn!(
                     join = self.config.join.to_string(),
-                    "no cluster has answered yet: are these the --peer-listen addresses of its nodes, and is the secret the \
-                     same? If this is the first start of a new cluster: xcron cluster init --api {}://{}",
+                    "no cluster has responded yet: check that these are the --peer-listen addresses of its nodes and \
+                     that the secret matches. To create a new cluster: xcron cluster init --api {}://{}",
                     self.config.scheme(),
                     self.api
                 );

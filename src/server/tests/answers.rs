@@ -127,7 +127,7 @@ async fn the_cursor_of_an_export_is_valid_only_whole_and_for_its_namespace() {
     assert_eq!(first.text.lines().count() + rest.text.lines().count(), 20);
     for path in [&path[..path.len() - 2], &format!("{path}&namespace=other")] {
         let answer = get(&app, path).await;
-        assert!(answer.status == 400 && answer.text.contains("cut or changed"), "{path}");
+        assert!(answer.status == 400 && answer.text.contains("truncated"), "{path}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! Reads the rows of a group for a backup, and writes those of a backup into a new group, with all indexes.
 //!
-//! `core/backup.rs` has their form. Called by `router/backups.rs` and `node/restore.rs`.
+//! `core/backup.rs` has their form.
 
 use std::sync::Arc;
 
@@ -57,7 +57,7 @@ impl BackupView {
                     bytes += row.0.len() + row.1.len();
                     part.rows.push(self.row(table, row).ok_or_else(|| StoreError::Torn {
                         group: self.head.group,
-                        what: format!("table {} holds a row of another layout", table.name()),
+                        what: format!("table {} contains a row with an unexpected layout", table.name()),
                     })?);
                 }
             }

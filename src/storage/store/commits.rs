@@ -1,7 +1,8 @@
 //! What is stored about a group as a whole, and the number of the last commit to each of its tables.
 //!
-//! A commit changes all tables or none. But a damaged file can cost one table its newest rows. So each table has a row with the number
-//! of its last commit, and the table of states has these numbers again. They are compared at each start. Called by `group.rs`.
+//! A commit changes all tables or none. But a damaged file can cost one table its newest rows. So each table has a row
+//! with the number of its last commit, and the table of states has these numbers again. They are compared at each
+//! start.
 
 use serde::{Deserialize, Serialize};
 
@@ -72,12 +73,12 @@ impl Commits {
             let end = [&key[..], &[0]].concat();
             let scanned = kv.scan(table, &key, &end, 1)?.pop().map(|(_, value)| value);
             if row != scanned {
-                return Err(torn(format!("table {} hides rows that it holds", table.name())));
+                return Err(torn(format!("table {} contains unreachable rows", table.name())));
             }
             rows.push(row);
         }
         if kv.get(Table::State, &key::fact(Fact::Installing, group))?.is_some() {
-            return Err(torn("the installation of a snapshot was interrupted".into()));
+            return Err(torn("snapshot installation was interrupted".into()));
         }
         let state = rows[Table::State as usize].as_deref();
         let read = state.map(decode).transpose();
@@ -87,7 +88,10 @@ impl Commits {
                 .as_ref()
                 .map(|(_, commits)| commits.0[table as usize].to_be_bytes().to_vec());
             if rows[table as usize].as_deref() != wanted.as_deref() {
-                let what = format!("table {} has not the commits that table state knows of", table.name());
+                let what = format!(
+                    "table {} does not match the commits recorded in table state",
+                    table.name()
+                );
                 return Err(torn(what));
             }
         }

@@ -1,9 +1,8 @@
 //! The index of facets and ids: finds the tasks of a group that have a label, a target, or failed fires, or whose ids begin alike.
 //!
-//! A row for each task and facet, except for targets that have had many tasks. Their tasks are found soon by reading all tasks, so
-//! they have no rows, and a create costs nothing for them. This depends on the sizes of the applied batches, so replicas may differ in
-//! it.
-//! Called by `group.rs` for each commit, and by the router for lists.
+//! A row for each task and facet, except for targets that have had many tasks. Their tasks are found soon by reading
+//! all tasks, so they have no rows, and a create costs nothing for them. This depends on the sizes of the applied
+//! batches, so replicas may differ in it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -172,7 +171,7 @@ impl GroupStore {
     fn torn(&self) -> StoreError {
         StoreError::Torn {
             group: self.group(),
-            what: "the table of facets holds a row of another layout".into(),
+            what: "the secondary index contains a row with an unexpected layout".into(),
         }
     }
 }

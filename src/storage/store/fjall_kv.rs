@@ -103,7 +103,7 @@ impl FjallKv {
         let opening = spawn(path, OPENING_THREAD, move || {
             open::open(&owned, cache_bytes, tables_open_max, whole_bytes_max)
         })?;
-        let inconsistent = "the store could not read its files, because they are inconsistent";
+        let inconsistent = "the store's files are inconsistent and cannot be read";
         let contents = Arc::new(opening.join().map_err(|_| damaged(path, &inconsistent))??);
         let removed = Table::ALL.map(|table| contents.layers().count(table).tombstones);
         let mut kv = Self {
@@ -128,7 +128,7 @@ impl FjallKv {
     ) -> Result<(), KvError> {
         let contents = self.contents.clone();
         let thread = spawn(&self.contents.path, name, move || {
-            let panicked = |_| Err(refused(&contents.path, &format!("the thread {name} has panicked")));
+            let panicked = |_| Err(refused(&contents.path, &format!("thread {name} panicked")));
             if let Err(error) = catch_unwind(AssertUnwindSafe(|| work(&contents))).unwrap_or_else(panicked) {
                 contents.fail(error);
             }

@@ -1,6 +1,6 @@
 //! One group's part of the store: reads its tasks, commits the changes of each batch of entries, and scans the due index.
 //!
-//! Called by `raft/machine.rs`, which is the only writer, and by the firing code for scans and the low-water mark.
+//! `raft/machine.rs` is the only writer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -204,7 +204,7 @@ impl GroupStore {
         };
         rows.parse(due, position).ok_or_else(|| StoreError::Torn {
             group: self.group,
-            what: "the due index holds a row of another layout".into(),
+            what: "the due index contains a row with an unexpected layout".into(),
         })
     }
 
@@ -219,7 +219,7 @@ impl GroupStore {
         let parse = |(row, value): Row| {
             let key = key::parse_task(&row).ok_or_else(|| StoreError::Torn {
                 group: self.group,
-                what: "the table of states holds a row of another layout".into(),
+                what: "the state table contains a row with an unexpected layout".into(),
             })?;
             let state = self.decoded(stored::decode_state(&value))?;
             Ok((row.to_vec(), key, state))

@@ -1,6 +1,5 @@
 //! The snapshots that this node receives: one at a time for each group, from one sender. The spool of a snapshot that
-//! is being installed is never overwritten. The calls write and sync, so they run on blocking threads. Called by
-//! `raft/`.
+//! is being installed is never overwritten. The calls write and sync, so they run on blocking threads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

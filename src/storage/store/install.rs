@@ -2,7 +2,7 @@
 //!
 //! A snapshot of another node is installed from a spool that is on disk. The work is done in many short steps on
 //! blocking threads, so that the node's other work continues. During the install no entry is applied to the rows, and
-//! their low-water mark does not change. Called by `raft/`.
+//! their low-water mark does not change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -150,9 +150,7 @@ impl GroupStore {
     fn spool_error(&self, what: &str) -> StoreError {
         StoreError::Torn {
             group: self.group(),
-            what: format!(
-                "the installation of a snapshot was interrupted, and the received snapshot cannot be used: {what}"
-            ),
+            what: format!("snapshot installation was interrupted, and the received snapshot is unusable: {what}"),
         }
     }
 }
@@ -190,12 +188,12 @@ fn interrupted_install(store: &GroupStore, spools: Arc<dyn Spools>) -> Result<Op
         let piece: Bytes = piece.map_err(|error| store.spool_error(&error.to_string()))?;
         let chunk = store.readable(Chunk::decode(&piece))?;
         if chunk.group != group || chunk.groups != groups || chunk.number != next || complete.is_some() {
-            return Err(store.spool_error("its chunks are not in order"));
+            return Err(store.spool_error("its chunks are out of order"));
         }
         next += 1;
         complete = chunk.is_last.then_some(chunk.meta);
     }
-    let meta = complete.ok_or_else(|| store.spool_error("its end is missing"))?;
+    let meta = complete.ok_or_else(|| store.spool_error("it is truncated"))?;
     Ok(Some(Snapshot::spooled(spools, None, (groups, group), meta)))
 }
 

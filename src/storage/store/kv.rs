@@ -25,13 +25,13 @@ pub enum KvError {
     Damaged { path: String, what: String },
     /// The data is undamaged, but another release has written it with a table that this release does not know.
     #[error(
-        "the state in {path} was written by another release, which has a table `{table}` that this one does not know; nothing was \
-         changed. Start that release again, or move its tasks: `xcron export --data DIR` with that release, `xcron import` with \
-         this one"
+        "the state in {path} was written by another release and has an unknown table `{table}`; nothing was changed. \
+         Start that release again, or move its tasks: `xcron export --data DIR` with that release, `xcron import` \
+         with this one"
     )]
     OtherRelease { path: String, table: String },
     /// A disk operation failed, or an earlier error has stopped the store.
-    #[error("the state in {path} cannot be read or written: {what}")]
+    #[error("cannot read or write the state in {path}: {what}")]
     Disk {
         path: String,
         /// The error of the operating system.

@@ -1,6 +1,4 @@
 //! Receives one snapshot from another node: writes its chunks to the group's spool, in order and each once.
-//!
-//! Called by `inbox.rs`, which knows the sender.
 
 use std::sync::Arc;
 

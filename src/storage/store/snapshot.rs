@@ -1,7 +1,7 @@
 //! A consistent snapshot of one group's rows, divided into chunks for another node.
 //!
 //! Creating one costs nothing, because it is a view of the store. It is never completely in memory. `install.rs`
-//! replaces a group's rows by a snapshot. Called by `raft/`.
+//! replaces a group's rows by a snapshot.
 
 use std::fmt;
 use std::io;
@@ -71,22 +71,22 @@ pub(super) struct Chunk {
 #[derive(Debug, thiserror::Error)]
 pub enum ChunkError {
     /// The bytes are damaged, or from an unknown release.
-    #[error("a chunk of a snapshot cannot be read: {0}")]
+    #[error("cannot read a snapshot chunk: {0}")]
     Unreadable(String),
     /// The chunk is not the next one.
-    #[error("received chunk {found} of a snapshot, but expected {expected}: send it again from the start")]
+    #[error("received snapshot chunk {found}, expected {expected}: resend the snapshot from the start")]
     Order { expected: u32, found: u32 },
     /// The chunk belongs to another group or cluster.
-    #[error("a snapshot has a chunk of another group ({0})")]
+    #[error("the snapshot contains a chunk of another group ({0})")]
     Group(GroupId),
     /// A disk operation failed.
-    #[error("a snapshot cannot be stored: {0}")]
+    #[error("cannot store the snapshot: {0}")]
     Disk(#[from] io::Error),
     /// An earlier snapshot is being installed.
-    #[error("an earlier snapshot is still being installed: try again")]
+    #[error("the previous snapshot is still being installed; retry")]
     Installing,
     /// There is nothing to install.
-    #[error("the snapshot is not complete: send it again from the start")]
+    #[error("the snapshot is incomplete: resend it from the start")]
     Incomplete,
 }
 
@@ -254,11 +254,11 @@ impl Chunk {
             .split_last_chunk::<4>()
             .ok_or_else(|| unreadable("it is too short"))?;
         if crc32fast::hash(body) != u32::from_be_bytes(*crc) {
-            return Err(unreadable("its checksum is wrong"));
+            return Err(unreadable("checksum mismatch"));
         }
         let chunk: Self = stored::decode("chunk", CHUNK_V1, body).map_err(|error| unreadable(&error.to_string()))?;
         if usize::from(chunk.table) >= Table::ALL.len() {
-            return Err(unreadable("it is of an unknown table"));
+            return Err(unreadable("it belongs to an unknown table"));
         }
         Ok(chunk)
     }

@@ -63,7 +63,7 @@ impl DirSpools {
     /// for the sync of another.
     fn begun(&self, group: GroupId) -> io::Result<Arc<File>> {
         let file = self.open.lock().get(&group).cloned();
-        file.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no spool was begun"))
+        file.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no spool was started"))
     }
 }
 

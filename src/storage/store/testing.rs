@@ -1,4 +1,4 @@
-//! A store whose work in the background a test controls. Used by the tests of `node/`, `raft/` and `router/`.
+//! A store whose work in the background a test controls.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

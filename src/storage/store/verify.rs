@@ -160,7 +160,7 @@ impl RowCheck {
     pub fn fault(&self) -> Option<String> {
         let differs = |table: &Table| self.expected[*table as usize] != self.found[*table as usize];
         if let Some(table) = self.unreadable {
-            return Some(format!("table `{}` has a row that cannot be read", table.name()));
+            return Some(format!("table `{}` contains an unreadable row", table.name()));
         }
         if differs(&Table::State) || self.pending != 0 {
             return Some("table `state` does not match its digest".to_owned());

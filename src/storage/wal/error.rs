@@ -1,6 +1,6 @@
 //! The errors of the log: when it is opened ([`OpenError`]) and afterwards ([`WalError`]).
 //!
-//! Owns the texts about the log that an operator reads. Used by every file of this folder.
+//! Owns the texts about the log that an operator reads.
 
 use std::io;
 
@@ -9,9 +9,9 @@ use std::io;
 pub enum OpenError {
     /// Acknowledged data is missing or was changed.
     #[error(
-        "the log is damaged: {file} at byte {offset}: {what}. Affected groups: {}. This node must not vote, because its \
-         log lacks entries that it has acknowledged. Start it with `xcron serve --rejoin`, which sets this directory aside \
-         and joins the cluster again as a new node",
+        "the log is damaged: {file} at byte {offset}: {what}. Affected groups: {}. This node must not vote, because \
+         acknowledged entries are missing from its log. Start it with `xcron serve --rejoin`, which sets this \
+         directory aside and joins the cluster as a new node",
         listed(.groups)
     )]
     Damaged {
@@ -26,7 +26,8 @@ pub enum OpenError {
     },
     /// A file was written by a later version of xcron.
     #[error(
-        "{file} has log format {version}, this version of xcron reads up to {known}: start the newer version again"
+        "{file} has log format {version}, but this version of xcron supports up to {known}: start the newer version \
+         again"
     )]
     Version {
         /// Name of the file, relative to the log's directory.
@@ -75,7 +76,7 @@ pub enum WalError {
         message: String,
     },
     /// The writer has ended, but a handle still submits jobs.
-    #[error("the log's writer has ended, so nothing can be written")]
+    #[error("cannot write to the log: its writer has stopped")]
     Stopped,
     /// The appended entries do not follow the last entry. The log is unchanged.
     #[error(
@@ -89,7 +90,7 @@ pub enum WalError {
         expected: u64,
     },
     /// A value is too large. The log is unchanged.
-    #[error("group {group}: {what} of {bytes} bytes is larger than the limit of {bytes_max} bytes")]
+    #[error("group {group}: {what} of {bytes} bytes exceeds the limit of {bytes_max} bytes")]
     TooLarge {
         group: u16,
         what: &'static str,
@@ -99,8 +100,8 @@ pub enum WalError {
     },
     /// An entry that was read from the disk differs from the entry that was written.
     #[error(
-        "the log is damaged: entry {index} of group {group} in {file} at byte {offset} does not have the bytes that \
-         were written. Stop this node and start it with `xcron serve --rejoin`"
+        "the log is damaged: entry {index} of group {group} in {file} at byte {offset} differs from what was written. \
+         Stop this node and start it with `xcron serve --rejoin`"
     )]
     Damaged {
         group: u16,

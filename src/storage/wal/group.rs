@@ -1,6 +1,4 @@
 //! The log's state of one group, without its entries, and how each operation changes it.
-//!
-//! Used by both views of a group: as submitted (`index.rs`) and as written (`ledger.rs`).
 
 use bytes::Bytes;
 

@@ -169,7 +169,7 @@ impl Index {
 
     /// Sets the committed position of a group.
     pub fn committed(&mut self, group: u16, committed: Bytes) -> Result<(), WalError> {
-        check_value(group, "a committed point", &committed)?;
+        check_value(group, "a commit index", &committed)?;
         self.change(group, |state| state.committed = Some(committed))
     }
 

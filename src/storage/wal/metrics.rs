@@ -6,13 +6,13 @@ use xcron_runtime::metrics::{Gauge, Histogram, declare};
 declare! {
     /// The log stream's metrics.
     pub struct Metrics {
-        /// Writes of all groups that shared one sync of the log.
+        /// Writes per log sync, across all groups.
         batch_jobs: Histogram = "log_batch_jobs", BATCH_COUNTS;
-        /// Bytes written for one sync of the log.
+        /// Bytes written per log sync.
         batch_bytes: Histogram = "log_batch_bytes", BATCH_BYTES;
-        /// Time of one sync of the log.
+        /// Duration of a log sync.
         sync: Histogram = "log_sync_seconds", WORK_SECONDS;
-        /// Time of the latest sync of the log, in microseconds.
+        /// Duration of the latest log sync, in microseconds.
         latest_sync_us: Gauge = "log_latest_sync_us";
     }
 }

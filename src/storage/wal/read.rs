@@ -1,6 +1,6 @@
 //! Reads entries from segments. Checks each entry against its checksum, its group and its index.
 //!
-//! Called by readers on their own threads, and by the writer when it moves entries. Holds no lock.
+//! Holds no lock.
 
 use std::sync::Arc;
 

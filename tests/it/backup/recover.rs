@@ -64,7 +64,7 @@ async fn recover_names_what_its_node_lacks_and_its_advice_brings_it_back() {
     let lacks = |api: &_| !voters.contains(&view.node_at(*api).expect("a member").id);
     let survivor = cluster.apis().iter().position(lacks).expect("three of four have it");
     // The founder had every replica, and removes those of other nodes some seconds after they have moved.
-    let is_removed = |line: &str| line.contains("no longer a member is removed") && line.contains("group=65534");
+    let is_removed = |line: &str| line.contains("no longer a member of its group") && line.contains("group=65534");
     let has_none = async || (survivor != 0 || cluster.log_of(0).lines().any(is_removed)).then_some(());
     eventually("the survivor has no replica of the directory", has_none).await;
     cluster.kill_all();

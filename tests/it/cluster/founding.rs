@@ -156,7 +156,7 @@ fn with_peer_port(place: &Place, api: SocketAddr, peer: SocketAddr) -> Launch {
 async fn first_and_second(places: &[Place; 2], api: SocketAddr, peer: SocketAddr) -> [Node; 2] {
     let mut first = with_peer_port(&places[0], api, peer).spawn();
     // The node listens after it has written the secret.
-    says(api, "first node listens").await;
+    says(api, "listening on the peer port").await;
     let secret = places[0].data().join("secret");
     let second = with_peer_port(&places[1], free_address(), free_address())
         .set_text("join", &peer.to_string())
@@ -200,7 +200,7 @@ async fn a_first_node_that_lost_its_disk_founds_nothing_by_itself_and_reports_a_
     first.kill();
     let empty = Place::new();
     let mut wiped = with_peer_port(&empty, api, peer).spawn();
-    says(api, "has lost its disk").await;
+    says(api, "lost its disk").await;
     ends(&format!("cluster init --no-wait --api {api}"), 0, "initialized cluster");
     wiped.ready().await.expect("it serves");
     eventually("the first cluster is a problem of the second", async || {
@@ -227,7 +227,7 @@ async fn a_node_with_a_given_secret_or_with_found_never_waits() {
     ];
     let _nodes = launches.map(|launch| launch.spawn());
     for api in apis {
-        says(api, "no node of --join").await;
+        says(api, "no cluster member among the --join").await;
     }
 }
 

@@ -56,7 +56,7 @@ async fn all_groups_are_served_after_one_of_five_nodes_is_lost() {
     // The first node once had all replicas. Those that were moved are removed from its disk.
     eventually("replicas that are no longer needed are removed", async || {
         let log = cluster.log_of(0);
-        log.contains("a replica that is no longer a member is removed")
+        log.contains("removing a replica that is no longer a member")
             .then_some(())
     })
     .await;

@@ -92,7 +92,7 @@ async fn a_machine_that_claims_the_id_of_a_member_is_refused() {
         })
         .await;
         let log = cluster.log_of(index);
-        assert!(log.contains("does not have the key of that node"), "{log}");
+        assert!(log.contains("does not have that node's key"), "{log}");
         let task = one_shot(&format!("meanwhile-{index}"), FAR_SECS, "http://127.0.0.1:9/", "{}");
         cluster.client(index).create(task).await.done();
     }

@@ -125,7 +125,7 @@ async fn rejoin_refuses_a_healthy_directory() {
         panic!("a healthy directory is set aside");
     };
     assert_eq!(ended.status.code(), Some(1));
-    assert!(ended.stderr.contains("has found it damaged"), "{}", ended.stderr);
+    assert!(ended.stderr.contains("never found damaged"), "{}", ended.stderr);
     let node = place.node().start().await;
     assert_eq!(node.client().query("keep").await.done()["task_id"], "keep");
 }

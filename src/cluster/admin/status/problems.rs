@@ -337,7 +337,7 @@ mod tests {
             cut.starts_with("Node aaaaaaaaaaaaaaaa cannot connect over TCP to node cccccccccccccccc"),
             "{cut}"
         );
-        assert!(only(&|node| node.alive = false).contains("its gossip (UDP) does not reach"));
+        assert!(only(&|node| node.alive = false).contains("its gossip (UDP) is not arriving"));
         assert!(only(&|node| node.health = "stalled".into()).contains("is stalled"));
         assert!(only(&|node| node.health = "store_behind".into()).contains("is behind"));
     }

@@ -385,7 +385,7 @@ async fn invalid_parts_are_refused() {
             facts,
             ..world.parts(2)
         };
-        assert!(refused(parts).await.contains("not an address at which"), "{peer}");
+        assert!(refused(parts).await.contains("cannot reach this node at"), "{peer}");
     }
     let zone = "z".repeat(65);
     let facts = Facts { zone, ..facts(2, None) };
@@ -393,7 +393,7 @@ async fn invalid_parts_are_refused() {
         facts,
         ..world.parts(2)
     };
-    assert!(refused(parts).await.contains("zone must have at most 64 bytes"));
+    assert!(refused(parts).await.contains("zone must be at most 64 bytes"));
     let taken = world.parts(1);
     assert!(refused(taken).await.contains("cannot listen on 10.0.0.1:7000"));
 }

@@ -1,4 +1,4 @@
-//! A network of datagrams in memory, and nodes on it with tokio's paused time. Only used by the tests of gossip.
+//! A network of datagrams in memory, and nodes on it with tokio's paused time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -40,7 +40,7 @@ async fn a_dead_peer_fails_calls_at_once_until_it_is_tried_again() {
     for _ in 0..10 {
         // The calls complete without waiting, so virtual time does not advance.
         let answer = one.call(2, "who").now_or_never().expect("immediately");
-        assert!(not_sent(answer).contains("not tried again for"));
+        assert!(not_sent(answer).contains("next attempt in"));
     }
     assert_eq!(one.counters.get("unreachable"), 1);
     let _two = Node::new(&net, 2).start();
@@ -61,7 +61,7 @@ async fn a_peer_with_a_new_address_is_tried_immediately() {
 #[tokio::test(start_paused = true)]
 async fn a_node_without_an_address_is_not_called() {
     let one = Node::new(&MemoryNet::default(), 1).start();
-    assert!(not_sent(one.call(200, "who").await).contains("no address is known for node 00000000000000c8"));
+    assert!(not_sent(one.call(200, "who").await).contains("no known address for node 00000000000000c8"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -104,7 +104,7 @@ async fn a_peer_that_reads_nothing_does_not_delay_other_calls() {
         .into_iter()
         .filter_map(Result::err)
         .map(|error| error.to_string());
-    assert!(refused.into_iter().any(|why| why.contains("waiting to be sent")));
+    assert!(refused.into_iter().any(|why| why.contains("already queued")));
     assert!(well.is_ok());
     // The connection is finally closed. The result of the calls that were already taken for sending is unknown; the
     // others were not sent.
@@ -168,7 +168,7 @@ async fn a_handler_that_panics_or_answers_too_much_ends_only_its_request() {
     let net = MemoryNet::default();
     let (one, _two) = (Node::new(&net, 1).start(), Node::new(&net, 2).start());
     for request in ["panic", "too much"] {
-        assert!(unknown(one.call(2, request).await).contains("has no answer"));
+        assert!(unknown(one.call(2, request).await).contains("sent no response"));
     }
     one.call(2, "who").await.expect("the connection still works");
     assert_eq!(one.counters.get("open"), 1);

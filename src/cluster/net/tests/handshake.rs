@@ -52,7 +52,7 @@ async fn a_copied_data_directory_is_refused() {
     let Err(CallError::NotSent(why)) = one.call(2, "who").await else {
         panic!("not refused");
     };
-    assert!(why.contains("own id 0000000000000001"), "{why}");
+    assert!(why.contains("same id as this node, 0000000000000001"), "{why}");
     one.counters.wait("own_id", 1).await;
 }
 
@@ -219,7 +219,7 @@ async fn whoever_has_another_key_than_a_known_node_is_refused() {
     let Err(CallError::NotSent(why)) = two.call(1, "who").await else {
         panic!("not refused");
     };
-    assert!(why.contains("does not have the key of that node"), "{why}");
+    assert!(why.contains("does not have that node's key"), "{why}");
     assert!(!remembers.is_superseded.load(Ordering::SeqCst));
     impostor.stop().await;
     let one = Node::new(&net, 1).start();

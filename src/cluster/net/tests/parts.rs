@@ -103,7 +103,7 @@ async fn a_call_waits_as_long_as_its_parts_arrive() {
     assert_eq!(call_slow_peer(100).await, Ok(PEER_MESSAGE_BYTES_MAX + 1));
     let stopped = call_slow_peer(10).await;
     assert!(
-        matches!(&stopped, Err(CallError::Unknown(why)) if why.contains("no answer within")),
+        matches!(&stopped, Err(CallError::Unknown(why)) if why.contains("no response within")),
         "{stopped:?}"
     );
 }

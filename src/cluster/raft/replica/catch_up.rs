@@ -168,10 +168,10 @@ impl Replica {
     /// A leader has sent a snapshot up to `last`. Returns whether it must be installed; then [`Self::end_install`] must follow.
     pub fn begin_install(&mut self, leader: NodeId, term: u64, last: LogId) -> Result<bool, &'static str> {
         if self.is_stopped() || !self.follow(leader, term, self.now()) {
-            return Err("this replica does not follow the sender of the snapshot");
+            return Err("the snapshot's sender is not this replica's leader");
         }
         if self.is_damaged() && (!self.awaits_repair || last.index < self.log().purged.index) {
-            return Err("this replica cannot be repaired by this snapshot");
+            return Err("this snapshot cannot repair this replica");
         }
         self.is_installing = !self.has(last) || self.is_damaged();
         Ok(self.is_installing)
@@ -183,7 +183,7 @@ impl Replica {
         self.integrity = Integrity::Intact;
         if std::mem::take(&mut self.awaits_repair) {
             self.parts.metrics.replica_repairs.inc();
-            tracing::info!(group = self.id.0, "the damaged replica is repaired");
+            tracing::info!(group = self.id.0, "damaged replica repaired");
         }
         let applied = self.machine.applied_index();
         if applied <= self.raft.raft_log.committed {

@@ -168,9 +168,9 @@ impl Replica {
         leader.applied = (applied, if is_stalled { leader.applied.1 + 1 } else { 0 });
         leader.beats_unconfirmed += u32::from(!is_alone);
         let why = if leader.beats_unconfirmed > STALLED_BEATS_MAX {
-            "this node has lost the majority of these groups, and stops leading them"
+            "lost quorum; this node stops leading these groups"
         } else if leader.applied.1 > STALLED_BEATS_MAX {
-            "the disk of this node does not answer, so it stops leading these groups"
+            "disk is not responding; this node stops leading these groups"
         } else if let Some(transfer) = leader.transfer.take_if(|transfer| turn.now >= transfer.deadline) {
             // The caller may have stopped waiting.
             let _ = transfer.failed.send(());
@@ -181,7 +181,7 @@ impl Replica {
                     .retain(|message| message.msg_type != MessageType::MsgTimeoutNow);
                 return self.changed();
             }
-            "a transfer of leadership has failed: these groups elect a new leader"
+            "leadership transfer failed; these groups will elect a new leader"
         } else {
             return;
         };
@@ -192,12 +192,15 @@ impl Replica {
     /// Stops acting, and asks another voter to lead as soon as it has the whole log. The receiver gets a value if that fails.
     pub fn begin_transfer(&mut self, to: NodeId) -> Result<oneshot::Receiver<()>, ChangeError> {
         if to == self.raft.id || !self.log().members.voters.contains(&to) {
-            return Err(ChangeError(format!("node {} is no other voter", NodeHex(to))));
+            return Err(ChangeError(format!(
+                "node {} is not one of the other voters",
+                NodeHex(to)
+            )));
         }
         let deadline = self.now() + TRANSFER_TIMEOUT;
         let leader = self.leader.as_mut().ok_or_else(ChangeError::not_leader)?;
         if leader.transfer.is_some() {
-            return Err(ChangeError("the leadership is being transferred already".into()));
+            return Err(ChangeError("a leadership transfer is already in progress".into()));
         }
         let (failed, has_failed) = oneshot::channel();
         leader.transfer = Some(Transfer {

@@ -60,8 +60,8 @@ impl DirectoryAge {
     pub fn problem(node: NodeId, age_ms: u64) -> Option<String> {
         (age_ms >= DIRECTORY_OUTDATED_MS).then(|| {
             format!(
-                "the directory on node {} may be out of date: its leader has not answered for {} s. The node may miss revoked \
-                 tokens, pauses and quotas, and from {} s on it refuses all tokens but the operator's",
+                "The directory on node {} may be stale: its leader has not responded for {} s. The node may miss \
+                 token revocations, pauses and quotas, and after {} s it rejects all tokens except the operator's",
                 NodeHex(node),
                 age_ms / 1_000,
                 DIRECTORY_STALE_MS_MAX / 1_000

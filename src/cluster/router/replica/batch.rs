@@ -96,7 +96,7 @@ impl Replicas {
                 break;
             }
         }
-        batch.refuse_rest(&Refusal::Failed("other clients change the task all the time".into()));
+        batch.refuse_rest(&Refusal::Failed("too many concurrent updates; retry".into()));
         batch.results.into_iter().flatten().collect()
     }
 }

@@ -25,7 +25,7 @@ impl Replicas {
         self.led(GroupId::DIRECTORY)?;
         let turn = async { (self.1.turns.take(edit.namespace(), edit).await, self.1.log.lock().await) };
         let turn = tokio::time::timeout(self.0.deadline, turn).await;
-        let (_turn, mut log) = turn.map_err(|_| Refusal::Failed("too many changes are waiting".to_owned()))?;
+        let (_turn, mut log) = turn.map_err(|_| Refusal::Failed("too many pending changes".to_owned()))?;
         let group = self.led(GroupId::DIRECTORY)?;
         let lead = group.leads().ok_or(Refusal::NotLeader(None))?;
         self.barrier(&group).await?;

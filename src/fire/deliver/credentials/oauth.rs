@@ -104,9 +104,10 @@ impl Tokens {
     pub(super) fn new(grant: &Grant, clients: Clients) -> Result<Arc<Self>, String> {
         let is_safe = |url: &Url| url.scheme() == "https" || url.host().is_some_and(|h| is_this_machine(&h.to_owned()));
         let url = Url::parse(&grant.token_url).ok().filter(is_callable).filter(is_safe);
-        let url = url.ok_or("`token_url` must be an https URL without user and password; http only for localhost")?;
+        let url = url
+            .ok_or("`token_url` must be an https URL without user and password; http is allowed only for localhost")?;
         if let Some(own) = OWN_PARAMETERS.iter().find(|own| grant.parameters.contains_key(**own)) {
-            return Err(format!("`parameters` cannot have `{own}`: xcron sets it itself"));
+            return Err(format!("`parameters` must not contain `{own}`: xcron sets it"));
         }
         let mut headers = HeaderMap::new();
         headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
@@ -159,12 +160,7 @@ impl Tokens {
             .await
             .ok()
             .and_then(|ended| ended.clone());
-        fetched.unwrap_or_else(|| {
-            Err(Failure::caused(
-                Cause::TokenFailed,
-                "the request for a token was stopped",
-            ))
-        })
+        fetched.unwrap_or_else(|| Err(Failure::caused(Cause::TokenFailed, "the token request was cancelled")))
     }
 
     /// The target has refused this token. A newer one stays.
@@ -193,7 +189,7 @@ impl Tokens {
         let who = format!("the token endpoint {}", self.url.origin().ascii_serialization());
         let (status, body) = match timeout(self.clients.attempt_time(), self.exchange()).await {
             Ok(answered) => answered.map_err(|error| Failure::of(&*error, false)),
-            Err(_) => Err(Failure::new(NoAnswer::Timeout, "no answer in time")),
+            Err(_) => Err(Failure::new(NoAnswer::Timeout, "timed out waiting for a response")),
         }
         .inspect_err(|_| self.clients.look_up_again_soon(self.url.as_str()))
         .map_err(|failure| failure.at(&who, Cause::TokenFailed))?;
@@ -205,7 +201,7 @@ impl Tokens {
 
     async fn exchange(&self) -> Result<(StatusCode, Vec<u8>), BoxError> {
         if !self.clients.permits(&self.url) {
-            return Err("its address is never allowed".into());
+            return Err("address is always blocked".into());
         }
         let mut request = Request::new(Method::POST, self.url.clone());
         *request.headers_mut() = self.headers.clone();
@@ -214,7 +210,7 @@ impl Tokens {
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(reqwest::Error::without_url)? {
             if body.len() + chunk.len() > OAUTH_ANSWER_BYTES_MAX {
-                return Err(format!("its answer has more than {OAUTH_ANSWER_BYTES_MAX} bytes").into());
+                return Err(format!("response is larger than {OAUTH_ANSWER_BYTES_MAX} bytes").into());
             }
             body.extend_from_slice(&chunk);
         }
@@ -234,13 +230,13 @@ fn token_in(status: StatusCode, body: &[u8]) -> Result<(HeaderValue, Duration), 
         };
         let error = ERRORS.iter().find(|error| json["error"] == **error);
         let error = error.map(|error| format!(": {error}")).unwrap_or_default();
-        return Err((cause, format!("answered {status}{error}")));
+        return Err((cause, format!("returned {status}{error}")));
     }
-    let unusable = |what: &str| (Cause::TokenFailed, format!("answered {what}"));
+    let unusable = |what: &str| (Cause::TokenFailed, format!("returned {what}"));
     let token = json["access_token"].as_str();
     let token = token.filter(|token| !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()));
     let header = token.and_then(|token| HeaderValue::try_from(format!("Bearer {token}")).ok());
-    let mut header = header.ok_or_else(|| unusable("no JSON with an `access_token` that fits into a header"))?;
+    let mut header = header.ok_or_else(|| unusable("no JSON with an `access_token` that is valid in a header"))?;
     header.set_sensitive(true);
     if (json["token_type"].as_str()).is_some_and(|kind| !kind.eq_ignore_ascii_case("bearer")) {
         return Err(unusable("a `token_type` other than Bearer"));

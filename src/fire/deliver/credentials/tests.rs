@@ -84,11 +84,11 @@ fn a_wrong_table_for_oauth_is_refused_and_no_secret_is_shown() {
     for (part, wrong, expected) in [
         ("https://b", "http://b", "must be an https URL"),
         ("https://b", "https://c:31337@b", "without user and password"),
-        ("'31337'", "31337", "line 6: wrong value, expected a string"),
+        ("'31337'", "31337", "line 6: invalid value, expected a string"),
         ("client_id = 'c'", "", "missing field `client_id`"),
         ("'c'", "'c'\nauth = '31337'", "expected `basic` or `body`"),
-        ("'c'", "'c'\nparameters = { scope = 'x' }", "xcron sets it itself"),
-        ("//a'", "//a'\nheaders = { Authorization = '31337' }", "give either"),
+        ("'c'", "'c'\nparameters = { scope = 'x' }", "must not contain `scope`"),
+        ("//a'", "//a'\nheaders = { Authorization = '31337' }", "not both"),
     ] {
         let refused = File::new(&right.replace(part, wrong))
             .deliver()
@@ -106,14 +106,11 @@ fn a_wrong_file_is_refused_and_no_credential_is_shown() {
             "[[target]]\nurl = 'https://a'\ntoken = 's3cret'",
             "line 3: unknown field",
         ),
-        ("[[target]]\nurl = 'https://a/b'", "give scheme, host and port alone"),
-        (
-            "[[target]]\nurl = 'https://a'\nnamespaces = ['A b']",
-            "the name of a namespace",
-        ),
+        ("[[target]]\nurl = 'https://a/b'", "must be only scheme, host and port"),
+        ("[[target]]\nurl = 'https://a'\nnamespaces = ['A b']", "namespace name"),
         (
             "[[target]]\nurl = 'https://a'\nheaders = { host = 's3cret' }",
-            "xcron sets it itself",
+            "it is set by xcron",
         ),
         (
             "[[target]]\nurl = 'https://a'\nheaders = { x = \"s3cret\\n\" }",
@@ -121,11 +118,11 @@ fn a_wrong_file_is_refused_and_no_credential_is_shown() {
         ),
         (
             "[[target]]\nurl = 'http://a'\nca_file = 'credentials.toml'",
-            "certificates need https",
+            "certificates require https",
         ),
         (
             "[[target]]\nurl = 'https://a'\nca_file = 'credentials.toml'",
-            "give certificates in PEM",
+            "must contain PEM certificates",
         ),
         (
             "[[target]]\nurl = 'https://a'\ncert_file = 'credentials.toml'",

@@ -1,7 +1,7 @@
 //! A table of names in which each entry counts for one namespace. When it is full, the namespace with the most entries loses its
 //! oldest.
 //!
-//! Pure. It does not know what an entry holds. Used only by `names.rs`.
+//! Pure. It does not know what an entry holds.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Resolves names as `/etc/hosts` and `/etc/resolv.conf` of the machine say. Reads both files again when they change.
 //!
-//! Owns the order in which a name is tried, which is that of glibc. It has no cache. Used only by `names.rs`; `system/conf.rs`
-//! parses the files, and `system/servers.rs` talks to the name servers.
+//! Owns the order in which a name is tried, which is that of glibc. It has no cache. `system/conf.rs` parses the files,
+//! and `system/servers.rs` talks to the name servers.
 
 use std::collections::HashMap;
 use std::fs::Metadata;
@@ -105,9 +105,7 @@ impl Lookup for SystemLookup {
             if seen != current.seen {
                 (current.seen, current.resolver) = (seen, Arc::default());
                 current.version += 1;
-                tracing::info!(
-                    "/etc/hosts or /etc/resolv.conf has changed: host names are resolved by the new content"
-                );
+                tracing::info!("/etc/hosts or /etc/resolv.conf changed; reloaded the resolver configuration");
             }
         }
         current.version
@@ -144,7 +142,7 @@ impl Sources {
                 if is_passing(&error) {
                     return Err(of_io(&error));
                 }
-                tracing::warn!(%error, "{} cannot be read: host names are resolved without it", file.display());
+                tracing::warn!(%error, "cannot read {}: resolving host names without it", file.display());
                 Ok(Vec::new())
             })
         };
@@ -195,7 +193,7 @@ impl Resolver {
             .map(|(address, interface)| socket_address(*address, interface.as_deref(), port))
             .collect();
         if servers.is_empty() {
-            tracing::warn!("/etc/resolv.conf has no name server: the one at 127.0.0.1 is asked");
+            tracing::warn!("/etc/resolv.conf lists no name server: using 127.0.0.1");
             servers.push((Ipv4Addr::LOCALHOST, port).into());
         }
         Self {

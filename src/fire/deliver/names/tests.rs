@@ -222,7 +222,7 @@ async fn the_dead_names_of_one_namespace_neither_hold_up_nor_end_the_lookups_of_
         let servers = Servers::answering((0..8).map(|_| Ok(at(1, 30))));
         let names = names(&servers, 16);
         flood(&names, dead).await;
-        // Half of the places.
+        // Half of the permits.
         let own: Vec<_> = (0..8).map(|number| format!("slow{number}.example")).collect();
         for (outcome, took_ms) in join_all(own.iter().map(|name| attempt(&names, name, "quiet"))).await {
             assert_eq!(outcome, Ok(addresses(1)), "beside {dead}");
@@ -232,12 +232,12 @@ async fn the_dead_names_of_one_namespace_neither_hold_up_nor_end_the_lookups_of_
             );
         }
         sleep(Duration::from_millis(LOOKUP_MS_MAX)).await;
-        assert_eq!(names.0.places.count(), (16, 0), "no lookup is left");
+        assert_eq!(names.0.permits.count(), (16, 0), "no lookup is left");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_more_lookups_run_than_there_are_places() {
+async fn no_more_lookups_run_than_there_are_permits() {
     for dead in [16, 17, 160] {
         let servers = Servers::answering([]);
         flood(&names(&servers, 16), dead).await;
@@ -301,7 +301,7 @@ async fn names_without_an_answer_do_not_delay_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lookup_without_an_answer_gives_its_place_to_the_next_name() {
+async fn a_lookup_without_an_answer_gives_its_permit_to_the_next_name() {
     let servers = Servers::answering([Ok(at(1, 30))]);
     let names = names(&servers, 8);
     // Six rounds of 0.3 s, not six times the eight seconds that a lookup may take.
@@ -317,7 +317,7 @@ async fn a_lookup_without_an_answer_gives_its_place_to_the_next_name() {
         assert_eq!(dead.await.expect("no panic"), Err(LookupError::NoAnswer));
     }
     sleep(Duration::from_millis(LOOKUP_MS_MAX)).await;
-    assert_eq!(names.0.places.count(), (8, 0), "no lookup is left");
+    assert_eq!(names.0.permits.count(), (8, 0), "no lookup is left");
 }
 
 #[tokio::test(start_paused = true)]

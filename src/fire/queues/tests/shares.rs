@@ -1,4 +1,4 @@
-//! How namespaces, hosts and flows share the places, and the quotas of namespaces.
+//! How namespaces, hosts and flows share the permits, and the quotas of namespaces.
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn hang(queues: &mut Queues<u32, ()>, flow: u32, owner: &FlowOwner<u32>, items: 
 }
 
 #[test]
-fn a_namespace_leaves_a_quarter_of_the_places_however_many_hosts_it_has() {
+fn a_namespace_leaves_a_quarter_of_the_permits_however_many_hosts_it_has() {
     let mut queues = Queues::new(DEFAULTS);
     let mut taken = |namespace, hosts: std::ops::Range<u32>| -> usize {
         hosts
@@ -33,7 +33,7 @@ fn a_namespace_leaves_a_quarter_of_the_places_however_many_hosts_it_has() {
 }
 
 #[test]
-fn a_host_leaves_a_quarter_of_its_namespaces_places_however_many_flows_it_has() {
+fn a_host_leaves_a_quarter_of_its_namespaces_permits_however_many_flows_it_has() {
     let mut queues = Queues::new(DEFAULTS);
     let taken: usize = (1..10_000).map(|flow| hang(&mut queues, flow, &owner("a", 0), 1)).sum();
     assert_eq!(taken, 576);
@@ -47,16 +47,16 @@ fn namespaces_come_before_hosts_and_hosts_before_flows() {
     for (flow, namespace, host) in flows {
         (0..20).for_each(|_| queues.push_for(flow, &owner(namespace, host), ()));
     }
-    let mut places = [0; 4];
+    let mut permits = [0; 4];
     for (flow, ()) in std::iter::from_fn(|| queues.pop()).take(32) {
-        places[flow as usize - 1] += 1;
+        permits[flow as usize - 1] += 1;
     }
-    assert_eq!(places, [16, 8, 4, 4]);
+    assert_eq!(permits, [16, 8, 4, 4]);
 }
 
-/// The places of a node with 1,024 open files.
+/// The permits of a node with 1,024 open files.
 #[test]
-fn a_hundred_hosts_that_answered_and_then_hang_leave_a_place_for_a_healthy_one() {
+fn a_hundred_hosts_that_answered_and_then_hang_leave_a_permit_for_a_healthy_one() {
     let limits = QueueLimits {
         in_flight_max: 176,
         in_flight_per_target_max: 176,
@@ -91,7 +91,7 @@ fn a_hundred_hosts_that_answered_and_then_hang_leave_a_place_for_a_healthy_one()
 }
 
 #[test]
-fn while_places_are_scarce_a_flow_doubles_its_requests_with_each_round_of_answers() {
+fn while_permits_are_scarce_a_flow_doubles_its_requests_with_each_round_of_answers() {
     let mut queues = Queues::new(DEFAULTS);
     for host in 1..=400 {
         queues.push(host, ());
@@ -110,7 +110,7 @@ fn while_places_are_scarce_a_flow_doubles_its_requests_with_each_round_of_answer
 }
 
 #[test]
-fn a_request_that_connects_takes_two_places_if_files_are_scarce() {
+fn a_request_that_connects_takes_two_permits_if_files_are_scarce() {
     let mut queues = Queues::new(LIMITS).counting_connects(true);
     (0..100).for_each(|host| queues.push(host, ()));
     let connecting = drain(&mut queues);
@@ -186,7 +186,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     /// Three namespaces, each with four hosts of two flows. The limits hold, each flow is served in order, a namespace without a
-    /// place gets a free one, and in the end every item has started once.
+    /// permit gets a free one, and in the end every item has started once.
     #[test]
     fn laws_hold(steps in proptest::collection::vec(step(), 1..600)) {
         let mut queues = Queues::new(LIMITS);

@@ -16,7 +16,7 @@ pub(super) fn retire(path: &Path, bytes_max: u64) -> io::Result<()> {
     if let Err(error) = join([&older, path], &joined, bytes_max) {
         // A full disk must not stop the log.
         drop(fs::remove_file(&joined));
-        tracing::warn!(%error, path = %older.display(), "this file of the audit log cannot be trimmed, and is dropped whole");
+        tracing::warn!(%error, path = %older.display(), "cannot trim this audit log file; dropping all of it");
         return fs::rename(path, older);
     }
     fs::rename(joined, older)?;
@@ -52,7 +52,7 @@ fn join(files: [&Path; 2], joined: &Path, bytes_max: u64) -> io::Result<()> {
         path = %files[0].display(),
         dropped,
         largest,
-        "the audit log is full: the largest shares have lost their oldest entries"
+        "the audit log is full: dropped the oldest entries of the largest shares"
     );
     Ok(())
 }

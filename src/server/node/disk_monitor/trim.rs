@@ -75,8 +75,8 @@ pub(in crate::node) async fn run(
             tracing::warn!(
                 fires = pages * HISTORY_PAGE_OUTCOMES as u64,
                 nodes = ?short.iter().map(|node| format!("{node:016x}")).collect::<Vec<_>>(),
-                "a disk is full except for its reserve: the older half of each task's history was removed in the groups that this node \
-                 leads. This is repeated until there is space"
+                "a disk is full except for its reserve: removed the older half of each task's history in the groups \
+                 that this node leads. This repeats until there is space"
             );
         }
     }

@@ -8,71 +8,71 @@ use xcron_fire::AnswerClass;
 
 /// Dashboards and alerts rely on these lines. The series of a counter have `_total` after the name.
 const DESCRIBED: &str = "\
-HELP process_start_time_seconds Start of the process since the Unix epoch.
+HELP process_start_time_seconds Start time of the process since the Unix epoch, in seconds.
 TYPE process_start_time_seconds gauge
-HELP process_virtual_memory_bytes Virtual memory.
+HELP process_virtual_memory_bytes Virtual memory size in bytes.
 TYPE process_virtual_memory_bytes gauge
-HELP process_resident_memory_bytes Resident memory.
+HELP process_resident_memory_bytes Resident memory size in bytes.
 TYPE process_resident_memory_bytes gauge
-HELP process_open_fds Open files.
+HELP process_open_fds Number of open file descriptors.
 TYPE process_open_fds gauge
-HELP process_max_fds Most open files.
+HELP process_max_fds Maximum number of open file descriptors.
 TYPE process_max_fds gauge
-HELP process_cpu_seconds Processor time used.
+HELP process_cpu_seconds Total user and system CPU time, in seconds.
 TYPE process_cpu_seconds counter
-HELP xcron_build The running program.
+HELP xcron_build Build information.
 TYPE xcron_build info
 HELP xcron_ready 1 while the node serves requests, else 0.
 TYPE xcron_ready gauge
-HELP xcron_groups Groups of the cluster.
+HELP xcron_groups Number of Raft groups in the cluster.
 TYPE xcron_groups gauge
 HELP xcron_groups_led Groups that this node leads.
 TYPE xcron_groups_led gauge
-HELP xcron_groups_without_leader Groups of which this node knows no leader that could act: their tasks do not fire.
+HELP xcron_groups_without_leader Groups with no working leader known to this node. Their tasks do not run.
 TYPE xcron_groups_without_leader gauge
-HELP xcron_groups_under_replicated Groups led here of which fewer live and caught-up copies exist than wanted.
+HELP xcron_groups_under_replicated Groups led by this node that have too few live, caught-up replicas.
 TYPE xcron_groups_under_replicated gauge
-HELP xcron_replication_lag_entries Log entries that the slowest copy of a group led here lacks.
+HELP xcron_replication_lag_entries Log entries by which the slowest replica lags, among the groups led by this node.
 TYPE xcron_replication_lag_entries gauge
-HELP xcron_directory_age_seconds Time since the directory's leader has confirmed this node's copy of tokens, flows and quotas.
+HELP xcron_directory_age_seconds Time since the directory leader last confirmed this node's cached tokens, flows and quotas.
 TYPE xcron_directory_age_seconds gauge
-HELP xcron_nodes_dead Nodes that are silent and have not left in order.
+HELP xcron_nodes_dead Nodes that stopped responding without leaving gracefully.
 TYPE xcron_nodes_dead gauge
-HELP xcron_nodes_draining Live nodes whose groups are moving away.
+HELP xcron_nodes_draining Live nodes that are being drained.
 TYPE xcron_nodes_draining gauge
-HELP xcron_store_backlog How far the store's merges are behind: above 0 batches are slowed down, and at 12 creates are refused.
+HELP xcron_store_backlog Compaction backlog of the store. Above 0, batches are throttled; at 12, creates are refused.
 TYPE xcron_store_backlog gauge
-HELP xcron_store_bytes Bytes of the store's tables, without logs.
+HELP xcron_store_bytes Size of the store's tables in bytes, excluding logs.
 TYPE xcron_store_bytes gauge
-HELP xcron_reload_failures Times that a secret, certificate or file of credentials could not be used when it was read again.
+HELP xcron_reload_failures Failed reloads of a secret, certificate or credentials file.
 TYPE xcron_reload_failures counter
-HELP xcron_fire_lateness_seconds Time from the due instant to the start of a fire's first attempt.
+HELP xcron_fire_lateness_seconds Delay from a run's scheduled time to the start of its first attempt.
 TYPE xcron_fire_lateness_seconds histogram
-HELP xcron_attempts Callback requests started, retries included.
+HELP xcron_attempts Callback requests started, including retries.
 TYPE xcron_attempts counter
-HELP xcron_attempt_answers Callback requests ended, by what came back.
+HELP xcron_attempt_answers Callback requests completed, by response class.
 TYPE xcron_attempt_answers counter
-HELP xcron_attempt_failures Callback requests that were not answered with 2xx, by reason.
+HELP xcron_attempt_failures Callback requests without a 2xx response, by reason.
 TYPE xcron_attempt_failures counter
-HELP xcron_attempts_not_tried Callback requests put off since this node had no means to make them, by what it lacks.
+HELP xcron_attempts_not_tried Callback requests deferred because this node ran out of a local resource, by resource.
 TYPE xcron_attempts_not_tried counter
-HELP xcron_callback_duration_seconds Time from the start of a callback request to its answer, or to the end of waiting for one.
+HELP xcron_callback_duration_seconds Time from the start of a callback request to its response or failure.
 TYPE xcron_callback_duration_seconds histogram
-HELP xcron_fires_overdue Fires whose time has come and that wait to start, as far as they are in memory; all in groups without a leader.
+HELP xcron_fires_overdue Due runs waiting to start: those in memory, plus all in groups without a leader.
 TYPE xcron_fires_overdue gauge
-HELP xcron_fires_behind_ms Age of the oldest due without an outcome in the groups led here or by nobody, in milliseconds.
+HELP xcron_fires_behind_ms Age of the oldest due run without an outcome, in groups led by this node or without a leader, in milliseconds.
 TYPE xcron_fires_behind_ms gauge
 HELP xcron_fires_in_flight Callback requests in progress.
 TYPE xcron_fires_in_flight gauge
-HELP xcron_fires_queued Fires held back by the limits per target or in all.
+HELP xcron_fires_queued Runs held back by the per-target or global concurrency limit.
 TYPE xcron_fires_queued gauge
-HELP xcron_low_water_healed Copies whose low-water mark hid dues and was lowered when their leadership began; each is a bug.
+HELP xcron_low_water_healed Replicas whose low-water mark hid due runs and was lowered on becoming leader. Each indicates a bug.
 TYPE xcron_low_water_healed counter
-HELP xcron_firing_held 1 while firing is held after a restore or recovery, else 0.
+HELP xcron_firing_held 1 while runs are held after a restore or recovery, else 0.
 TYPE xcron_firing_held gauge
-HELP xcron_last_backup_timestamp_seconds When the last backup of the cluster was completed, in Unix seconds; 0 if none is recorded.
+HELP xcron_last_backup_timestamp_seconds Unix time of the last completed cluster backup, or 0 if none is recorded.
 TYPE xcron_last_backup_timestamp_seconds gauge
-HELP xcron_tasks_pending Tasks with a due or a retry ahead.
+HELP xcron_tasks_pending Tasks with an upcoming run or retry.
 TYPE xcron_tasks_pending gauge
 HELP xcron_creates Tasks created.
 TYPE xcron_creates counter
@@ -80,29 +80,29 @@ HELP xcron_updates Tasks replaced by clients.
 TYPE xcron_updates counter
 HELP xcron_deletes Tasks deleted by clients.
 TYPE xcron_deletes counter
-HELP xcron_outcomes Due instants that reached their final outcome.
+HELP xcron_outcomes Runs that reached a final outcome.
 TYPE xcron_outcomes counter
-HELP xcron_dues_corrected Next dues that were not what their schedules say, and were moved there.
+HELP xcron_dues_corrected Next run times that were corrected to match their schedules.
 TYPE xcron_dues_corrected counter
-HELP xcron_tasks_failed Tasks with failed fires that can be sent again.
+HELP xcron_tasks_failed Tasks with failed runs that can be redriven.
 TYPE xcron_tasks_failed gauge
-HELP xcron_breakers_open Targets that do not answer, and for which fires wait or run.
+HELP xcron_breakers_open Unresponsive targets with queued or in-flight runs.
 TYPE xcron_breakers_open gauge
 HELP xcron_refill_duration_seconds Time to read the next part of a due index.
 TYPE xcron_refill_duration_seconds histogram
-HELP xcron_fire_rounds Rises about once a second while every group that is led here looks for due tasks.
+HELP xcron_fire_rounds Increases about once a second while every group led by this node is polling for due tasks.
 TYPE xcron_fire_rounds counter
-HELP xcron_retries_scheduled Attempts after which another one was scheduled.
+HELP xcron_retries_scheduled Retries scheduled after an attempt.
 TYPE xcron_retries_scheduled counter
-HELP xcron_fires_throttled Fires that had to wait for a permit of their flow.
+HELP xcron_fires_throttled Runs that had to wait for a permit from their flow.
 TYPE xcron_fires_throttled counter
-HELP xcron_early_attempts_prevented Attempts that were put off at the last look, since they would have been early.
+HELP xcron_early_attempts_prevented Attempts deferred just before sending because they would have been early.
 TYPE xcron_early_attempts_prevented counter
-HELP xcron_stale_reports Claims and outcomes that were rejected, since another leadership had begun.
+HELP xcron_stale_reports Claims and outcomes rejected because the leader had changed.
 TYPE xcron_stale_reports counter
-HELP xcron_window_entries Due times that are held in memory.
+HELP xcron_window_entries Upcoming runs held in memory.
 TYPE xcron_window_entries gauge
-HELP xcron_tasks_paused Tasks that are paused; the count stops at some thousand.
+HELP xcron_tasks_paused Paused tasks. The count is capped at a few thousand.
 TYPE xcron_tasks_paused gauge
 HELP xcron_api_answers Requests answered, by call and code.
 TYPE xcron_api_answers counter
@@ -124,39 +124,39 @@ HELP xcron_api_certificate_expiry_seconds When the certificate of the API expire
 TYPE xcron_api_certificate_expiry_seconds gauge
 HELP xcron_api_tls_failures TLS handshakes that have failed, as when a client refuses an expired certificate.
 TYPE xcron_api_tls_failures counter
-HELP xcron_log_batch_jobs Writes of all groups that shared one sync of the log.
+HELP xcron_log_batch_jobs Writes per log sync, across all groups.
 TYPE xcron_log_batch_jobs histogram
-HELP xcron_log_batch_bytes Bytes written for one sync of the log.
+HELP xcron_log_batch_bytes Bytes written per log sync.
 TYPE xcron_log_batch_bytes histogram
-HELP xcron_log_sync_seconds Time of one sync of the log.
+HELP xcron_log_sync_seconds Duration of a log sync.
 TYPE xcron_log_sync_seconds histogram
-HELP xcron_log_latest_sync_us Time of the latest sync of the log, in microseconds.
+HELP xcron_log_latest_sync_us Duration of the latest log sync, in microseconds.
 TYPE xcron_log_latest_sync_us gauge
-HELP xcron_proposal_batch_ops Operations in one log entry.
+HELP xcron_proposal_batch_ops Operations per log entry.
 TYPE xcron_proposal_batch_ops histogram
 HELP xcron_apply_seconds Time to apply one batch of entries to the state.
 TYPE xcron_apply_seconds histogram
-HELP xcron_snapshots_sent Snapshots of groups that another node has installed.
+HELP xcron_snapshots_sent Snapshots sent to and installed by other nodes.
 TYPE xcron_snapshots_sent counter
 HELP xcron_snapshot_sent_bytes Bytes of snapshots sent to other nodes.
 TYPE xcron_snapshot_sent_bytes counter
-HELP xcron_elections Terms that have begun in the groups of which this node has a copy.
+HELP xcron_elections Raft terms started in groups with a replica on this node.
 TYPE xcron_elections counter
-HELP xcron_leaderships Leaderships that this node has begun.
+HELP xcron_leaderships Times this node became the leader of a group.
 TYPE xcron_leaderships counter
-HELP xcron_unsafe_changes_refused Changes of voters that would have lowered a group's safety, and were refused.
+HELP xcron_unsafe_changes_refused Voter changes refused because they would have made a group less safe.
 TYPE xcron_unsafe_changes_refused counter
-HELP xcron_replica_checks Checks of the rows of a replica that this node has finished.
+HELP xcron_replica_checks Replica consistency checks completed by this node.
 TYPE xcron_replica_checks counter
-HELP xcron_replica_faults Times that a replica on this node was found damaged, or different from others.
+HELP xcron_replica_faults Times a replica on this node was found damaged or diverged.
 TYPE xcron_replica_faults counter
 HELP xcron_replica_repairs Damaged replicas on this node that were replaced by a snapshot.
 TYPE xcron_replica_repairs counter
-HELP xcron_replicas_damaged Replicas on this node that are damaged, or differ from others.
+HELP xcron_replicas_damaged Replicas on this node that are damaged or diverged.
 TYPE xcron_replicas_damaged gauge
-HELP xcron_replica_check_step_seconds Time for one step of the check of a replica.
+HELP xcron_replica_check_step_seconds Duration of one step of a replica check.
 TYPE xcron_replica_check_step_seconds histogram
-HELP xcron_proposal_duration_seconds Time from the proposal of a client's write to its answer.
+HELP xcron_proposal_duration_seconds Time from proposing a client's write to its result.
 TYPE xcron_proposal_duration_seconds histogram
 HELP xcron_snapshot_duration_seconds Time to send a snapshot and have it installed.
 TYPE xcron_snapshot_duration_seconds histogram
@@ -166,23 +166,23 @@ HELP xcron_peer_refusals Peer connections and messages refused or dropped, by re
 TYPE xcron_peer_refusals counter
 HELP xcron_gossip_dropped Gossip datagrams dropped before they were read, by reason.
 TYPE xcron_gossip_dropped counter
-HELP xcron_nodes_alive Nodes that gossip hears of, this one included.
+HELP xcron_nodes_alive Nodes that are alive according to gossip, including this one.
 TYPE xcron_nodes_alive gauge
-HELP xcron_clock_offset_ms This node's wall clock against the median of its peers, in milliseconds.
+HELP xcron_clock_offset_ms Offset of this node's wall clock from the median of its peers, in milliseconds.
 TYPE xcron_clock_offset_ms gauge
-HELP xcron_clock_held 1 while a large jump of the wall clock is held that nobody has confirmed.
+HELP xcron_clock_held 1 while runs are held after a large, unconfirmed wall clock jump.
 TYPE xcron_clock_held gauge
 HELP xcron_disk_in_reserve 1 while only the reserve of the disk is free.
 TYPE xcron_disk_in_reserve gauge
-HELP xcron_store_stalled 1 while this node applies none of the log entries that wait.
+HELP xcron_store_stalled 1 while this node is not applying its pending log entries.
 TYPE xcron_store_stalled gauge
 HELP xcron_peers_unreachable Live nodes to which this node has no working TCP connection.
 TYPE xcron_peers_unreachable gauge
-HELP xcron_clock_jumps_accepted Large jumps of the wall clock that were accepted, by who confirmed them.
+HELP xcron_clock_jumps_accepted Large wall clock jumps accepted, by source of confirmation.
 TYPE xcron_clock_jumps_accepted counter
-HELP xcron_disk_free_bytes Bytes free on the disk of the data directory.
+HELP xcron_disk_free_bytes Free bytes on the data disk.
 TYPE xcron_disk_free_bytes gauge
-HELP xcron_disk_used_bytes Bytes used on the disk of the data directory, by whomever.
+HELP xcron_disk_used_bytes Used bytes on the data disk, including files of other programs.
 TYPE xcron_disk_used_bytes gauge";
 
 fn value_of(metrics: &AllMetrics, series: &str) -> String {

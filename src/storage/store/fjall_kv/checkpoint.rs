@@ -60,7 +60,7 @@ pub(super) fn read(state: &Path, lists: &Lists) -> Result<Option<Memtable>, KvEr
     match (1..).zip(base).find(is_older) {
         Some((table, _)) => Err(damaged(
             &directory(state, table),
-            &"it is older than the checkpoint needs",
+            &"it is older than the checkpoint requires",
         )),
         None => Ok(Some(rows)),
     }
@@ -108,8 +108,10 @@ fn encode<'a>(base: Base, rows: impl Iterator<Item = (Table, RowRef<'a>)>, into:
 fn decode(bytes: &[u8]) -> Result<(Base, Memtable), &'static str> {
     let whole = bytes.split_last_chunk();
     let whole = whole.filter(|(content, sum)| crc32fast::hash(content).to_be_bytes() == **sum);
-    let (content, _) = whole.ok_or("it does not have its checksum")?;
-    let mut rest = content.strip_prefix(&[VERSION]).ok_or("it is of another release")?;
+    let (content, _) = whole.ok_or("checksum mismatch")?;
+    let mut rest = content
+        .strip_prefix(&[VERSION])
+        .ok_or("it was written by another release")?;
     let (numbers, _) = rest
         .split_off(..size_of::<Base>())
         .ok_or("it is too short")?
@@ -117,7 +119,7 @@ fn decode(bytes: &[u8]) -> Result<(Base, Memtable), &'static str> {
     let base = std::array::from_fn(|table| u64::from_be_bytes(numbers[table]));
     let mut rows = Memtable::default();
     while !rest.is_empty() {
-        take_row(&mut rest, &mut rows).ok_or("it has a row of another layout")?;
+        take_row(&mut rest, &mut rows).ok_or("it contains a row with an unexpected layout")?;
     }
     Ok((base, rows))
 }

@@ -2,7 +2,7 @@
 //! incomplete store.
 //!
 //! A mark file beside the directory exists until the creation is finished. Until then nothing from the directory was
-//! acknowledged, so its content can be deleted. Called by `open.rs`.
+//! acknowledged, so its content can be deleted.
 
 use std::fs::{self, File};
 use std::io;
@@ -22,7 +22,7 @@ impl Creation {
     pub(super) fn begin(path: &Path) -> io::Result<Option<Self>> {
         let mark = path.with_extension(UNFINISHED);
         if mark.try_exists()? {
-            tracing::info!(path = %path.display(), "the creation of the store was interrupted, and starts again");
+            tracing::info!(path = %path.display(), "store creation was interrupted; starting over");
             match fs::remove_dir_all(path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => return Ok(Some(Self { mark })),

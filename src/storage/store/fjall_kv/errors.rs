@@ -1,4 +1,4 @@
-//! Tells whether an error of fjall or of a file means damage, or a disk that refuses. Used by all parts of the store on fjall.
+//! Tells whether an error of fjall or of a file means damage, or a disk that refuses.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -10,9 +10,7 @@ pub(super) fn translate(path: &Path, error: impl Into<fjall::Error>) -> KvError 
         fjall::Error::Locked => KvError::InUse {
             path: path.display().to_string(),
         },
-        fjall::Error::Storage(lsm_tree::Error::ChecksumMismatch { .. }) => {
-            damaged(path, &"a block does not have its checksum")
-        }
+        fjall::Error::Storage(lsm_tree::Error::ChecksumMismatch { .. }) => damaged(path, &"block checksum mismatch"),
         error if is_refusal(&error) => refused(path, &error),
         error => damaged(path, &error),
     }

@@ -11,7 +11,7 @@
 //! newer rows or be hidden by older ones.
 //!
 //! Knows the journal format of the pinned fjall release (`N.jnl`): a batch is a start (count, sequence number), items,
-//! and an end with a checksum of the items. Called by `open.rs`.
+//! and an end with a checksum of the items.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader};
@@ -149,7 +149,7 @@ fn cut(path: &Path, bytes: u64) -> io::Result<()> {
     tracing::warn!(
         journal = %path.display(),
         bytes,
-        "the end of the store's journal was not synced: it is cut, and the Raft log is replayed"
+        "truncating the unsynced tail of the store's journal and replaying the Raft log"
     );
     let file = OpenOptions::new().write(true).open(path)?;
     file.set_len(bytes)?;

@@ -1,4 +1,4 @@
-//! Opens or creates fjall's directory, checks it, and takes over what release 0.1.0 has left in its journals. Called by `fjall_kv.rs`.
+//! Opens or creates fjall's directory, checks it, and takes over what release 0.1.0 has left in its journals.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The files of one table at one moment, and reads from them.
 //!
-//! fjall's own reads take a lock that it holds during several syncs after each flush and merge. These take none: a file stays
-//! readable as long as somebody holds it. Used by `layers.rs`.
+//! fjall's own reads take a lock that it holds during several syncs after each flush and merge. These take none: a file
+//! stays readable as long as somebody holds it.
 
 use std::cell::Cell;
 use std::path::Path;

@@ -61,7 +61,7 @@ pub(super) fn check(checkpoint: &Memtable, layers: &Layers) -> Result<(), KvErro
         Some(Some(stamps)) => stamps.as_chunks().0.contains(&of_files(layers)?),
         _ => !has_older_commit(checkpoint, layers)?,
     };
-    let what = "it does not belong to the tables beside it, as after a copy of one directory over another";
+    let what = "it does not match the tables next to it; was one directory copied over another?";
     belongs
         .then_some(())
         .ok_or_else(|| damaged(&layers.path.join("checkpoint"), &what))

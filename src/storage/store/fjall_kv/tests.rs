@@ -205,7 +205,7 @@ fn a_read_of_a_damaged_file_names_it() {
     let mut bytes = std::fs::read(&file).expect("the first file");
     bytes[1_000] ^= 1;
     std::fs::write(&file, bytes).expect("writable");
-    let wanted = Some(damaged(&file, &"a block does not have its checksum"));
+    let wanted = Some(damaged(&file, &"block checksum mismatch"));
     assert_eq!(kv.get(Table::Task, &1_u64.to_be_bytes()).err(), wanted);
     assert_eq!(kv.scan(Table::Task, &[], &[9], 9).err(), wanted);
 }

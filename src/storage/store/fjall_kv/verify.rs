@@ -1,4 +1,4 @@
-//! Checks fjall's files before fjall sees them. Changes nothing. Called by `open.rs`.
+//! Checks fjall's files before fjall sees them. Changes nothing.
 //!
 //! fjall stores a checksum of each list of files and of each file, but compares neither. It deletes every file that a list does not
 //! name, and every table that its own table 0 does not name. So the chain is followed here: `current` names the list `vN` with its
@@ -33,7 +33,7 @@ const TRAILER_START: &[u8] = b"SFA!\x01\x00";
 const TRAILER_BYTES: usize = TRAILER_START.len() + 32;
 /// The only kind of checksum.
 const XXH3: u8 = 0;
-const MISMATCH: &str = "it does not have its checksum";
+const MISMATCH: &str = "checksum mismatch";
 
 /// A process that has just been forked holds the locks of its parent for a moment.
 const LOCK_TRIES: u32 = 3;
@@ -79,7 +79,7 @@ fn lock(state: &Path) -> Result<File, KvError> {
 fn check_locked(state: &Path, whole_bytes_max: u64) -> Result<Lists, KvError> {
     let marker = state.join("version");
     if read_small(&marker)? != MARKER {
-        return Err(damaged(&marker, &"it is not the marker of the store's format"));
+        return Err(damaged(&marker, &"it is not a valid store format marker"));
     }
     let (mut lists, mut files) = (Lists::new(), Vec::new());
     let (number, own) = read_list(&directory(state, META))?;
@@ -109,26 +109,26 @@ fn check_locked(state: &Path, whole_bytes_max: u64) -> Result<Lists, KvError> {
 fn read_list(table: &Path) -> Result<(u64, Vec<Listed>), KvError> {
     let current = table.join("current");
     let (number, checksum) =
-        parse_current(&read_small(&current)?).ok_or_else(|| damaged(&current, &"it names no list of files"))?;
+        parse_current(&read_small(&current)?).ok_or_else(|| damaged(&current, &"it does not refer to a manifest"))?;
     let (path, stored) = (table.join(format!("v{number}")), numbers(table, "v")?);
     if !stored.contains(&number) {
         return Err(damaged(
             &current,
-            &format!("it names {}, which is missing", path.display()),
+            &format!("it refers to {}, which is missing", path.display()),
         ));
     }
     // A list is written before `current` names it, so a crash leaves at most one that is newer.
     if let Some(newer) = stored.iter().find(|other| other.saturating_sub(number) > 1) {
         return Err(damaged(
             &current,
-            &format!("it is older than the list of files v{newer} beside it"),
+            &format!("it is older than manifest v{newer} in the same directory"),
         ));
     }
     let list = read_small(&path)?;
     if xxh3_128(&list) != checksum {
         return Err(damaged(
             &path,
-            &format!("it does not have the checksum that {} names", current.display()),
+            &format!("its checksum does not match the one in {}", current.display()),
         ));
     }
     let files = section(&list, &table_of_contents(&path)?, b"tables").and_then(parse_files);
@@ -137,7 +137,7 @@ fn read_list(table: &Path) -> Result<(u64, Vec<Listed>), KvError> {
         let bytes = fs::metadata(&path).map_err(unreadable(&path))?.len();
         Ok(Listed { path, bytes, checksum })
     };
-    let files = files.ok_or_else(|| damaged(&path, &"it has another layout"))?;
+    let files = files.ok_or_else(|| damaged(&path, &"it has an unexpected layout"))?;
     Ok((number, files.into_iter().map(listed).collect::<Result<_, _>>()?))
 }
 
@@ -197,7 +197,7 @@ fn table_of_contents(path: &Path) -> Result<Vec<u8>, KvError> {
         let contents = before.get(usize::try_from(position.checked_sub(from)?).ok()?..)?;
         (contents.len() as u64 == length && xxh3_128(contents) == checksum).then(|| contents.to_vec())
     };
-    checked().ok_or_else(|| damaged(path, &"its table of contents does not have its checksum"))
+    checked().ok_or_else(|| damaged(path, &"checksum mismatch in its table of contents"))
 }
 
 fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {

@@ -238,6 +238,6 @@ async fn the_answer_of_the_endpoint_is_bounded() {
     for bytes in [OAUTH_ANSWER_BYTES_MAX + 1, 10 * OAUTH_ANSWER_BYTES_MAX] {
         let fetched = Scene::new(200, &padded(bytes), "").await.tokens().token().await;
         let text = fetched.expect_err("too long").text;
-        assert!(text.contains("more than 65536 bytes"), "{text}");
+        assert!(text.contains("larger than 65536 bytes"), "{text}");
     }
 }

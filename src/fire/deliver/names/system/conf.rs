@@ -1,4 +1,4 @@
-//! Reads `/etc/resolv.conf` and `/etc/hosts` as glibc does (resolv.conf(5), hosts(5)). Pure; used only by `system.rs`.
+//! Reads `/etc/resolv.conf` and `/etc/hosts` as glibc does (resolv.conf(5), hosts(5)). Pure.
 //!
 //! The crates for these files accept and drop other lines than glibc, and then a callback goes to another host. One difference is
 //! intended: a file may have a byte order mark and CR LF.

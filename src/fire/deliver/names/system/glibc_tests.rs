@@ -10,7 +10,7 @@ use hickory_resolver::proto::rr::{RData, Record, RecordType};
 
 use super::*;
 
-const TEST: &str = "fire::deliver::names::system::glibc_tests::every_name_leads_where_glibc_leads";
+const TEST: &str = "deliver::names::system::glibc_tests::every_name_leads_where_glibc_leads";
 /// This variable is set in the process inside the namespaces.
 const INSIDE: &str = "XCRON_TEST_NAMESPACE";
 const UNSHARE: [&str; 4] = ["--map-root-user", "--mount", "--net", "--uts"];

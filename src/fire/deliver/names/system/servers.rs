@@ -1,8 +1,8 @@
 //! Asks name servers for the addresses of one name. IPv4 and IPv6 are asked for at the same time, over one socket, and repeated
 //! until there is an answer.
 //!
-//! Owns the exchange with the servers, and when the next one is asked. `names.rs` limits the time. Used only by
-//! `system.rs`, which chooses the names to try.
+//! Owns the exchange with the servers, and when the next one is asked. `names.rs` limits the time. `system.rs` chooses
+//! the names to try.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -95,7 +95,7 @@ impl Servers {
             let then = match timeout(time, question.over_tcp(self.addresses[server])).await {
                 Ok(Ok(answer)) if question.is_of(&answer) => question.take(&answer, server, servers),
                 Ok(Ok(_)) => question.fail(
-                    LookupError::Failed("an answer to another question".into()),
+                    LookupError::Failed("the response does not match the query".into()),
                     server,
                     servers,
                 ),

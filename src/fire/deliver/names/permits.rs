@@ -1,7 +1,7 @@
-//! Shares the places for running lookups among namespaces. Each lookup needs a socket, so their number is limited.
+//! Shares the permits for running lookups among namespaces. Each lookup needs a socket, so their number is limited.
 //!
-//! A free place goes to the namespace that has the fewest. If none is free, a slow lookup gives way: one of the namespace that has
-//! the most. So a namespace loses lookups only while no other has more. Used only by `names.rs`.
+//! A free permit goes to the namespace that has the fewest. If none is free, a slow lookup gives way: one of the
+//! namespace that has the most. So a namespace loses lookups only while no other has more.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::Future;
@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use xcron_types::limits::LOOKUP_PROMPT_MS;
 
 #[derive(Debug)]
-pub(super) struct Places(Mutex<State>);
+pub(super) struct Permits(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
@@ -29,30 +29,30 @@ struct State {
 /// The lookups of one namespace, oldest first.
 #[derive(Debug, Default)]
 struct Share {
-    /// They are notified when they have a place.
+    /// They are notified when they have a permit.
     waiting: BTreeMap<u64, Arc<Notify>>,
     running: BTreeSet<u64>,
-    /// The running ones that may have to give way. They are notified when they have lost their place.
+    /// The running ones that may have to give way. They are notified when they have lost their permit.
     slow: BTreeMap<u64, Arc<Notify>>,
 }
 
-/// Leaves the queue or frees the place when it is dropped.
+/// Leaves the queue or frees the permit when it is dropped.
 struct Ticket<'a> {
-    places: &'a Places,
+    permits: &'a Permits,
     namespace: Arc<str>,
     number: u64,
 }
 
-impl Places {
-    pub(super) fn new(places: usize) -> Self {
+impl Permits {
+    pub(super) fn new(permits: usize) -> Self {
         Self(Mutex::new(State {
-            free: places.max(1),
+            free: permits.max(1),
             next: 0,
             shares: HashMap::new(),
         }))
     }
 
-    /// Waits for a place, and runs the lookup in it. `None` if it had to give way.
+    /// Waits for a permit, and runs the lookup with it. `None` if it had to give way.
     pub(super) async fn run<T>(&self, namespace: Arc<str>, lookup: impl Future<Output = T>) -> Option<T> {
         let signal = Arc::new(Notify::new());
         let ticket = self.ticket(namespace);
@@ -74,13 +74,13 @@ impl Places {
         let mut state = self.0.lock();
         state.next += 1;
         Ticket {
-            places: self,
+            permits: self,
             namespace,
             number: state.next,
         }
     }
 
-    /// The free places, and the namespaces with lookups.
+    /// The free permits, and the namespaces with lookups.
     #[cfg(test)]
     pub(super) fn count(&self) -> (usize, usize) {
         let state = self.0.lock();
@@ -90,7 +90,7 @@ impl Places {
 
 impl Ticket<'_> {
     fn change<T>(&self, change: impl FnOnce(&mut Share) -> T) {
-        let state = &mut *self.places.0.lock();
+        let state = &mut *self.permits.0.lock();
         let share = state.shares.entry(self.namespace.clone()).or_default();
         let had = share.running.len();
         change(share);
@@ -113,7 +113,7 @@ impl Drop for Ticket<'_> {
 }
 
 impl State {
-    /// Gives a free place to a waiting lookup, if there are both.
+    /// Gives a free permit to a waiting lookup, if there are both.
     fn start_one(&mut self) -> bool {
         if self.free == 0 {
             return false;
@@ -130,14 +130,14 @@ impl State {
         true
     }
 
-    /// Frees the place of a slow lookup, if a waiting one has a right to it.
+    /// Frees the permit of a slow lookup, if a waiting one has a right to it.
     fn stop_one(&mut self) -> bool {
         let waiting = self.shares.values().filter(|share| !share.waiting.is_empty());
         let Some(fewest) = waiting.map(|share| share.running.len()).min() else {
             return false;
         };
         let most = self.shares.values().map(|share| share.running.len()).max();
-        // A difference of one is even: a place that changed hands for it would change back.
+        // A difference of one is even: a permit that changed hands for it would change back.
         let gives_way = |share: &&mut Share| {
             let has = share.running.len();
             let is_needed = has > fewest + 1 || !share.waiting.is_empty();
