@@ -22,9 +22,9 @@ fn caller(scope: Scope, namespace: Option<&str>) -> Caller {
 /// Whoever adds a call here decides that everybody may make it.
 #[test]
 fn these_calls_alone_need_no_token() {
-    let calls = crate::routes().calls.into_iter();
+    let calls = crate::routes().endpoints.into_iter().map(|endpoint| endpoint.operation);
     let public: Vec<_> = calls
-        .filter(|call| call.needs.is_none())
+        .filter(|call| call.scope.is_none())
         .map(|call| call.path)
         .collect();
     let wanted = [
@@ -42,7 +42,12 @@ fn these_calls_alone_need_no_token() {
 
 #[tokio::test]
 async fn every_other_call_refuses_a_caller_without_a_token() {
-    for call in crate::routes().calls.into_iter().filter(|call| call.needs.is_some()) {
+    for call in crate::routes()
+        .endpoints
+        .into_iter()
+        .map(|endpoint| endpoint.operation)
+        .filter(|call| call.scope.is_some())
+    {
         let method: Method = call.method.parse().expect("a method");
         let answer = as_caller(Err(Unidentified::NoToken), method, call.path).await;
         assert_eq!(answer.status, StatusCode::UNAUTHORIZED, "{}", call.path);

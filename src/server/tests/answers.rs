@@ -37,7 +37,7 @@ async fn page(app: &Router, query: &str, token: &str) -> (usize, Option<String>)
 
 async fn is_refused(app: &Router, query: &str, token: &str) -> bool {
     let answer = get(app, &format!("/v1/tasks?{query}&page_token={token}")).await;
-    answer.status == StatusCode::BAD_REQUEST && answer.text.contains("was cut or changed")
+    answer.status == StatusCode::BAD_REQUEST && answer.text.contains("invalid `page_token`")
 }
 
 #[tokio::test]
@@ -81,9 +81,9 @@ async fn unread_pages_of_one_namespace_leave_room_for_another() {
 
 #[test]
 fn the_calls_that_take_turns_exist() {
-    let calls = crate::routes().calls;
+    let endpoints = crate::routes().endpoints;
     for id in COLLECTING_CALLS {
-        assert!(calls.iter().any(|call| call.id == id), "{id}");
+        assert!(endpoints.iter().any(|endpoint| endpoint.operation.id == id), "{id}");
     }
 }
 

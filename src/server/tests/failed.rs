@@ -99,9 +99,9 @@ async fn failed_fires_are_listed_the_oldest_first() {
         assert_eq!(tasks, found, "{query}: {}", answer.text);
     }
     for (query, part) in [
-        ("verdict=delivered", "only \\\"failed\\\""),
-        ("limit=1", "no parameter"),
-        (&format!("page_token={token}&target=http://b"), "does not belong"),
+        ("verdict=delivered", "invalid `verdict`"),
+        ("limit=1", "unknown parameter"),
+        (&format!("page_token={token}&target=http://b"), "invalid `page_token`"),
     ] {
         let answer = get(&app, &format!("/v1/fires?{query}")).await;
         assert!(
@@ -152,18 +152,18 @@ async fn a_filter_sends_its_fires_again_page_by_page() {
         (&json!("b"), &Value::Null)
     );
     for (body, part) in [
-        (json!({}), "`fires`, a list of"),
+        (json!({}), "`fires` or `since` is required"),
         (json!({"fires": []}), "must have 1 to 1000"),
-        (json!({"fires": [{"task": "a"}]}), "missing field `fire_id`"),
-        (json!({"fires": [{"task": "a", "fire_id": "7"}]}), "`fire_id` is"),
-        (json!({"fires": [], "label": "team=a"}), "leave the filter out"),
+        (json!({"fires": [{"task": "a"}]}), "`fires[0].fire_id` is required"),
+        (json!({"fires": [{"task": "a", "fire_id": "7"}]}), "invalid `fire_id`"),
+        (json!({"fires": [], "label": "team=a"}), "cannot be combined"),
         (
             json!({"since": "2026-02-28T00:00:00Z", "dry_run": 1}),
             "`dry_run` must be",
         ),
         (
             json!({"since": "2026-02-28T00:00:00Z", "page_token": "x"}),
-            "does not belong",
+            "invalid `page_token`",
         ),
     ] {
         let answer = redrive(&app, &body).await;

@@ -88,9 +88,9 @@ async fn the_pages_go_back_in_time_and_errors_are_clear() {
     for (path, status, part) in [
         ("/v1/tasks/b/fires", 404, "no task has this id"),
         ("/v1/tasks/a/fires?page_size=0", 400, "`page_size`"),
-        ("/v1/tasks/a/fires?page_size=1&page_size=2", 400, "given twice"),
-        ("/v1/tasks/a/fires?page_token=00000000.1", 400, "does not belong"),
-        ("/v1/tasks/a/fires?since=1", 400, "no parameter \"since\""),
+        ("/v1/tasks/a/fires?page_size=1&page_size=2", 400, "given only once"),
+        ("/v1/tasks/a/fires?page_token=00000000.1", 400, "invalid `page_token`"),
+        ("/v1/tasks/a/fires?since=1", 400, "unknown parameter \"since\""),
     ] {
         let answer = get(&app, path).await;
         let detail = answer.json()["detail"].to_string();

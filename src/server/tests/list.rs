@@ -190,26 +190,23 @@ async fn invalid_list_parameters_are_refused_by_name() {
     let page: Value = serde_json::from_str(&first.text).expect("JSON");
     let token = page["next_page_token"].as_str().expect("there are more");
     for (query, part) in [
-        ("limit=3", "no parameter \"limit\""),
-        ("status=done", "`status` is \"done\""),
-        ("order=name", "`order` is \"name\""),
+        ("limit=3", "unknown parameter \"limit\""),
+        ("status=done", "invalid `status` \"done\""),
+        ("order=name", "invalid `order` \"name\""),
         ("page_size=0", "from 1 to 1000"),
-        ("page_size=1&page_size=2", "given twice"),
-        ("label=team", "`label` is \"team\""),
-        ("kind=cron", "`kind` is \"cron\""),
-        ("failed=yes", "`failed` is \"yes\""),
-        ("failed=false", "`failed` is \"false\""),
-        ("target=http://h/path", "`target` is \"http://h/path\""),
-        ("target=example.com", "`target` is \"example.com\""),
+        ("page_size=1&page_size=2", "given only once"),
+        ("label=team", "invalid `label` \"team\""),
+        ("kind=cron", "invalid `kind` \"cron\""),
+        ("failed=yes", "invalid `failed` \"yes\""),
+        ("failed=false", "`failed` must be true"),
+        ("target=http://h/path", "invalid `target` \"http://h/path\""),
+        ("target=example.com", "invalid `target` \"example.com\""),
         ("page_size=1001", "from 1 to 1000"),
-        ("due_after=now", "`due_after` is \"now\""),
-        ("order=id&due_after=2026-03-01T00:00:00Z", "leave `order` out"),
-        ("order=due&status=paused", "has no next due"),
-        ("page_token=x", "`page_token` does not belong"),
-        (
-            &format!("page_token={token}&status=pending"),
-            "`page_token` does not belong",
-        ),
+        ("due_after=now", "invalid `due_after` \"now\""),
+        ("order=id&due_after=2026-03-01T00:00:00Z", "require `order=due`"),
+        ("order=due&status=paused", "have no next run"),
+        ("page_token=x", "invalid `page_token`"),
+        (&format!("page_token={token}&status=pending"), "invalid `page_token`"),
     ] {
         let answer = get(&app, &format!("/v1/tasks?{query}")).await;
         assert_eq!(answer.status, StatusCode::BAD_REQUEST, "{query}: {}", answer.text);

@@ -25,8 +25,8 @@ async fn no_call_of_the_scope_read_shows_a_secret_of_a_url() {
         url: "http://h/?sig=hush".to_owned(),
         when: Verdicts::default(),
     });
-    let calls = crate::routes().calls.into_iter();
-    let calls = calls.filter(|call| call.method == "GET" && call.needs == Some(Scope::Read));
+    let calls = crate::routes().endpoints.into_iter().map(|endpoint| endpoint.operation);
+    let calls = calls.filter(|call| call.method == "GET" && call.scope == Some(Scope::Read));
     let mut showing = Vec::new();
     // Events have no end, and no URL.
     for call in calls.filter(|call| call.path != "/v1/events") {

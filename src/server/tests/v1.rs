@@ -355,7 +355,7 @@ fn faults() -> Vec<(String, u16, &'static str, &'static str)> {
             but("/schedule/at", json!("2027-01-01T00:00:00Z")),
             400,
             "malformed",
-            "only one",
+            "exactly one",
         ),
         (but("/schedule/second", json!(1)), 400, "malformed", "second"),
         (but("/schedule/cron", json!(5)), 400, "malformed", "`schedule.cron`"),

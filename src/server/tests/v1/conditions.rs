@@ -44,13 +44,13 @@ async fn each_result_of_a_change_has_its_status() {
             Failed::NotDone(NotDone::Unavailable("no leader".into())),
             503,
             "unavailable",
-            "the task was not changed: no leader",
+            "the task was not updated: no leader",
         ),
         (
             Failed::Unknown,
             504,
             "unknown",
-            "whether the task was changed is not known",
+            "the task may or may not have been updated",
         ),
         (
             Failed::NotDone(NotDone::DiskReserve),

@@ -55,3 +55,42 @@ pub(super) fn parse(json: &RawJson, namespace: &Namespace) -> Result<(String, Fi
     let filter = query::parse(&query)?;
     Ok((query, filter))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use xcron_types::problem::Code;
+
+    fn query(json: &str, namespace: &str) -> Result<String, Code> {
+        let parsed = parse(&json.parse().expect("JSON"), &namespace.parse().expect("a name"));
+        parsed.map(|(query, _)| query).map_err(|error| error.code)
+    }
+
+    #[test]
+    fn the_query_string_keeps_the_order_of_the_members() {
+        let json = r#"{"status":["paused"],"label":"b=1 2","namespace":"shop","failed":true,"label":["a=1","c=3"]}"#;
+        let expected = "namespace=shop&status=paused&label=b%3D1+2&failed=true&label=a%3D1&label=c%3D3";
+        assert_eq!(query(json, "shop").as_deref(), Ok(expected));
+    }
+
+    #[test]
+    fn a_member_that_would_not_narrow_the_filter_is_rejected() {
+        for json in [
+            r#"{"labels":"a=b"}"#,
+            r#"{"page_size":"5"}"#,
+            r#"{"id_prefix":""}"#,
+            r#"{"id_prefix":null}"#,
+            r#"{"label":[]}"#,
+            "null",
+        ] {
+            assert_eq!(query(json, "default"), Err(Code::Malformed), "{json}");
+        }
+    }
+
+    #[test]
+    fn another_namespace_is_rejected() {
+        for json in [r#"{"namespace":"shop"}"#, r#"{"namespace":null}"#] {
+            assert_eq!(query(json, "default"), Err(Code::OtherNamespace), "{json}");
+        }
+    }
+}
