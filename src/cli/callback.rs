@@ -5,6 +5,7 @@
 use hyper::header::{HeaderMap, HeaderValue};
 
 use xcron_types::text::JSON_BLANKS;
+use xcron_types::webhook;
 
 /// Bytes of a body that are printed.
 const SHOWN_BYTES_MAX: usize = 200;
@@ -31,10 +32,10 @@ impl<'a> ReceivedCallback<'a> {
                 .filter(|value| !value.is_empty())
         };
         Self {
-            task_id: text("xcron-task-id"),
-            fire_id: text("webhook-id"),
-            due_ms: text("xcron-due").and_then(instant_ms),
-            attempt: text("xcron-attempt")
+            task_id: text(webhook::TASK_ID),
+            fire_id: text(webhook::ID),
+            due_ms: text(webhook::DUE).and_then(instant_ms),
+            attempt: text(webhook::ATTEMPT)
                 .and_then(number)
                 .and_then(|n| u32::try_from(n).ok()),
         }

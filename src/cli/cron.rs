@@ -1,6 +1,4 @@
-//! `xcron cron`: shows when a crontab line fires. Needs no node.
-//!
-//! Owns the flags and the output. `core/schedule/` interprets the line.
+//! `xcron cron`: previews the run times of a cron expression. It needs no node.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -25,7 +23,7 @@ pub struct CronArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Print the next instants at which a crontab line fires; exit code 2 when it is wrong or never fires
+    /// Print the next run times of a cron expression; exits with 2 if it is invalid or never runs
     #[command(after_help = EXAMPLES)]
     Next(NextArgs),
 }
@@ -33,26 +31,25 @@ enum Command {
 /// Arguments of `xcron cron next`.
 #[derive(Debug, clap::Args)]
 pub struct NextArgs {
-    /// The crontab line, in quotes: minute, hour, day of month, month, day of week, with the seconds before them if there are
-    /// six fields; or a macro such as @daily
+    /// Cron expression, in quotes: [second] minute hour day-of-month month day-of-week, or a macro such as @daily
     #[arg(value_name = "EXPR")]
     expression: String,
-    /// Time zone that the line is read in, by its IANA name; a TZ= in front of the line goes before it
+    /// IANA time zone of the expression; a TZ= prefix in the expression overrides it
     #[arg(long = "tz", value_name = "ZONE", default_value = "UTC")]
     timezone: String,
-    /// The id of the task, which decides what ~ stands for
+    /// Task id, which determines the value of ~
     #[arg(long, value_name = "ID")]
     id: Option<String>,
-    /// The namespace of that task [default: default]
+    /// Namespace of that task [default: default]
     #[arg(long, value_name = "NAME", value_parser = Namespace::parse, requires = "id")]
     namespace: Option<Namespace>,
-    /// Print what comes after this instant [default: now]
+    /// Start after this time [default: now]
     #[arg(long, value_name = "UNIX_SECONDS")]
     from: Option<u64>,
-    /// How many instants to print
+    /// Number of run times to print
     #[arg(short = 'n', long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=i64::from(COUNT_MAX)))]
     count: u32,
-    /// Print the line in words, then local times with their offsets, instead of unix seconds
+    /// Describe the expression, and print local times instead of Unix timestamps
     #[arg(long)]
     human: bool,
 }
@@ -62,14 +59,14 @@ Examples:
   xcron cron next '30 2 * * MON-FRI'
   xcron cron next '*/20 8-18 * * 1-5' --tz Europe/Berlin --human
   xcron cron next @monthly -n 12 --from 1772323200
-  xcron cron next 'TZ=Asia/Tokyo 0 9 L * *'      the last day of each month, 9 o'clock in Tokyo
+  xcron cron next 'TZ=Asia/Tokyo 0 9 L * *'      09:00 in Tokyo on the last day of each month
   xcron cron next '*/10 * * * * *'               six fields: every 10 seconds
-  xcron cron next '~ 3 * * *' --id clearing      a minute that the id of the task decides
+  xcron cron next '~ 3 * * *' --id clearing      at a minute derived from the task id
 
-A line is read as Linux cron reads it: a day matches either day field when both are set,
-and both when one begins with *. When clocks go forward, a time left out fires once, right
-after; when they go back, a time shown twice fires once. Lines whose minute or hour begins
-with * follow the clock instead.";
+Expressions follow Linux cron: if both day fields are set, either may match; if one starts
+with *, both must. When clocks go forward, a skipped time runs once, right after the change;
+when they go back, a repeated time runs once. Expressions whose minute or hour starts with *
+follow the wall clock instead.";
 
 /// Runs the command. Instants go to `out`, errors to `err`.
 pub fn run(args: CronArgs, clock: &dyn Clock, out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
@@ -111,7 +108,7 @@ fn text(args: &NextArgs, clock: &dyn Clock) -> Result<String, String> {
     if lines.is_empty() {
         let after = rfc3339_ms(after_ms);
         return Err(format!(
-            "{:?} never fires: nothing after {after}, up to the year 9999, matches it",
+            "{:?} never runs: no time between {after} and the year 9999 matches",
             args.expression
         ));
     }
@@ -121,7 +118,7 @@ fn text(args: &NextArgs, clock: &dyn Clock) -> Result<String, String> {
 
 fn cannot_write(err: &mut dyn Write, error: &io::Error) -> ExitCode {
     // If stderr is closed too, only the exit code can report the error.
-    drop(writeln!(err, "xcron: cannot write the answer: {error}"));
+    drop(writeln!(err, "xcron: cannot write the output: {error}"));
     ExitCode::FAILURE
 }
 
@@ -243,7 +240,7 @@ mod tests {
         ] {
             let (code, out, err) = cron(&arguments);
             assert_eq!((code, out.as_str()), (2, ""));
-            let told = format!("never fires: nothing after {after}, up to the year 9999");
+            let told = format!("never runs: no time between {after} and the year 9999");
             assert!(err.contains(&told), "{err}");
         }
     }

@@ -1,5 +1,5 @@
-//! `xcron listen`: a receiver that prints each callback, to see what a target gets before there is one. It can also answer with an
-//! error, or late, to see what xcron makes of that.
+//! `xcron listen`: a receiver that prints each callback, for trying out tasks before their target exists. It can also respond
+//! with an error or after a delay.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,42 +19,43 @@ use xcron_runtime::clock::Clock;
 use xcron_types::instant::{duration_ms, rfc3339_ms};
 use xcron_types::limits::BODY_BYTES_MAX;
 use xcron_types::signature::SigningSecret;
+use xcron_types::webhook;
 
 const EXAMPLES: &str = "\
 Examples:
-  xcron listen                              prints every callback to http://127.0.0.1:9000
-  xcron listen --headers                    with all headers
-  xcron listen --answer 503                 see how failed callbacks are tried again
-  xcron listen --after 15s                  see what happens to a target that is too slow";
+  xcron listen                              print every callback sent to http://127.0.0.1:9000
+  xcron listen --headers                    include the headers
+  xcron listen --answer 503                 watch failed callbacks being retried
+  xcron listen --after 15s                  simulate a target that times out";
 
 /// Arguments of `xcron listen`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Args {
-    /// Where to listen
+    /// Address to listen on
     #[arg(value_name = "ADDRESS", default_value = "127.0.0.1:9000")]
     address: SocketAddr,
-    /// Print all headers too
+    /// Also print the request headers
     #[arg(long)]
     headers: bool,
-    /// Check the signatures with this secret, which 'xcron secret' prints
+    /// Verify signatures with this secret (see 'xcron secret')
     #[arg(long, value_name = "SECRET", value_parser = signing_secret)]
     secret: Option<SigningSecret>,
-    /// Status of every answer
+    /// HTTP status of every response
     #[arg(long, value_name = "STATUS", default_value = "204")]
     answer: StatusCode,
-    /// Delay of every answer, such as 500ms or 15s
+    /// Delay before every response, such as 500ms or 15s
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = delay)]
     after: Duration,
 }
 
 fn delay(text: &str) -> Result<Duration, &'static str> {
-    let ms = duration_ms(text).ok_or("a duration such as 500ms or 15s is needed")?;
+    let ms = duration_ms(text).ok_or("must be a duration such as 500ms or 15s")?;
     Ok(Duration::from_millis(ms))
 }
 
 fn signing_secret(text: &str) -> Result<SigningSecret, &'static str> {
-    SigningSecret::parse(text).ok_or("a secret begins with whsec_: 'xcron secret' prints it")
+    SigningSecret::parse(text).ok_or("must start with whsec_ (see 'xcron secret')")
 }
 
 /// Whether one of the signatures of a callback is made with this secret.
@@ -65,10 +66,12 @@ fn is_signed(head: &Parts, body: &[u8], secret: &SigningSecret) -> bool {
             .and_then(|value| value.to_str().ok())
             .unwrap_or_default()
     };
-    let right = secret.sign(header("webhook-id"), header("webhook-timestamp"), body);
-    header("webhook-signature")
-        .split(' ')
-        .any(|signature| signature == right)
+    secret.verify(
+        header(webhook::ID),
+        header(webhook::TIMESTAMP),
+        body,
+        header(webhook::SIGNATURE),
+    )
 }
 
 struct Listener<C> {
@@ -90,7 +93,7 @@ impl<C: Clock> Listener<C> {
         let signed = match &self.args.secret {
             None => "",
             Some(secret) if is_signed(head, body, secret) => "  signed",
-            Some(_) if head.headers.contains_key("webhook-signature") => "  SIGNED WITH ANOTHER SECRET",
+            Some(_) if head.headers.contains_key(webhook::SIGNATURE) => "  SIGNED WITH ANOTHER SECRET",
             Some(_) => "  NOT SIGNED",
         };
         let line = format!(
@@ -112,8 +115,8 @@ impl<C: Clock> Receive for Listener<C> {
         let now_ms = self.clock.wall_ms();
         let (head, body) = request.into_parts();
         let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
-        let body = body.map_err(|_| "the body is cut, or too large")?.to_bytes();
-        // The output may be closed: callbacks are answered anyway.
+        let body = body.map_err(|_| "the body is truncated or too large")?.to_bytes();
+        // The output may be closed: callbacks still get a response.
         drop(print(&self.text(&head, &body, now_ms)));
         tokio::time::sleep(self.args.after).await;
         let mut response = Response::new(Full::default());
@@ -128,9 +131,9 @@ pub(super) fn run(args: Args, clock: impl Clock) -> anyhow::Result<std::process:
     runtime.block_on(async {
         let address = args.address;
         let listener = xcron_server::node::listen(address);
-        let listener = listener.with_context(|| format!("cannot listen on {address}; name another address"))?;
+        let listener = listener.with_context(|| format!("cannot listen on {address}; choose another address"))?;
         print(&format!(
-            "callbacks to http://{} are printed here, and answered with {}; end with Ctrl-C\n",
+            "listening on http://{} and responding with {}; press Ctrl-C to stop\n",
             listener.local_addr()?,
             args.answer.as_u16()
         ))?;

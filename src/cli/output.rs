@@ -4,14 +4,13 @@
 //! that a value stays on its line. Tables and times adapt to a terminal; what a pipe gets is stable, because scripts read it.
 
 use anyhow::Context;
-use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::cli::output::fields::Style;
 use crate::cli::output::table::{Grid, Row, Table};
 use crate::cli::output::times::Times;
 use crate::cli::{complain, print, terminal};
-use xcron_core::form::json::JsonMembers;
+use xcron_types::json::JsonMembers;
 use xcron_types::text::{escaped, escaped_json};
 
 mod fields;
@@ -48,41 +47,6 @@ pub(super) enum Form {
     Json,
     Yaml,
     Id,
-}
-
-/// A column of a table.
-pub(super) struct Column {
-    pub(super) name: &'static str,
-    pub(super) cell: fn(&Value) -> String,
-    /// Shown by `-o wide` alone.
-    pub(super) is_wide: bool,
-}
-
-impl Column {
-    pub(super) const fn new(name: &'static str, cell: fn(&Value) -> String) -> Self {
-        Self {
-            name,
-            cell,
-            is_wide: false,
-        }
-    }
-
-    pub(super) const fn wide(name: &'static str, cell: fn(&Value) -> String) -> Self {
-        Self {
-            name,
-            cell,
-            is_wide: true,
-        }
-    }
-}
-
-/// How the things of one kind are listed.
-pub(super) struct Listing {
-    pub(super) columns: &'static [Column],
-    /// The field that `-o id` prints.
-    pub(super) id: &'static str,
-    /// Printed for people if there is nothing.
-    pub(super) if_empty: &'static str,
 }
 
 impl Show {
@@ -188,43 +152,6 @@ impl Show {
             Form::Table | Form::Wide => style.text(json),
         }
     }
-
-    /// Prints untyped items. Use [`Self::table`].
-    pub(super) fn list(self, items: &[Box<RawValue>], listing: &Listing) -> anyhow::Result<()> {
-        let text = match self.form() {
-            Form::Json => items.iter().map(|item| escaped_json(item.get()) + "\n").collect(),
-            Form::Yaml => yaml::list(&items.iter().map(|item| &**item).collect::<Vec<_>>())?,
-            Form::Id => (items.iter())
-                .map(|item| id_line(item.get().as_bytes(), listing.id))
-                .collect::<Result<_, _>>()?,
-            Form::Table | Form::Wide if items.is_empty() => format!("{}\n", listing.if_empty),
-            Form::Table | Form::Wide => {
-                let is_shown = |column: &&Column| self.form() == Form::Wide || !column.is_wide;
-                let columns: Vec<&Column> = listing.columns.iter().filter(is_shown).collect();
-                let mut table = comfy_table::Table::new();
-                table
-                    .load_style(comfy_table::presets::UTF8_FULL_CONDENSED)
-                    .set_header(columns.iter().map(|column| column.name));
-                for item in items {
-                    let value = with_escapes(serde_json::from_str(item.get())?);
-                    table.add_row(columns.iter().map(|column| (column.cell)(&value)));
-                }
-                format!("{table}\n")
-            }
-        };
-        Ok(print(&text)?)
-    }
-}
-
-/// Escapes every text before a cell is made of it: widths are then right, and a line break in a cell is the column's own.
-fn with_escapes(value: Value) -> Value {
-    let member = |(name, value): (String, Value)| (escaped(&name).into_owned(), with_escapes(value));
-    match value {
-        Value::String(text) => escaped(&text).into(),
-        Value::Array(values) => values.into_iter().map(with_escapes).collect(),
-        Value::Object(members) => members.into_iter().map(member).collect(),
-        other => other,
-    }
 }
 
 /// The field `id` of an object: a string without its quotes, and nothing for `null`.
@@ -234,15 +161,6 @@ fn id_line(object: &[u8], id: &str) -> anyhow::Result<String> {
     let json = json.filter(|json| *json != "null").unwrap_or_default();
     let text: String = serde_json::from_str(json).unwrap_or_else(|_| json.to_owned());
     Ok(format!("{}\n", escaped(&text)))
-}
-
-/// A value in a cell: a text without its quotes, and nothing for `null`.
-pub(super) fn text(value: &Value) -> String {
-    match value {
-        Value::Null => String::new(),
-        Value::String(text) => escaped(text).into_owned(),
-        other => other.to_string(),
-    }
 }
 
 #[cfg(test)]

@@ -1,48 +1,61 @@
-//! `xcron task`: creates tasks, shows them, and acts on them, through the API of any node.
-//!
-//! A client of `/v1/tasks` alone. Called by `cli.rs`.
+//! `xcron task`: creates, shows and manages tasks through the API of any node.
 
 use std::process::ExitCode;
 
-use anyhow::Context;
 use clap::{ArgGroup, Subcommand};
-use hyper::Method;
-use serde_json::{Map, Value, json};
+use http::StatusCode;
 
-use crate::cli::exit::usage;
 use crate::cli::online::{Api, Online};
-use crate::cli::output::{Show, text};
-use crate::cli::print;
+use crate::cli::output::Show;
+use crate::cli::{complain, print};
+use xcron_client::Request;
+use xcron_types::explain::ExplainQuery;
+use xcron_types::json::{Duration, Timestamp};
+use xcron_types::operations::BulkAction;
+use xcron_types::task::NewTask;
+use xcron_types::tasks::{PauseRequest, TouchRequest};
+use xcron_types::text::escaped;
 
+mod backfill;
+mod body;
 mod definition;
-mod dues;
 mod failed;
 mod history;
+mod ids;
 mod list;
-mod many;
+mod paging;
+mod schedule;
+mod selection;
+mod update;
 
-use definition::{Definition, Resets};
-use dues::DueCommand;
-use failed::FailedCommand;
+use backfill::Backfill;
+use definition::DefinitionFlags;
+use failed::{Failed, Redrive};
 use history::History;
+use ids::{Ids, for_each};
 use list::List;
-use many::Chosen;
+use selection::Selection;
+use update::Update;
 
 const EXAMPLES: &str = "\
 Examples:
   xcron task create --id hello --after 5s --to http://127.0.0.1:9000/hook --body '{\"n\":1}'
-  xcron task create --id clearing --cron '0 1 * * *' --timezone Europe/Berlin --to http://127.0.0.1:9000/clear
+  xcron task create --id clearing --cron '0 1 * * *' --tz Europe/Berlin --to http://127.0.0.1:9000/clear --body @body.json
   xcron task create --cron '0 9 * * *' --exclude '* * 25,26 12 *' --jitter 5m --to http://127.0.0.1:9000/report
-  xcron task list --due
+  xcron task ls --due
+  xcron task ls --failed
   xcron task show clearing
   xcron task explain clearing
   xcron task history clearing
   xcron task update clearing --cron '0 2 * * *' --reset on-result
-  xcron task pause clearing
+  xcron task update clearing --replace-body '{\"night\":1}'
+  xcron task pause hello clearing
   xcron task pause --label team=billing
   xcron task run clearing
   xcron task failed --since 24h
-  xcron task redrive --since 24h --label team=billing";
+  xcron task redrive --since 24h --label team=billing
+
+With several ids, each one is tried, and the exit code is that of the worst failure.";
 
 /// Arguments of `xcron task`.
 #[derive(Debug, clap::Args)]
@@ -58,201 +71,180 @@ pub(super) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Create a task; the same command again makes no second one if it has an id
+    /// Create a task; with --id, repeating the command is safe
     Create(Box<Create>),
     /// List tasks
     List(List),
-    /// Show a task: what it is, what became of its latest due times, what it waits for
+    /// Show the definition, state and latest runs of tasks
     #[command(alias = "get")]
-    Show { id: String },
-    /// Tell in words when a task fires, what it waits for, and what became of its latest fires
+    Show(Ids),
+    /// Describe when a task runs, what it is waiting for, and how its latest runs ended
     Explain {
-        id: String,
-        /// Tell first what became of this due time, such as 2027-01-01T08:00:00Z
-        #[arg(long, value_name = "INSTANT")]
-        due: Option<String>,
+        #[command(flatten)]
+        tasks: Ids,
+        /// Start with the run that was scheduled for this time, such as 2027-01-01T08:00:00Z
+        #[arg(long, value_name = "TIMESTAMP")]
+        due: Option<Timestamp>,
     },
-    /// Show the past fires of a task, the newest first
+    /// List the past runs of a task, newest first
     History(History),
-    /// Change what is named, and leave the rest of a task as it is
-    Update {
-        id: String,
-        #[command(flatten)]
-        definition: Box<Definition>,
-        #[command(flatten)]
-        resets: Resets,
-    },
-    /// End a task for ever, or all that match
-    Delete(Chosen),
-    /// Stop the schedule of a task until it is resumed, or of all that match
+    /// Update a task; options that are not given keep their values
+    #[command(mut_arg("body", |body| body.help(update::BODY_HELP)))]
+    Update(Box<Update>),
+    /// Delete tasks
+    Delete(Selection),
+    /// Pause tasks until they are resumed
     Pause {
         #[command(flatten)]
-        chosen: Chosen,
-        /// Why, for those who wonder
-        #[arg(long, default_value = "", hide_default_value = true)]
-        note: String,
-        /// When the pause ends by itself: an instant, such as 2027-01-01T08:00:00Z
-        #[arg(long, value_name = "INSTANT")]
-        until: Option<String>,
+        selection: Selection,
+        /// Reason for the pause, shown with the task
+        #[arg(long)]
+        note: Option<String>,
+        /// Resume automatically at this time, such as 2027-01-01T08:00:00Z
+        #[arg(long, value_name = "TIMESTAMP")]
+        until: Option<Timestamp>,
     },
-    /// Let a paused task go on, or all that match
-    Resume(Chosen),
-    /// Fire a task now, beside its schedule, or all that match
-    Run(Chosen),
-    #[command(flatten)]
-    Due(DueCommand),
-    #[command(flatten)]
-    Failed(FailedCommand),
+    /// Resume paused tasks
+    Resume(Selection),
+    /// Run tasks now, in addition to their schedule
+    Run(Selection),
+    /// Reschedule the next run
+    #[command(group(ArgGroup::new("when").required(true).args(["at", "after"])))]
+    Touch {
+        #[command(flatten)]
+        tasks: Ids,
+        /// New time of the next run, such as 2027-01-01T08:00:00Z
+        #[arg(long, value_name = "TIMESTAMP")]
+        at: Option<Timestamp>,
+        /// Delay from now until the next run, such as 30m
+        #[arg(long, value_name = "DURATION")]
+        after: Option<Duration>,
+    },
+    /// Skip the next run
+    SkipNext(Ids),
+    /// Run a task again for each scheduled time in a past period
+    Backfill(Backfill),
+    /// List the failed runs of all tasks, oldest first
+    Failed(Failed),
+    /// Retry failed runs with their original webhook-id
+    Redrive(Redrive),
 }
 
 #[derive(Debug, clap::Args)]
-#[command(group(ArgGroup::new("when it fires").required(true).args(["cron", "at", "after", "every"])))]
-#[command(group(ArgGroup::new("its target").required(true).args(["url"])))]
+#[command(group(ArgGroup::new("schedule").required(true).args(["cron", "at", "after", "every"])))]
+#[command(group(ArgGroup::new("target").required(true).args(["url"])))]
 struct Create {
-    /// What the task is called; made by the node if it is left out
+    /// Task id [default: generated by the server]
     #[arg(long)]
     id: Option<String>,
     #[command(flatten)]
-    definition: Definition,
+    definition: DefinitionFlags,
 }
 
 /// Runs the command.
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let (api, show) = (args.online.api()?, args.show);
-    runtime.block_on(async {
-        match args.command {
-            Command::Create(create) => create.run(&api, show).await?,
-            Command::List(list) => list.run(&api, show).await?,
-            Command::Show { id } => show.one(&api.get(&path(&id, "")?).await?, "id")?,
-            Command::Explain { id, due } => explain(&api, show, &id, due).await?,
-            Command::History(history) => history.run(&api, show).await?,
-            Command::Due(command) => command.run(&api, show).await?,
-            Command::Failed(command) => command.run(&api, show).await?,
-            Command::Update { id, definition, resets } => {
-                let change = definition.json(true);
-                let change = change.and_then(|mut change| resets.add_to(&mut change).map(|()| change));
-                let mut change = change.map_err(|error| wrong(&error))?;
-                if change.is_empty() {
-                    return Err(usage(
-                        "nothing to change: name what is to be different, such as --cron '0 2 * * *'",
-                    ));
+    runtime.block_on(args.command.run(&args.online.api()?, args.show))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Command {
+    async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
+        let sdk = api.sdk();
+        match self {
+            Self::Create(create) => create.run(api, show).await,
+            Self::List(list) => list.run(api, show).await,
+            Self::Show(tasks) => tasks.print(api, show, async |id| details(api, show, id).await).await,
+            Self::Explain { tasks, due } => {
+                tasks
+                    .print(api, show, async |id| explain(api, show, id, due).await)
+                    .await
+            }
+            Self::History(history) => history.run(api, show).await,
+            Self::Update(update) => update.run(api, show).await,
+            Self::Delete(tasks) if tasks.is_filter() => tasks.apply(api, BulkAction::Delete, None).await,
+            Self::Delete(tasks) => act(show, &tasks.ids, "deleted", |id| sdk.delete_task(id)).await,
+            Self::Pause { selection, note, until } => {
+                let pause = PauseRequest { until, note };
+                if selection.is_filter() {
+                    return selection.apply(api, BulkAction::Pause, Some(pause)).await;
                 }
-                keep_stored(&api, &id, &mut change).await?;
-                let change = definition.text(change);
-                let answer = api.send(Method::PATCH, &path(&id, "")?, change).await?;
-                show.done(&id, &answer, &format!("updated {id}"))?;
+                act(show, &selection.ids, "paused", |id| sdk.pause_task(id, &pause)).await
             }
-            Command::Delete(chosen) => {
-                let Some(id) = chosen.one(&api, "delete").await? else {
-                    return Ok(ExitCode::SUCCESS);
-                };
-                let answer = api.send(Method::DELETE, &path(&id, "")?, String::new()).await?;
-                show.done(&id, &answer, &format!("deleted {id}"))?;
+            Self::Resume(tasks) if tasks.is_filter() => tasks.apply(api, BulkAction::Resume, None).await,
+            Self::Resume(tasks) => act(show, &tasks.ids, "resumed", |id| sdk.resume_task(id)).await,
+            Self::Run(tasks) if tasks.is_filter() => tasks.apply(api, BulkAction::Run, None).await,
+            Self::Run(tasks) => act(show, &tasks.ids, "queued a run of", |id| sdk.run_task(id)).await,
+            Self::Touch { tasks, at, after } => {
+                let touch = TouchRequest { at, after };
+                act(show, &tasks.ids, "rescheduled", |id| sdk.touch_task(id, &touch)).await
             }
-            Command::Pause { chosen, note, until } => {
-                let pause = json!({ "note": note, "until": until });
-                let Some(id) = chosen.one_or_all(&api, "pause", &pause).await? else {
-                    return Ok(ExitCode::SUCCESS);
-                };
-                let answer = api.send(Method::POST, &path(&id, "/pause")?, pause.to_string()).await?;
-                let told = format!("paused {id}: 'xcron task resume {id}' lets it go on");
-                show.done(&id, &answer, &told)?;
-            }
-            Command::Resume(chosen) => {
-                let Some(id) = chosen.one(&api, "resume").await? else {
-                    return Ok(ExitCode::SUCCESS);
-                };
-                let answer = api.send(Method::POST, &path(&id, "/resume")?, String::new()).await?;
-                show.done(&id, &answer, &format!("resumed {id}"))?;
-            }
-            Command::Run(chosen) => {
-                let Some(id) = chosen.one(&api, "run").await? else {
-                    return Ok(ExitCode::SUCCESS);
-                };
-                let answer = api.send(Method::POST, &path(&id, "/run")?, String::new()).await?;
-                let told = format!("{id} is due now: 'xcron task explain {id}' has the outcome");
-                show.done(&id, &answer, &told)?;
-            }
+            Self::SkipNext(tasks) => act(show, &tasks.ids, "skipped the next run of", |id| sdk.skip_next(id)).await,
+            Self::Backfill(backfill) => backfill.run(api, show).await,
+            Self::Failed(failed) => failed.run(api, show).await,
+            Self::Redrive(redrive) => redrive.run(api, show).await,
         }
-        Ok(ExitCode::SUCCESS)
-    })
+    }
 }
 
-/// Adds to a patch what its flags do not name: the API replaces a schedule and the list of secret headers as a whole.
-async fn keep_stored(api: &Api, id: &str, change: &mut Map<String, Value>) -> anyhow::Result<()> {
-    let has_marks = (change.get("callback")).is_some_and(|callback| callback["secret_headers"].is_array());
-    if !has_marks && !change.contains_key("schedule") {
-        return Ok(());
-    }
-    let stored = api.look_up(&path(id, "")?).await?;
-    let stored: Value = serde_json::from_slice(&stored).context("the answer is no JSON")?;
-    if let Some(schedule) = change.get_mut("schedule") {
-        definition::keep_rest(schedule, &stored["schedule"]);
-    }
-    let marks = change
-        .get_mut("callback")
-        .and_then(|callback| callback.get_mut("secret_headers"));
-    if let (Some(Value::Array(new)), Value::Array(old)) = (marks, &stored["callback"]["secret_headers"]) {
-        new.extend_from_slice(old);
-    }
-    Ok(())
+/// Sends a write for each task, and reports each success as `verb ID`.
+async fn act<T>(show: Show, ids: &[String], verb: &str, request: impl Fn(&str) -> Request<T>) -> anyhow::Result<()> {
+    let write = async |id: &str| show.done(id, &request(id).raw().await?.body, &format!("{verb} {id}"));
+    for_each(ids, write).await
 }
 
-/// The error for flags that make no definition.
-fn wrong(error: &anyhow::Error) -> anyhow::Error {
-    usage(format!("{error:#}"))
-}
-
-/// The path of a call on a task. Ids have no character that would need an escape.
-fn path(id: &str, call: &str) -> anyhow::Result<String> {
-    let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"._:-".contains(&b);
-    if id.is_empty() || !id.bytes().all(is_plain) {
-        return Err(usage(format!(
-            "{id:?} is no id of a task: an id has letters, digits and . _ : -"
-        )));
+async fn details(api: &Api, show: Show, id: &str) -> anyhow::Result<()> {
+    let response = api.sdk().get_task(id).send().await?;
+    let zone = schedule::zone(&response.value.definition.schedule);
+    if !show.is_interactive() || response.value.outcomes.is_empty() {
+        return show.task(&response.body, zone, &[]);
     }
-    Ok(format!("/v1/tasks/{id}{call}"))
+    show.task(&response.body, zone, &["outcomes"])?;
+    print("\n")?;
+    history::print_latest(show, &response.body, zone)
 }
 
-async fn explain(api: &Api, show: Show, id: &str, due: Option<String>) -> anyhow::Result<()> {
-    let query = |due: String| {
-        format!(
-            "?due={}",
-            url::form_urlencoded::byte_serialize(due.as_bytes()).collect::<String>()
-        )
-    };
-    let rest = format!("/explain{}", due.map(query).unwrap_or_default());
-    let answer = api.get(&path(id, &rest)?).await?;
+async fn explain(api: &Api, show: Show, id: &str, due: Option<Timestamp>) -> anyhow::Result<()> {
+    let query = ExplainQuery { due, language: None };
+    let response = api.sdk().explain_task(id, &query).send().await?;
     if !show.is_for_people() {
-        return show.one(&answer, "id");
+        return show.one(&response.body, "id");
     }
-    let told: Value = serde_json::from_slice(&answer).context("the answer is no JSON")?;
-    let sentences = ["text", "notes"].into_iter().filter_map(|name| told[name].as_array());
-    let lines: String = sentences.flatten().map(|line| text(line) + "\n").collect();
-    Ok(print(&lines)?)
+    let sentences = response.value.text.iter().chain(&response.value.notes);
+    Ok(print(
+        &sentences
+            .map(|line| escaped(line).into_owned() + "\n")
+            .collect::<String>(),
+    )?)
 }
 
 impl Create {
-    async fn run(&self, api: &Api, show: Show) -> anyhow::Result<()> {
-        let body = self.body().map_err(|error| wrong(&error))?;
-        let answer = api.send(Method::POST, "/v1/tasks", body).await?;
-        let created: Value = serde_json::from_slice(&answer).context("the answer is no JSON")?;
-        let id = text(&created["id"]);
-        show.done(&id, &answer, &format!("created {id}"))
+    async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
+        let response = api.sdk().create_task(&self.task()?).send().await?;
+        let id = &response.value.id;
+        if response.status != StatusCode::CREATED {
+            let message = format!("{id} already exists");
+            if show.is_interactive() {
+                return show.done(id, &response.body, &message);
+            }
+            // Scripts get the same standard output as the first time.
+            complain(&message);
+        }
+        show.done(id, &response.body, &format!("created {id}"))
     }
 
-    /// The body of `POST /v1/tasks`.
-    fn body(&self) -> anyhow::Result<String> {
-        let mut task = self.definition.json(false)?;
-        task.extend(self.id.as_ref().map(|id| ("id".to_owned(), json!(id))));
-        Ok(self.definition.text(task))
+    fn task(self) -> anyhow::Result<NewTask> {
+        Ok(NewTask {
+            id: self.id,
+            ..self.definition.definition()?.into()
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -265,56 +257,56 @@ mod tests {
     fn body(arguments: &[&str]) -> anyhow::Result<Value> {
         let line = ["task", "create", "--to", "http://h/"].iter().chain(arguments);
         match Cli::try_parse_from(line)?.args.command {
-            Command::Create(create) => Ok(serde_json::from_str(&create.body()?)?),
+            Command::Create(create) => Ok(serde_json::to_value(create.task()?)?),
             other => panic!("{other:?}"),
         }
     }
 
     #[test]
-    fn a_create_says_what_the_api_takes() {
-        let task = body(&["--id", "a", "--after", "5s", "--body", r#"{"n":1}"#]).expect("right");
+    fn a_create_sends_only_what_the_flags_give() {
+        let task = body(&["--id", "a", "--after", "5s", "--body", r#"{"n":1}"#]).expect("valid");
         let expected =
             json!({"id": "a", "schedule": {"after": "5s"}, "callback": {"url": "http://h/", "body": {"n": 1}}});
         assert_eq!(task, expected);
-        let task = body(&["--cron", "@daily", "--timezone", "Asia/Tokyo", "--at-most-once"]).expect("right");
+        let task = body(&["--cron", "@daily", "--timezone", "Asia/Tokyo", "--at-most-once"]).expect("valid");
         assert_eq!(task["schedule"], json!({"cron": "@daily", "timezone": "Asia/Tokyo"}));
         assert_eq!(task["delivery"], "at_most_once");
+    }
+
+    #[test]
+    fn methods_headers_and_labels_are_parsed() {
         let task = body(&[
-            "--after",
-            "5s",
-            "--method",
-            "put",
-            "--header",
-            "X-Key: a:b",
-            "--label",
-            "team=billing",
+            "--after=5s",
+            "--method=put",
+            "--header=X-Key: a:b",
+            "--label=team=billing",
         ]);
-        let task = task.expect("right");
+        let task = task.expect("valid");
         assert_eq!(task["callback"]["headers"], json!({"X-Key": "a:b"}));
-        assert_eq!(
-            (&task["callback"]["method"], &task["labels"]["team"]),
-            (&json!("PUT"), &json!("billing"))
-        );
-        let span = "2027-01-01T00:00:00Z/2027-01-02T00:00:00Z";
+        assert_eq!(task["callback"]["method"], "PUT");
+        assert_eq!(task["labels"], json!({"team": "billing"}));
+    }
+
+    #[test]
+    fn cron_expressions_and_exclusions_can_be_repeated() {
         let flags = [
-            "--cron",
-            "@daily",
-            "--cron",
-            "0 9 * * *",
-            "--exclude",
-            "*/5 * 1 * *",
-            "--exclude",
-            span,
-            "--jitter",
-            "5m",
+            "--cron=@daily",
+            "--cron=0 9 * * *",
+            "--exclude=*/5 * 1 * *",
+            "--exclude=2027-01-01T00:00:00Z/2027-01-02T00:00:00Z",
+            "--jitter=5m",
         ];
         let expected = json!({
             "any": [{"cron": "@daily"}, {"cron": "0 9 * * *"}],
-            "exclude": [{"cron": "*/5 * 1 * *"}, {"from": "2027-01-01T00:00:00Z", "to": "2027-01-02T00:00:00Z"}],
+            "exclude": [{"cron": "*/5 * 1 * *"}, {"from": "2027-01-01T00:00:00.000Z", "to": "2027-01-02T00:00:00.000Z"}],
             "jitter": "5m",
         });
-        assert_eq!(body(&flags).expect("right")["schedule"], expected);
-        for wrong in [
+        assert_eq!(body(&flags).expect("valid")["schedule"], expected);
+    }
+
+    #[test]
+    fn malformed_and_conflicting_flags_are_refused() {
+        for invalid in [
             &["--after", "5s", "--exclude", "* * * * *"][..],
             &["--after", "5s", "--header", "x"],
             &["--after", "5s", "--label", "x"],
@@ -324,7 +316,7 @@ mod tests {
             &["--after", "5s", "--timezone", "UTC"],
             &[],
         ] {
-            assert!(body(wrong).is_err(), "{wrong:?}");
+            assert!(body(invalid).is_err(), "{invalid:?}");
         }
     }
 
@@ -336,7 +328,7 @@ mod tests {
             "--header=x-d: e",
             "--secret-header=x-d",
         ];
-        let callback = &body(&flags).expect("right")["callback"];
+        let callback = &body(&flags).expect("valid")["callback"];
         assert_eq!(callback["headers"], json!({"x-a": "b:c", "x-d": "e"}));
         assert_eq!(callback["secret_headers"], json!(["x-a", "x-d"]));
     }
@@ -344,66 +336,45 @@ mod tests {
     #[test]
     fn policies_and_results_have_flags() {
         let flags = [
-            "--every",
-            "5s",
-            "--overlap",
-            "queue-one",
-            "--misfire",
-            "skip",
-            "--history",
-            "30d",
-            "--on-result",
-            "http://r/",
-            "--on-result-when",
-            "failed,skipped",
+            "--every=5s",
+            "--overlap=queue-one",
+            "--misfire=skip",
+            "--history=30d",
+            "--retry=patient",
+            "--on-result=http://r/",
+            "--on-result-when=failed,skipped",
         ];
-        let task = body(&flags).expect("right");
+        let task = body(&flags).expect("valid");
         assert_eq!(
             (&task["overlap"], &task["misfire"], &task["history"]),
             (&json!("queue_one"), &json!({"policy": "skip"}), &json!({"for": "30d"}))
         );
-        let told = json!({"url": "http://r/", "when": ["failed", "skipped"]});
-        assert_eq!(task["callback"]["on_result"], told);
+        assert_eq!(task["retry"], "patient");
+        let on_result = json!({"url": "http://r/", "when": ["failed", "skipped"]});
+        assert_eq!(task["callback"]["on_result"], on_result);
     }
 
     #[test]
-    fn an_update_can_take_back_what_a_flag_has_said() {
-        let change = |flags: &[&str]| {
+    fn an_update_can_reset_an_option() {
+        let patch = |flags: &[&str]| {
             let line = ["task", "update", "a"].iter().chain(flags);
-            let Command::Update { definition, resets, .. } = Cli::try_parse_from(line)?.args.command else {
-                panic!("it is an update");
+            let Command::Update(update) = Cli::try_parse_from(line)?.args.command else {
+                panic!("not an update");
             };
-            let mut change = definition.json(true)?;
-            resets.add_to(&mut change)?;
-            anyhow::Ok(Value::from(change))
+            anyhow::Ok(serde_json::to_value(update.definition.patch(&update.reset)?)?)
         };
         let flags = ["--to", "http://h/", "--reset", "on-result", "--reset", "flow"];
         assert_eq!(
-            change(&flags).expect("right"),
+            patch(&flags).expect("valid"),
             json!({"callback": {"url": "http://h/", "on_result": null}, "flow": null})
         );
-        assert!(change(&["--flow", "a", "--reset", "flow"]).is_err());
-        assert!(change(&["--reset", "cron"]).is_err());
+        assert!(patch(&["--flow", "a", "--reset", "flow"]).is_err());
+        assert!(patch(&["--reset", "cron"]).is_err());
     }
 
     #[test]
-    fn the_api_may_be_named_after_the_subcommand() {
-        let line = [
-            "task",
-            "create",
-            "--to",
-            "http://h/",
-            "--after",
-            "5s",
-            "--api",
-            "http://n/",
-        ];
-        let args = Cli::try_parse_from(line).expect("right").args;
-        let Command::Create(create) = args.command else {
-            panic!("it is a create");
-        };
-        let body = create.body().expect("right");
-        assert!(body.contains(r#""url":"http://h/""#), "{body}");
-        assert_eq!(args.online.api().expect("an API").url("/x"), "http://n/x");
+    fn the_api_flag_does_not_replace_the_callback_url() {
+        let task = body(&["--after", "5s", "--api", "http://n/"]).expect("valid");
+        assert_eq!(task["callback"]["url"], "http://h/");
     }
 }

@@ -1,6 +1,9 @@
 //! The commands that talk to a cluster, as a user types them: what they print, how they end, and which node they ask.
 
+mod fixture;
 mod stories;
+mod tasks;
+mod terminal;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -125,10 +128,10 @@ fn endings(user: &User) {
     let bad = ["task", "create", "--cron", "61 * * * *", "--to", TARGET];
     for (arguments, code, next) in [
         (&["task", "show", "nothing"][..], 3, "next: 'xcron task list'"),
-        (&["task", "show", "a/b"], 2, "an id has letters"),
+        (&["task", "show", "a/b"], 2, "ids contain only letters"),
         (&["cluster", "drain", "zz"], 3, "next: 'xcron cluster status'"),
         (&taken, 4, "choose another --id"),
-        (&bad, 2, "next: 'xcron cron next LINE"),
+        (&bad, 2, "next: 'xcron cron next EXPRESSION"),
         (&["task", "update", "clearing"], 2, "nothing to change"),
     ] {
         let (ended, _, error) = user.gives(arguments);

@@ -5,7 +5,7 @@
 use serde_json::value::RawValue;
 
 use crate::cli::output::times::Times;
-use xcron_core::form::json::JsonMembers;
+use xcron_types::json::JsonMembers;
 use xcron_types::text::{escaped, escaped_json};
 
 /// Fields that hold the user's own data, which is never reformatted.

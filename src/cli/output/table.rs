@@ -1,6 +1,6 @@
 //! Tables of typed values. A pipe gets every column at its full width; a terminal gets a layout that fits.
 //!
-//! To fit, text is wrapped first, and then columns are hidden. Ids and timestamps are never wrapped or cut.
+//! To fit, text is wrapped first, and then columns are hidden. Columns of ids and of timestamps are never wrapped or cut.
 
 use anyhow::Context;
 use comfy_table::presets::{NOTHING, UTF8_FULL_CONDENSED};
@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 use crate::cli::output::fields;
 use crate::cli::output::times::Times;
-use xcron_core::form::json::JsonMembers;
+use xcron_types::json::JsonMembers;
 use xcron_types::text::escaped;
 
 /// Spaces between two columns on a terminal.
@@ -27,6 +27,14 @@ pub(in crate::cli) struct Row<T> {
     pub(in crate::cli) zone: Option<String>,
     /// The item as the server sent it, including fields that this build does not know.
     pub(super) json: Box<RawValue>,
+}
+
+impl<T> Row<T> {
+    pub(in crate::cli) fn map<U>(self, convert: impl FnOnce(T) -> U) -> Row<U> {
+        let Self { value, zone, json } = self;
+        let value = convert(value);
+        Row { value, zone, json }
+    }
 }
 
 /// The items of the array `field` in a response body.
@@ -80,7 +88,7 @@ impl<T> Column<T> {
         }
     }
 
-    /// A value that users pass to other commands. It is never wrapped, cut or hidden.
+    /// A value that users pass to other commands. It is never wrapped or cut, and hidden only if it is [minor](Self::minor).
     pub(in crate::cli) const fn id(name: &'static str, cell: fn(&T) -> String) -> Self {
         Self::new(name, Content::Id(cell))
     }
@@ -212,7 +220,9 @@ impl<T> Grid<T> {
             used.try_fold(available.saturating_add(GAP), u16::checked_sub)
         };
         // `-o wide` promises every column.
-        let can_hide = |at: &usize| !self.is_wide && !matches!(self.columns[*at].content, Content::Id(_));
+        let is_needed =
+            |column: &Column<T>| self.is_wide || matches!(column.content, Content::Id(_)) && !column.is_minor;
+        let can_hide = |at: &usize| !is_needed(self.columns[*at]);
         let mut hidden_last: Vec<usize> = (1..widths.len()).filter(can_hide).collect();
         hidden_last.sort_by_key(|at| self.columns[*at].is_minor);
         while spare(&widths).is_none() {

@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use serde_json::value::RawValue;
 
-use xcron_core::form::json::JsonMembers;
+use xcron_types::json::JsonMembers;
 
 /// Words that YAML may read as something else than a text.
 const WORDS: &[&str] = &["null", "true", "false", "yes", "no", "on", "off", "y", "n"];

@@ -1,189 +1,142 @@
-//! `xcron task failed` and `redrive`: lists the failed fires of all tasks, and sends them again.
+//! `xcron task failed` and `redrive`: lists the failed runs of all tasks, and retries them.
 
-use anyhow::Context;
-use clap::Subcommand;
-use hyper::Method;
-use serde::Deserialize;
-use serde_json::value::RawValue;
-use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 use crate::cli::complain;
 use crate::cli::exit::{CliError, Exit};
 use crate::cli::online::Api;
-use crate::cli::output::{Column, Listing, Show, text};
+use crate::cli::output::Show;
+use crate::cli::output::table::{Column, Table, optional, rows};
+use crate::cli::task::paging::{Items, require_all_groups};
+use crate::cli::task::schedule::look_up_zone;
 use xcron_runtime::clock::{Clock, SystemClock};
-use xcron_types::instant::{duration_ms, rfc3339_ms};
+use xcron_types::common::Label;
+use xcron_types::fires::{FailedFilter, FailedFire, FailedVerdict, FireRef, RedriveRequest};
+use xcron_types::json::{Duration, Timestamp};
+use xcron_types::text::escaped;
 
-#[derive(Debug, Subcommand)]
-pub(super) enum FailedCommand {
-    /// List the failed fires of all tasks, the oldest first
-    Failed {
-        #[command(flatten)]
-        filter: Filter,
-        /// Most fires that are shown
-        #[arg(long, default_value_t = 50, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
-        limit: u32,
-    },
-    /// Send failed fires again, with the webhook-id that they had
-    Redrive {
-        /// One fire: its task, and its webhook-id from `xcron task failed`
-        #[arg(num_args = 2, value_names = ["ID", "WEBHOOK-ID"], required_unless_present = "since", conflicts_with = "since")]
-        fire: Vec<String>,
-        #[command(flatten)]
-        filter: Filter,
-        /// Only list the fires that would be sent
-        #[arg(long)]
-        dry_run: bool,
-    },
+#[derive(Debug, clap::Args)]
+pub(super) struct Failed {
+    #[command(flatten)]
+    filter: FilterFlags,
+    /// Maximum number of runs to list
+    #[arg(long, default_value_t = 50, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    limit: u32,
 }
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Filter {
-    /// Only what has failed since then: an instant, or so long ago, such as 24h
-    #[arg(long, value_name = "INSTANT|DURATION")]
-    since: Option<String>,
-    /// Only fires of tasks with this label, such as team=billing
+pub(super) struct Redrive {
+    /// A single run: its task id and its webhook-id, as 'xcron task failed' lists them
+    #[arg(num_args = 2, value_names = ["ID", "WEBHOOK-ID"], required_unless_present = "since", conflicts_with = "since")]
+    run: Vec<String>,
+    #[command(flatten)]
+    filter: FilterFlags,
+    /// List the runs without retrying them
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Debug, clap::Args)]
+struct FilterFlags {
+    /// Only runs that failed since this time, or within this duration, such as 24h
+    #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = since)]
+    since: Option<Timestamp>,
+    /// Only runs of tasks with this label, such as team=billing
     #[arg(long, value_name = "NAME=VALUE")]
-    label: Option<String>,
-    /// Only fires to the target of this URL
+    label: Option<Label>,
+    /// Only runs whose callback has this scheme, host and port
     #[arg(long, value_name = "URL")]
     target: Option<String>,
 }
 
-/// A page of `GET /v1/fires`.
-#[derive(Deserialize)]
-struct Page {
-    fires: Vec<Box<RawValue>>,
-    next_page_token: Option<String>,
-    #[serde(default)]
-    incomplete: Vec<Value>,
-}
-
-/// The answer of `POST /v1/fires:redrive`.
-#[derive(Deserialize)]
-struct Redriven {
-    fires: Vec<Box<RawValue>>,
-    refused: Vec<Value>,
-    next_page_token: Option<String>,
-    #[serde(default)]
-    incomplete: Vec<Value>,
-}
-
-/// How failed fires are listed.
-const FIRES: Listing = Listing {
+const FAILED: Table<FailedFire> = Table {
     columns: &[
-        Column::new("task", |fire| text(&fire["task"])),
-        Column::new("due", |fire| text(&fire["due_at"])),
-        Column::new("reason", |fire| text(&fire["reason"])),
-        Column::new("attempts", |fire| text(&fire["attempts"])),
-        Column::new("failed", |fire| text(&fire["at"])),
-        Column::new("webhook-id", |fire| text(&fire["fire_id"])),
-        Column::wide("trigger", |fire| text(&fire["trigger"])),
-        Column::wide("revision", |fire| text(&fire["revision"])),
+        Column::id("task", |run| run.task.clone()),
+        Column::time("due", |run: &FailedFire| run.outcome.due_at.to_string()).minor(),
+        Column::text("reason", |run| run.outcome.reason.clone()),
+        Column::text("attempts", |run: &FailedFire| run.outcome.attempts.to_string()).minor(),
+        Column::time("failed", |run: &FailedFire| run.outcome.at.to_string()).minor(),
+        Column::id("webhook-id", |run| optional(run.outcome.fire_id.as_ref())),
+        Column::text("trigger", |run: &FailedFire| run.outcome.trigger.to_string()).wide(),
+        Column::text("revision", |run: &FailedFire| run.outcome.revision.to_string()).wide(),
     ],
-    id: "fire_id",
-    if_empty: "no failed fires",
+    id: |run| optional(run.outcome.fire_id.as_ref()),
+    if_empty: "no failed runs",
 };
 
-/// How the fires are listed that are sent again.
-const SENT: Listing = Listing {
+const REDRIVEN: Table<FireRef> = Table {
     columns: &[
-        Column::new("task", |fire| text(&fire["task"])),
-        Column::new("webhook-id", |fire| text(&fire["fire_id"])),
+        Column::id("task", |run| run.task.clone()),
+        Column::id("webhook-id", |run| run.fire_id.clone()),
     ],
-    id: "fire_id",
-    if_empty: "no failed fires",
+    id: |run| run.fire_id.clone(),
+    if_empty: "no failed runs",
 };
 
-impl FailedCommand {
-    pub(super) async fn run(&self, api: &Api, show: Show) -> anyhow::Result<()> {
-        match self {
-            Self::Failed { filter, limit } => list(api, show, filter, *limit as usize).await,
-            Self::Redrive { fire, filter, dry_run } => redrive(api, show, fire, filter, *dry_run).await,
+fn since(text: &str) -> Result<Timestamp, &'static str> {
+    match text.parse::<Duration>() {
+        Ok(ago) => Ok(Timestamp::from_millis(
+            SystemClock::default().wall_ms().saturating_sub(ago.as_millis()),
+        )),
+        Err(_) => {
+            (text.parse()).map_err(|_| "must be a duration such as 24h, or a timestamp such as 2027-01-01T08:00:00Z")
         }
     }
 }
 
-impl Filter {
-    /// The names and values of the API.
-    fn pairs(&self) -> Vec<(&'static str, String)> {
-        let pairs = [
-            ("since", self.since.as_deref().map(instant)),
-            ("label", self.label.clone()),
-            ("target", self.target.clone()),
-        ];
-        let given = pairs.into_iter().filter_map(|(name, value)| Some((name, value?)));
-        given.collect()
-    }
-}
-
-/// The instant so long ago, or the text itself.
-fn instant(text: &str) -> String {
-    let ago = duration_ms(text).map(|ago_ms| SystemClock::default().wall_ms().saturating_sub(ago_ms));
-    ago.map_or_else(|| text.to_owned(), rfc3339_ms)
-}
-
-async fn list(api: &Api, show: Show, filter: &Filter, limit: usize) -> anyhow::Result<()> {
-    let (mut fires, mut token, mut missing) = (Vec::new(), None::<String>, 0);
-    let pairs = filter.pairs();
-    loop {
-        let mut query = ::url::form_urlencoded::Serializer::new("verdict=failed".to_owned());
-        query.extend_pairs(&pairs);
-        query.append_pair("page_size", &(limit - fires.len()).min(1_000).to_string());
-        query.extend_pairs(token.iter().map(|token| ("page_token", token)));
-        let page = api.get(&format!("/v1/fires?{}", query.finish())).await?;
-        let page: Page = serde_json::from_slice(&page)
-            .context("the answer is not that of /v1/fires: is it a node of another release?")?;
-        fires.extend(page.fires);
-        missing += page.incomplete.len();
-        token = page.next_page_token;
-        if token.is_none() || fires.len() >= limit {
-            break;
+impl Failed {
+    pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
+        let filter = FailedFilter {
+            verdict: Some(FailedVerdict::Failed),
+            since: self.filter.since,
+            label: Vec::from_iter(self.filter.label),
+            target: self.filter.target,
+        };
+        let mut runs = Items::read(api.sdk().list_failed(&filter), "fires", self.limit).await?;
+        let mut zones = BTreeMap::new();
+        for run in &mut runs.rows {
+            let id = &run.value.task;
+            if !zones.contains_key(id) {
+                zones.insert(id.clone(), look_up_zone(api, show, id).await);
+            }
+            run.zone.clone_from(&zones[id]);
         }
+        runs.print(show, &FAILED)
     }
-    show.list(&fires, &FIRES)?;
-    if token.is_some() {
-        complain("there are more: --limit COUNT shows them");
-    }
-    refuse_missing(missing)
 }
 
-fn refuse_missing(missing: usize) -> anyhow::Result<()> {
-    if missing == 0 {
-        return Ok(());
-    }
-    let complaint = CliError::new(Exit::Unavailable, format!("the fires of {missing} groups are missing"));
-    Err(complaint.next("'xcron cluster status' says what is wrong").into())
-}
-
-/// Sends one fire, or all of a filter, part by part.
-async fn redrive(api: &Api, show: Show, fire: &[String], filter: &Filter, is_dry: bool) -> anyhow::Result<()> {
-    let mut body = json!({ "dry_run": is_dry });
-    if let [task, fire_id] = fire {
-        body["fires"] = json!([{ "task": task, "fire_id": fire_id }]);
-    }
-    for (name, value) in filter.pairs() {
-        body[name] = value.into();
-    }
-    let (mut sent, mut refused, mut missing) = (Vec::new(), 0, 0);
-    loop {
-        let answer = api.send(Method::POST, "/v1/fires:redrive", body.to_string()).await?;
-        let answer: Redriven = serde_json::from_slice(&answer)
-            .context("the answer is not that of /v1/fires:redrive: is it a node of another release?")?;
-        for fire in &answer.refused {
-            complain(&format!("{}: {}", text(&fire["task"]), text(&fire["detail"])));
+impl Redrive {
+    pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
+        let single = <[String; 2]>::try_from(self.run).ok();
+        let mut request = RedriveRequest {
+            fires: single.map(|[task, fire_id]| vec![FireRef { task, fire_id }]),
+            since: self.filter.since,
+            label: self.filter.label,
+            target: self.filter.target,
+            dry_run: Some(self.dry_run),
+            ..RedriveRequest::default()
+        };
+        let (mut redriven, mut refused, mut missing_groups) = (Vec::new(), 0, 0);
+        loop {
+            let response = api.sdk().redrive(&request).send().await?;
+            let page = response.value;
+            for run in &page.refused {
+                complain(&escaped(&format!("{}: {}", run.fire.task, run.detail)));
+            }
+            refused += page.refused.len();
+            missing_groups += page.incomplete.len();
+            redriven.extend(rows(&response.body, "fires")?);
+            request.page_token = page.next_page_token;
+            if request.page_token.is_none() {
+                break;
+            }
         }
-        refused += answer.refused.len();
-        missing += answer.incomplete.len();
-        sent.extend(answer.fires);
-        let Some(token) = answer.next_page_token else { break };
-        body["page_token"] = token.into();
+        show.table(&redriven, &REDRIVEN)?;
+        if refused > 0 {
+            return Err(CliError::new(Exit::Conflict, format!("{refused} runs could not be redriven")).into());
+        }
+        require_all_groups(missing_groups)
     }
-    show.list(&sent, &SENT)?;
-    if refused > 0 {
-        return Err(CliError::new(Exit::Conflict, format!("{refused} fires were refused")).into());
-    }
-    refuse_missing(missing)
 }
 
 #[cfg(test)]
@@ -191,17 +144,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_instant_may_be_a_time_ago() {
-        assert_eq!(instant("2027-01-01T08:00:00Z"), "2027-01-01T08:00:00Z");
-        let (ago, now) = (instant("24h"), instant("0s"));
-        assert!(ago.ends_with('Z') && ago < now, "{ago} {now}");
-    }
-
-    #[test]
-    fn a_row_has_what_a_redrive_needs() {
-        let fire =
-            json!({"task": "clearing", "due_at": "d", "reason": "http_503", "attempts": 6, "at": "a", "fire_id": "a0"});
-        let cells: Vec<String> = FIRES.columns.iter().map(|column| (column.cell)(&fire)).collect();
-        assert_eq!(cells[..6], ["clearing", "d", "http_503", "6", "a", "a0"]);
+    fn since_takes_a_timestamp_or_a_duration() {
+        assert_eq!(since("1970-01-01T00:00:01Z"), Ok(Timestamp::from_millis(1_000)));
+        assert!(since("24h").expect("a duration") < since("0s").expect("a duration"));
+        assert!(since("yesterday").is_err());
     }
 }

@@ -1,104 +1,107 @@
-//! `xcron task history`: the past fires of a task.
+//! `xcron task history`: lists the past runs of a task.
 
-use anyhow::Context;
-use serde::Deserialize;
-use serde_json::Value;
-use serde_json::value::RawValue;
-
-use crate::cli::complain;
 use crate::cli::online::Api;
-use crate::cli::output::{Column, Listing, Show, text};
-use crate::cli::task::path;
+use crate::cli::output::Show;
+use crate::cli::output::table::{Column, Row, Table, optional, rows};
+use crate::cli::output::times::Times;
+use crate::cli::task::ids::checked;
+use crate::cli::task::paging::Items;
+use crate::cli::task::schedule::look_up_zone;
+use xcron_types::fires::{Attempt, Fire};
+use xcron_types::task::Outcome;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct History {
+    /// Task id
     id: String,
-    /// Most fires that are shown
+    /// Maximum number of runs to list
     #[arg(long, default_value_t = 20, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     limit: u32,
 }
 
-/// A page of `GET /v1/tasks/{id}/fires`.
-#[derive(Deserialize)]
-struct Fires {
-    fires: Vec<Box<RawValue>>,
-    next_page_token: Option<String>,
-}
-
-/// How fires are listed.
-const FIRES: Listing = Listing {
+const RUNS: Table<Fire> = Table {
     columns: &[
-        Column::new("due", due),
-        Column::new("trigger", |fire| text(&fire["trigger"])),
-        Column::new("verdict", |fire| text(&fire["verdict"])),
-        Column::new("reason", reason),
-        Column::new("attempts", |fire| text(&fire["attempts"])),
-        Column::new("ended", |fire| text(&fire["at"])),
-        Column::new("webhook-id", |fire| text(&fire["fire_id"])),
-        Column::wide("attempts made", attempts),
+        Column::lines("due", due),
+        Column::text("trigger", |run: &Fire| run.outcome.trigger.to_string()).minor(),
+        Column::text("verdict", |run| run.outcome.verdict.to_string()),
+        Column::text("reason", |run| {
+            reason(&run.outcome.reason, run.outcome.cause.as_deref())
+        }),
+        Column::text("attempts", |run: &Fire| run.outcome.attempts.to_string()).minor(),
+        Column::time("ended", |run: &Fire| run.outcome.at.to_string()).minor(),
+        Column::id("webhook-id", |run: &Fire| optional(run.outcome.fire_id.as_ref())).minor(),
+        Column::lines("attempts made", attempts).wide(),
     ],
-    id: "fire_id",
-    if_empty: "no fires yet that have ended: 'xcron task explain' has open ones and the next due time",
+    id: |run| optional(run.outcome.fire_id.as_ref()),
+    if_empty: "no finished runs yet: 'xcron task explain' shows runs in progress and the next run",
 };
 
 impl History {
-    pub(super) async fn run(&self, api: &Api, show: Show) -> anyhow::Result<()> {
-        let path = path(&self.id, &format!("/fires?page_size={}", self.limit))?;
-        let page: Fires = serde_json::from_slice(&api.get(&path).await?)
-            .context("the answer is not that of /fires: is it a node of another release?")?;
-        show.list(&page.fires, &FIRES)?;
-        if page.next_page_token.is_some() {
-            complain("there are more: --limit");
+    pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
+        let id = checked(&self.id)?;
+        let mut runs = Items::read(api.sdk().list_fires(id), "fires", self.limit).await?;
+        let zone = look_up_zone(api, show, id).await;
+        for run in &mut runs.rows {
+            run.zone.clone_from(&zone);
         }
-        Ok(())
+        runs.print(show, &RUNS)
     }
 }
 
-fn due(fire: &Value) -> String {
-    let others = fire["dues"].as_u64().unwrap_or(1).saturating_sub(1);
-    let due = text(&fire["due_at"]);
-    if others > 0 {
-        format!("{due} and {others} after it")
-    } else {
-        due
-    }
-}
-
-/// Each attempt on a line of its own.
-fn attempts(fire: &Value) -> String {
-    let attempts = fire["log"].as_array().map_or(&[][..], Vec::as_slice);
-    let line = |attempt: &Value| {
-        let [at, took, node, index] = ["started_at", "took_ms", "node", "log_index"].map(|field| text(&attempt[field]));
-        let reason = reason(attempt);
-        format!("{at}: {reason} after {took} ms, node {node}, log index {index}")
+/// Prints the outcomes in the JSON of a task, newest first.
+pub(super) fn print_latest(show: Show, task: &[u8], zone: Option<&str>) -> anyhow::Result<()> {
+    let run = |mut row: Row<Outcome>| {
+        row.zone = zone.map(str::to_owned);
+        row.map(|outcome| Fire {
+            outcome,
+            log: Vec::new(),
+        })
     };
-    attempts.iter().map(line).collect::<Vec<_>>().join("\n")
+    let runs: Vec<_> = rows(task, "outcomes")?.into_iter().rev().map(run).collect();
+    show.table(&runs, &RUNS)
 }
 
-/// The reason of a fire or an attempt, with its cause if it has one.
-fn reason(ended: &Value) -> String {
-    match &ended["cause"] {
-        Value::Null => text(&ended["reason"]),
-        cause => format!("{} ({})", text(&ended["reason"]), text(cause)),
+/// One outcome can stand for several consecutive due times.
+fn due(run: &Fire, times: &Times) -> Vec<String> {
+    let due = times.format(run.outcome.due_at);
+    match run.outcome.dues {
+        0 | 1 => vec![due],
+        dues => vec![format!("{due} and {} after it", dues - 1)],
     }
+}
+
+fn attempts(run: &Fire, times: &Times) -> Vec<String> {
+    let line = |attempt: &Attempt| {
+        let (at, took, node, index) = (attempt.started_at, attempt.took_ms, &attempt.node, attempt.log_index);
+        let reason = reason(&attempt.reason, attempt.cause.as_deref());
+        format!(
+            "{}: {reason} after {took} ms, node {node}, log index {index}",
+            times.format(at)
+        )
+    };
+    run.log.iter().map(line).collect()
+}
+
+fn reason(reason: &str, cause: Option<&str>) -> String {
+    cause.map_or_else(|| reason.to_owned(), |cause| format!("{reason} ({cause})"))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
-    fn a_fire_shows_its_due_times_and_attempts() {
-        let fire = json!({"due_at": "2027-01-01T00:00:00.000Z", "dues": 3, "log": [
-            {"attempt": 1, "started_at": "t1", "took_ms": 7, "reason": "http_503", "node": "aa", "log_index": 5},
-            {"attempt": 2, "started_at": "t2", "took_ms": 8, "reason": "http_200", "node": "aa", "log_index": 9}]});
-        assert_eq!(due(&fire), "2027-01-01T00:00:00.000Z and 2 after it");
-        assert_eq!(
-            attempts(&fire),
-            "t1: http_503 after 7 ms, node aa, log index 5\nt2: http_200 after 8 ms, node aa, log index 9"
-        );
-        assert_eq!(due(&json!({"due_at": "t", "dues": 1})), "t");
+    fn a_run_shows_its_due_times_and_attempts() {
+        let at = "2027-01-01T00:00:00.000Z";
+        let run = serde_json::json!({
+            "fire_id": "f", "due_at": at, "trigger": "schedule", "dues": 3, "verdict": "failed", "reason": "tls", "attempts": 1,
+            "http_status": null, "sent": false, "at": at, "revision": 1,
+            "log": [{"attempt": 1, "started_at": at, "took_ms": 7, "reason": "tls", "cause": "certificate_expired", "sent": false,
+                "node": "aa", "generation": 1, "log_index": 5}],
+        });
+        let run: Fire = serde_json::from_value(run).expect("a run");
+        assert_eq!(due(&run, &Times::default()), [format!("{at} and 2 after it")]);
+        let attempt = format!("{at}: tls (certificate_expired) after 7 ms, node aa, log index 5");
+        assert_eq!(attempts(&run, &Times::default()), [attempt]);
     }
 }

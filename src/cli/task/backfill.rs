@@ -1,0 +1,52 @@
+//! `xcron task backfill`: runs a task again for the scheduled times of a past period.
+
+use std::time::Duration;
+
+use crate::cli::exit::Exit;
+use crate::cli::online::Api;
+use crate::cli::output::Show;
+use crate::cli::task::ids::checked;
+use xcron_types::json::Timestamp;
+use xcron_types::tasks::BackfillRequest;
+
+/// How long to wait when the task's queue of runs is full.
+const BUSY_DELAY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Backfill {
+    /// Task id
+    id: String,
+    /// Start of the period, inclusive, such as 2027-01-01T08:00:00Z
+    #[arg(long, value_name = "TIMESTAMP")]
+    from: Timestamp,
+    /// End of the period, exclusive
+    #[arg(long, value_name = "TIMESTAMP")]
+    to: Timestamp,
+}
+
+impl Backfill {
+    /// Repeats the request until the whole period is queued: the server takes a limited number of runs at a time.
+    pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
+        let (id, mut from, to, mut runs) = (checked(&self.id)?, self.from, self.to, 0);
+        loop {
+            let response = api.sdk().backfill(id, &BackfillRequest { from, to }).send().await;
+            let response = match response.map_err(anyhow::Error::from) {
+                Ok(response) => response,
+                Err(error) if Exit::of_error(&error) == Exit::Throttled => {
+                    tokio::time::sleep(BUSY_DELAY).await;
+                    continue;
+                }
+                Err(error) if runs > 0 => {
+                    return Err(error.context(format!("queued only the {runs} runs before {from}")));
+                }
+                Err(error) => return Err(error),
+            };
+            runs += response.value.fires;
+            let Some(next) = response.value.next_from else {
+                let message = format!("{runs} runs queued: 'xcron task history {id}' shows their outcomes");
+                return show.done(id, &response.body, &message);
+            };
+            from = next;
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The JSON body of a callback as an argument, and what a merge patch (RFC 7396) does to the stored one.
+
+use std::fs::File;
+use std::io::{self, Read};
+
+use anyhow::{Context, bail};
+
+use crate::cli::exit::usage;
+use xcron_types::json::{JsonMembers, RawJson};
+use xcron_types::limits::BODY_BYTES_MAX;
+
+/// Reading stops here. It leaves room for UTF-16 and surrounding whitespace; the server enforces the exact limit.
+const FILE_BYTES_MAX: usize = 4 * BODY_BYTES_MAX;
+
+/// Reads JSON given inline, as `@FILE`, or as `@-` for standard input. No JSON starts with `@`, so the forms cannot be confused.
+///
+/// Whitespace around the value is dropped. Everything inside it is kept byte for byte.
+pub(super) fn read(argument: &str) -> anyhow::Result<RawJson> {
+    parse(argument).map_err(|error| usage(format!("{error:#}")))
+}
+
+fn parse(argument: &str) -> anyhow::Result<RawJson> {
+    let Some(path) = argument.strip_prefix('@') else {
+        return argument.parse().with_context(|| {
+            format!("the body {argument:?} is not valid JSON (quote it for the shell: '{{\"n\":1}}')")
+        });
+    };
+    let name = if path == "-" { "standard input" } else { path };
+    let mut bytes = Vec::new();
+    let mut read = |source: &mut dyn Read| source.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
+    match path {
+        "" => bail!("@ must be followed by a file name, or by - for standard input"),
+        "-" => read(&mut io::stdin()),
+        path => File::open(path).and_then(|mut file| read(&mut file)),
+    }
+    .with_context(|| format!("cannot read {name}"))?;
+    if bytes.len() > FILE_BYTES_MAX {
+        bail!("{name} is too large: a body can have at most {BODY_BYTES_MAX} bytes");
+    }
+    let text = decode(&bytes).with_context(|| format!("{name} is not valid UTF-8"))?;
+    text.parse().with_context(|| format!("{name} is not valid JSON"))
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which is what Windows PowerShell writes.
+fn decode(bytes: &[u8]) -> Option<String> {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (units, []) = bytes.as_chunks() else { return None };
+        char::decode_utf16(units.iter().copied().map(unit))
+            .map(Result::ok)
+            .collect()
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
+    }
+}
+
+/// The members of an object. `None` for any other JSON value.
+fn members(json: &RawJson) -> Option<JsonMembers<'_>> {
+    serde_json::from_str(json.as_str()).ok()
+}
+
+fn member(object: &JsonMembers<'_>, name: &str) -> Option<RawJson> {
+    object
+        .0
+        .iter()
+        .find(|(other, _)| other == name)
+        .map(|(_, value)| (*value).into())
+}
+
+/// The paths of the fields in `stored` that `patch` does not mention. Empty unless both are objects.
+pub(super) fn kept(stored: &RawJson, patch: &RawJson) -> Vec<String> {
+    let (Some(stored), Some(patch)) = (members(stored), members(patch)) else {
+        return Vec::new();
+    };
+    let mut paths = Vec::new();
+    for (name, value) in stored.0 {
+        match member(&patch, &name) {
+            Some(change) => paths.extend(kept(&value.into(), &change).iter().map(|path| format!("{name}.{path}"))),
+            None => paths.push(name.into_owned()),
+        }
+    }
+    paths
+}
+
+/// The merge patch that turns `stored` into `new`. Fails if `new` adds a null field, which a merge patch cannot express.
+///
+/// A `PUT` could, but it would also restart an `after` countdown, and so run a finished task again.
+pub(super) fn replacing(stored: Option<&RawJson>, new: &RawJson) -> anyhow::Result<RawJson> {
+    if new.as_str() == "null" {
+        return Err(usage(
+            "--replace-body cannot set a field to null: leave it out, or replace the task with PUT /v1/tasks/ID",
+        ));
+    }
+    let Some(new) = members(new) else {
+        return Ok(new.to_owned());
+    };
+    let stored = stored.and_then(members).unwrap_or_default();
+    let mut changes = Vec::new();
+    for (name, value) in &new.0 {
+        let (old, value) = (member(&stored, name), RawJson::from(*value));
+        if old.as_ref() != Some(&value) {
+            changes.push(format!(
+                "{}:{}",
+                serde_json::to_string(name)?,
+                replacing(old.as_ref(), &value)?
+            ));
+        }
+    }
+    for (name, _) in stored.0.iter().filter(|(name, _)| member(&new, name).is_none()) {
+        changes.push(format!("{}:null", serde_json::to_string(name)?));
+    }
+    Ok(format!("{{{}}}", changes.join(",")).parse()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn json(text: &str) -> RawJson {
+        text.parse().expect("JSON")
+    }
+
+    fn read_file(bytes: &[u8]) -> anyhow::Result<String> {
+        let file = tempfile::NamedTempFile::new()?;
+        std::fs::write(&file, bytes)?;
+        Ok(read(&format!("@{}", file.path().display()))?.into_string())
+    }
+
+    #[test]
+    fn a_file_may_have_a_byte_order_mark_and_a_final_newline() {
+        let body = "{\r\n  \"ü\": 1.10\r\n}";
+        let text = format!("\u{feff}{body}\r\n");
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
+        for bytes in [
+            text.clone().into_bytes(),
+            utf16(u16::to_le_bytes),
+            utf16(u16::to_be_bytes),
+        ] {
+            assert_eq!(read_file(&bytes).expect("JSON"), body);
+        }
+    }
+
+    #[test]
+    fn a_bad_file_is_refused_with_the_reason() {
+        let large = vec![b' '; FILE_BYTES_MAX + 1];
+        for (bytes, reason) in [
+            (&b"\"\xfc\""[..], "not valid UTF-8"),
+            (b"{}\n{}", "line 2"),
+            (b"", "not valid JSON"),
+            (&large, "too large"),
+        ] {
+            let error = format!("{:#}", read_file(bytes).expect_err(reason));
+            assert!(error.contains(reason), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_json_string_that_starts_with_an_at_sign_is_not_a_file() {
+        assert_eq!(read(r#""@bob""#).expect("JSON").as_str(), r#""@bob""#);
+    }
+
+    #[test]
+    fn kept_fields_are_named_by_their_paths() {
+        let stored = json(r#"{"a":1,"b":{"c":2,"d":3},"e":{"f":4}}"#);
+        assert_eq!(kept(&stored, &json(r#"{"b":{"c":9},"e":5}"#)), ["a", "b.d"]);
+        assert!(kept(&stored, &json("[1]")).is_empty());
+    }
+
+    #[test]
+    fn a_replacing_patch_removes_what_the_new_body_lacks() {
+        for (stored, new, patch) in [
+            (
+                r#"{"a":1,"b":{"c":2}}"#,
+                r#"{"b":{"d":1.10}}"#,
+                r#"{"b":{"d":1.10,"c":null},"a":null}"#,
+            ),
+            (r#"{"a":null,"b":1}"#, r#"{"a":null}"#, r#"{"b":null}"#),
+            (r#"{"a":1}"#, "[null]", "[null]"),
+            ("[1]", "{}", "{}"),
+        ] {
+            assert_eq!(replacing(Some(&json(stored)), &json(new)).expect(new).as_str(), patch);
+        }
+    }
+
+    #[test]
+    fn a_new_null_is_refused_rather_than_dropped() {
+        assert!(replacing(Some(&json(r#"{"a":1}"#)), &json(r#"{"a":{"b":null}}"#)).is_err());
+    }
+}

@@ -1,0 +1,90 @@
+//! Runs a command for one or several task ids.
+
+use crate::cli::exit::{CliError, Exit, usage};
+use crate::cli::online::{Api, is_only_printed};
+use crate::cli::output::{Form, Show};
+use crate::cli::{print, report};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Ids {
+    /// Task ids
+    #[arg(value_name = "ID", required = true)]
+    pub(super) ids: Vec<String>,
+}
+
+impl Ids {
+    /// As [`for_each`], for a command that prints several lines for each task.
+    pub(super) async fn print(
+        &self,
+        api: &Api,
+        show: Show,
+        command: impl AsyncFn(&str) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let mut is_separated = true;
+        let separator = match show.form() {
+            _ if api.only_prints() => "",
+            Form::Table | Form::Wide => "\n",
+            Form::Yaml => "---\n",
+            Form::Json | Form::Id => "",
+        };
+        let separated = async |id: &str| {
+            if !std::mem::replace(&mut is_separated, true) {
+                print(separator)?;
+            }
+            command(id).await.inspect(|()| is_separated = false)
+        };
+        for_each(&self.ids, separated).await
+    }
+}
+
+/// Runs `command` for every id, even after a failure. The error has the exit code of the worst failure.
+pub(super) async fn for_each(
+    ids: &[String],
+    mut command: impl AsyncFnMut(&str) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let mut command = async |id: &str| command(checked(id)?).await;
+    if let [id] = ids {
+        return command(id).await;
+    }
+    let mut exits = Vec::new();
+    for id in ids {
+        if let Err(error) = command(id).await
+            && !is_only_printed(&error)
+        {
+            exits.push(Exit::of_error(&error));
+            report(&error.context(id.clone()));
+        }
+    }
+    let Some(worst) = exits.iter().copied().max_by_key(|exit| severity(*exit)) else {
+        return Ok(());
+    };
+    let error = CliError::new(worst, format!("{} of {} tasks failed", exits.len(), ids.len()));
+    Err(match worst {
+        // Each request had its own idempotency key, so repeating all of them would run the other tasks twice.
+        Exit::Unavailable => error.next("repeat the command for each failed id separately").into(),
+        _ => error.into(),
+    })
+}
+
+/// An unknown result is the worst. A missing task is the least, so a script that tolerates exit code 3 overlooks nothing else.
+fn severity(exit: Exit) -> u8 {
+    match exit {
+        Exit::NotFound => 0,
+        Exit::Conflict => 1,
+        Exit::Usage => 2,
+        Exit::Throttled => 3,
+        Exit::Unauthorised => 4,
+        Exit::Failed => 5,
+        Exit::Unavailable => 6,
+    }
+}
+
+/// Refuses a string that cannot be a task id, before any request is sent.
+pub(super) fn checked(id: &str) -> anyhow::Result<&str> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._:-".contains(&byte);
+    if id.is_empty() || !id.bytes().all(is_allowed) {
+        let allowed = "ids contain only letters, digits and . _ : -";
+        return Err(usage(format!("invalid task id {id:?}: {allowed}")));
+    }
+    Ok(id)
+}

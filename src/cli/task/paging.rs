@@ -1,0 +1,63 @@
+//! Reads the pages of a list up to `--limit`, and reports what the output lacks.
+
+use serde::de::DeserializeOwned;
+
+use crate::cli::complain;
+use crate::cli::exit::{CliError, Exit};
+use crate::cli::output::Show;
+use crate::cli::output::table::{Row, Table, rows};
+use xcron_client::Request;
+use xcron_types::common::Page;
+use xcron_types::limits::LIST_TASKS_MAX;
+
+/// The first items of a list.
+pub(super) struct Items<T> {
+    pub(super) rows: Vec<Row<T>>,
+    has_more: bool,
+    missing_groups: usize,
+}
+
+impl<T: DeserializeOwned + Send> Items<T> {
+    /// Reads up to `limit` items. `field` names their array in a page.
+    pub(super) async fn read<P>(request: Request<P>, field: &str, limit: u32) -> anyhow::Result<Self>
+    where
+        P: Page<Item = T> + Send + 'static,
+    {
+        let limit = limit as usize;
+        let (mut all, mut missing_groups) = (Vec::new(), 0);
+        let mut next = Some(request.page_size(limit.min(LIST_TASKS_MAX)));
+        while let Some(request) = next.take_if(|_| all.len() < limit) {
+            let response = request.send().await?;
+            all.extend(rows(&response.body, field)?);
+            missing_groups += response.value.incomplete().len();
+            next = response.next;
+        }
+        let has_more = next.is_some() || all.len() > limit;
+        all.truncate(limit);
+        Ok(Self {
+            rows: all,
+            has_more,
+            missing_groups,
+        })
+    }
+
+    pub(super) fn print(&self, show: Show, table: &Table<T>) -> anyhow::Result<()> {
+        show.table(&self.rows, table)?;
+        if self.has_more {
+            complain("there may be more: raise --limit to see them");
+        }
+        require_all_groups(self.missing_groups)
+    }
+}
+
+/// Fails if groups did not respond, so that a partial result is not mistaken for the whole.
+pub(super) fn require_all_groups(missing: usize) -> anyhow::Result<()> {
+    if missing == 0 {
+        return Ok(());
+    }
+    let error = CliError::new(
+        Exit::Unavailable,
+        format!("incomplete result: {missing} groups did not respond"),
+    );
+    Err(error.next("'xcron cluster status' shows what is wrong").into())
+}

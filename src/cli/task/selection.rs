@@ -1,0 +1,172 @@
+//! Selects tasks by id or by a filter. A filter becomes a bulk operation: it is previewed, confirmed, and followed to its end.
+
+use std::io::{self, BufRead, IsTerminal, Write};
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use clap::ArgGroup;
+
+use crate::cli::bench::{counted, thousands};
+use crate::cli::online::Api;
+use crate::cli::{complain, print, terminal};
+use xcron_types::common::Label;
+use xcron_types::operations::{BulkAction, BulkPreview, BulkRequest, Operation, OperationStatus};
+use xcron_types::tasks::{Filter, PauseRequest, StatusFilter};
+use xcron_types::text::escaped;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, clap::Args)]
+#[command(group(ArgGroup::new("tasks").required(true).multiple(true).args(["ids", "labels", "prefix", "status"])))]
+pub(super) struct Selection {
+    /// Task ids; or select tasks with --label, --prefix and --status
+    #[arg(value_name = "ID", conflicts_with_all = ["labels", "prefix", "status"])]
+    pub(super) ids: Vec<String>,
+    /// All tasks with this label, such as team=billing; can be repeated
+    #[arg(long = "label", value_name = "NAME=VALUE")]
+    labels: Vec<Label>,
+    /// All tasks whose id starts with this prefix
+    #[arg(long)]
+    prefix: Option<String>,
+    /// All `pending`, `paused` or `finished` tasks
+    #[arg(long)]
+    status: Option<StatusFilter>,
+    /// Do not ask for confirmation
+    #[arg(long, conflicts_with = "ids")]
+    yes: bool,
+}
+
+impl Selection {
+    pub(super) fn is_filter(&self) -> bool {
+        self.ids.is_empty()
+    }
+
+    fn filter(&self, action: BulkAction) -> Filter {
+        // Other tasks cannot be paused, or need not be resumed.
+        let status = self.status.or(match action {
+            BulkAction::Pause => Some(StatusFilter::Pending),
+            BulkAction::Resume => Some(StatusFilter::Paused),
+            _ => None,
+        });
+        Filter {
+            status,
+            id_prefix: self.prefix.clone(),
+            label: self.labels.clone(),
+            ..Filter::default()
+        }
+    }
+
+    /// Applies the action to all tasks that match the filter.
+    pub(super) async fn apply(&self, api: &Api, action: BulkAction, pause: Option<PauseRequest>) -> anyhow::Result<()> {
+        let mut request = BulkRequest::new(self.filter(action), action);
+        let preview = api.sdk().bulk_preview(&request).await?;
+        if preview.count == 0 && !preview.more {
+            return Ok(print("no tasks match\n")?);
+        }
+        if !self.yes && !confirm(&question(&preview))? {
+            bail!("cancelled; nothing was changed");
+        }
+        let PauseRequest { until, note } = pause.unwrap_or_default();
+        (request.until, request.note, request.confirm) = (until, note, Some(preview.confirm));
+        let operation = follow(api, api.sdk().bulk(&request).await?).await?;
+        for error in &operation.errors {
+            complain(&escaped(&format!("{}: {}", error.id, error.detail)));
+        }
+        let refused = match operation.refused {
+            0 => String::new(),
+            refused => format!(", {} refused", thousands(refused)),
+        };
+        let done = counted(operation.done, "task");
+        print(&format!("{action}: {done} done{refused}\n"))?;
+        if operation.status != OperationStatus::Done {
+            let reason = operation.reason.unwrap_or_default();
+            bail!("the operation ended early ({}): {reason}", operation.status);
+        }
+        Ok(())
+    }
+}
+
+fn question(preview: &BulkPreview) -> String {
+    let at_least = if preview.more { "at least " } else { "" };
+    let (action, count, samples) = (
+        preview.action,
+        counted(preview.count, "task"),
+        preview.samples.join(", "),
+    );
+    let has_others = preview.count > preview.samples.len() as u64;
+    let others = if has_others { ", ..." } else { "" };
+    format!("{action} {at_least}{count} ({samples}{others})? [y/N] ")
+}
+
+fn confirm(question: &str) -> anyhow::Result<bool> {
+    if !io::stdin().is_terminal() {
+        bail!("{question}\ncannot ask for confirmation without a terminal: pass --yes");
+    }
+    let mut stderr = terminal::errors();
+    write!(stderr, "{question}")?;
+    stderr.flush()?;
+    let mut reply = String::new();
+    io::stdin().lock().read_line(&mut reply)?;
+    Ok(matches!(reply.trim(), "y" | "Y" | "yes"))
+}
+
+/// Waits for the operation to end.
+async fn follow(api: &Api, mut operation: Operation) -> anyhow::Result<Operation> {
+    while operation.status == OperationStatus::Running {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        operation = (api.sdk().get_operation(&operation.id).await)
+            .context("lost track of the operation, which stops if its node does; repeat the command to continue")?;
+        terminal::progress(&counted(operation.done, "task"));
+    }
+    terminal::progress("");
+    Ok(operation)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use serde_json::json;
+
+    use super::*;
+
+    #[derive(Debug, Parser)]
+    struct Cli {
+        #[command(flatten)]
+        selection: Selection,
+    }
+
+    fn parse(words: &str) -> Result<Selection, clap::Error> {
+        Cli::try_parse_from(["x"].into_iter().chain(words.split_whitespace())).map(|cli| cli.selection)
+    }
+
+    #[test]
+    fn tasks_are_selected_by_ids_or_by_a_filter() {
+        let selection = parse("--label a=b --label c=d --status pending").expect("valid");
+        let filter = serde_json::to_value(selection.filter(BulkAction::Delete)).expect("JSON");
+        assert_eq!(filter, json!({"label": ["a=b", "c=d"], "status": "pending"}));
+        assert_eq!(parse("t-1 t-2").expect("valid").ids, ["t-1", "t-2"]);
+        for invalid in ["", "--yes", "t-1 --label a=b", "t-1 --yes"] {
+            assert!(parse(invalid).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn pause_and_resume_select_only_tasks_that_they_can_change() {
+        let selection = parse("--label a=b").expect("valid");
+        let actions = [BulkAction::Pause, BulkAction::Resume, BulkAction::Delete];
+        let expected = [Some(StatusFilter::Pending), Some(StatusFilter::Paused), None];
+        assert_eq!(actions.map(|action| selection.filter(action).status), expected);
+    }
+
+    #[test]
+    fn the_question_says_how_many() {
+        let preview = BulkPreview {
+            action: BulkAction::Pause,
+            count: 41_200,
+            more: true,
+            samples: vec!["a".to_owned(), "b".to_owned()],
+            confirm: String::new(),
+        };
+        assert_eq!(question(&preview), "pause at least 41,200 tasks (a, b, ...)? [y/N] ");
+    }
+}

@@ -1,0 +1,97 @@
+//! `xcron task update`: sends the given flags as a merge patch.
+
+use crate::cli::complain;
+use crate::cli::exit::usage;
+use crate::cli::online::Api;
+use crate::cli::output::Show;
+use crate::cli::task::definition::{DefinitionFlags, Reset};
+use crate::cli::task::ids::checked;
+use crate::cli::task::{body, schedule};
+use xcron_types::json::{Patch, RawJson, is_default};
+use xcron_types::task::{Definition, DefinitionPatch};
+use xcron_types::text::escaped;
+
+/// The help of `--body`, which means something else here than in `create`.
+pub(super) const BODY_HELP: &str = "JSON that is merged into the existing body: fields that it does not mention are kept, and null \
+    removes a field; @FILE reads it from a file, and @- from standard input";
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Update {
+    /// Task id
+    id: String,
+    #[command(flatten)]
+    pub(super) definition: DefinitionFlags,
+    /// JSON that replaces the whole body; fails with exit code 4 if the task is updated concurrently
+    #[arg(long, value_name = "JSON|@FILE", conflicts_with = "body")]
+    replace_body: Option<String>,
+    /// Reset an option to its default; can be repeated
+    #[arg(long, value_name = "OPTION")]
+    pub(super) reset: Vec<Reset>,
+}
+
+impl Update {
+    pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
+        let id = checked(&self.id)?;
+        let mut patch = self.definition.patch(&self.reset)?;
+        let new_body = self.replace_body.as_deref().map(body::read).transpose()?;
+        if is_default(&patch) && new_body.is_none() {
+            return Err(usage("nothing to change: give an option such as --cron '0 2 * * *'"));
+        }
+        let callback = patch.callback.value();
+        let merged_body = callback.and_then(|callback| callback.body.value()).cloned();
+        let has_secrets = callback.is_some_and(|callback| !callback.secret_headers.is_keep());
+        let mut revision = None;
+        if has_secrets || !patch.schedule.is_keep() || new_body.is_some() {
+            let stored = api.lookup().get_task(id).await?;
+            // A replacement removes the fields that were read, so it must not apply to a later revision.
+            revision = new_body.is_some().then_some(stored.revision);
+            complete(&mut patch, stored.definition, new_body.as_ref())?;
+        }
+        let mut request = api.sdk().update_task(id, &patch);
+        if let Some(revision) = revision {
+            request = request.if_match(revision);
+        }
+        show.done(id, &request.raw().await?.body, &format!("updated {id}"))?;
+        if let Some(merged_body) = merged_body {
+            report_merge(api, id, &merged_body).await;
+        }
+        Ok(())
+    }
+}
+
+/// Adds what depends on the stored task. The API replaces a schedule and the list of secret headers as a whole, but merges a body.
+fn complete(patch: &mut DefinitionPatch, stored: Definition, new_body: Option<&RawJson>) -> anyhow::Result<()> {
+    if let Patch::Set(new) = &mut patch.schedule {
+        *new = schedule::completed(std::mem::take(new), stored.schedule);
+    }
+    let mut callback = patch.callback.value().cloned().unwrap_or_default();
+    if let Patch::Set(names) = &mut callback.secret_headers {
+        names.extend(stored.callback.secret_headers);
+    }
+    if let Some(new_body) = new_body {
+        callback.body = body::replacing(stored.callback.body.as_ref(), new_body)?.into();
+    }
+    if !is_default(&callback) {
+        patch.callback = callback.into();
+    }
+    Ok(())
+}
+
+/// Names the fields that the update left in the body. The update has succeeded, so a failed read is not an error.
+async fn report_merge(api: &Api, id: &str, patch: &RawJson) {
+    // Any other value replaces the body.
+    if !patch.as_str().starts_with('{') {
+        return;
+    }
+    let body = api
+        .lookup()
+        .get_task(id)
+        .await
+        .map(|task| task.definition.callback.body);
+    let kept = match body.map(|body| body.map(|body| body::kept(&body, patch)).unwrap_or_default()) {
+        Ok(paths) if paths.is_empty() => "no other fields were kept".to_owned(),
+        Ok(paths) => format!("kept: {} (use --replace-body to replace it)", paths.join(", ")),
+        Err(error) => format!("cannot list the fields that were kept: {error}"),
+    };
+    complain(&escaped(&format!("merged into the existing body; {kept}")));
+}

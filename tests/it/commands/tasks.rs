@@ -1,0 +1,187 @@
+//! The task commands as a script runs them: with their output in a pipe.
+
+use std::fs::File;
+use std::process::Command;
+
+use crate::commands::fixture::Fixture;
+use crate::commands::{TARGET, told};
+use crate::harness::command::{ends, xcron};
+
+#[test]
+fn ls_is_an_alias_of_every_list() {
+    for command in ["task", "flow", "namespace", "token", "profile"] {
+        let help = |name: &str| xcron(&format!("{command} {name} --help"), &[]);
+        assert_eq!(help("ls"), (0, help("list").1, String::new()), "{command}");
+    }
+}
+
+#[test]
+fn tz_and_timezone_are_the_same_flag() {
+    for flag in ["--tz", "--timezone"] {
+        let next = format!("cron next @daily -n 1 --from 0 {flag} Asia/Tokyo");
+        assert_eq!(ends(&next, 0, ""), "54000\n");
+        let create = format!("task create --curl --api 127.0.0.1:1 --cron @daily --to {TARGET} {flag} Asia/Tokyo");
+        ends(&create, 0, r#""timezone":"Asia/Tokyo""#);
+        ends(&format!("task update a {flag} Asia/Tokyo --help"), 0, "Usage");
+        ends(&format!("import {flag} Asia/Tokyo --help"), 0, "Usage");
+    }
+}
+
+#[test]
+fn global_flags_have_their_own_heading() {
+    let help = ends("task list --help", 0, "");
+    let (own, global) = help.split_once("\nGlobal options:\n").expect(&help);
+    assert!(own.contains("--limit <") && !global.contains("--limit <"), "{help}");
+    for flag in ["--api <", "--output <", "--utc"] {
+        assert!(global.contains(flag) && !own.contains(flag), "{flag}: {help}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_piped_table_has_every_column_and_utc_times() {
+    let mut xcron = Fixture::start().await;
+    xcron.user.variables.push(("COLUMNS", "40".to_owned()));
+    xcron.create("a", "");
+    let expected = "\
+┌────┬─────────┬──────────────────────────┬──────────────────────────┬───────────┬────────┬─────────┬─────────────────────┐
+│ id ┆ status  ┆ schedule                 ┆ next due                 ┆ delivered ┆ failed ┆ skipped ┆ callback            │
+╞════╪═════════╪══════════════════════════╪══════════════════════════╪═══════════╪════════╪═════════╪═════════════════════╡
+│ a  ┆ pending ┆ 2200-01-01T00:00:00.000Z ┆ 2200-01-01T00:00:00.000Z ┆ 0         ┆ 0      ┆ 0       ┆ http://127.0.0.1:9/ │
+└────┴─────────┴──────────────────────────┴──────────────────────────┴───────────┴────────┴─────────┴─────────────────────┘
+";
+    assert_eq!(xcron.ok("task list"), expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn list_failed_shows_only_tasks_with_failed_runs() {
+    let xcron = Fixture::start().await;
+    xcron.create("fine", "");
+    xcron.create_in_tokyo("broken");
+    xcron.fail("broken").await;
+    assert_eq!(xcron.ok("task ls --failed -o id"), "broken\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn show_prints_outcomes_as_text() {
+    let xcron = Fixture::start().await;
+    xcron.create_in_tokyo("broken");
+    xcron.fail("broken").await;
+    let shown = xcron.ok("task show broken");
+    assert!(
+        shown.contains("verdict failed") && shown.contains("T15:00:00.000Z"),
+        "{shown}"
+    );
+    assert!(!shown.contains(['{', '[', '"']), "{shown}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_create_succeeds_and_keeps_its_piped_output() {
+    let xcron = Fixture::start().await;
+    let create = format!("task create --id a --every 1h --to {TARGET}");
+    let created = |errors: &str| (0, "created a\n".to_owned(), errors.to_owned());
+    assert_eq!(xcron.user.types(&create), created(""));
+    assert_eq!(xcron.user.types(&create), created("a already exists\n"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_body_is_read_from_a_file_or_standard_input() {
+    let xcron = Fixture::start().await;
+    let path = xcron.place.path("body.json");
+    std::fs::write(&path, "\u{feff}{\"z\": 1.10, \"a\": null}\r\n").expect("a new file");
+    xcron.create("file", &format!("--body @{}", path.display()));
+    let mut piped = xcron.user.program();
+    piped.args([
+        "task", "create", "--id", "piped", "--after", "1h", "--to", TARGET, "--body", "@-",
+    ]);
+    let output = piped.stdin(File::open(&path).expect("the file")).output();
+    assert_eq!(told(&output.expect("the program is built")).0, 0);
+    for id in ["file", "piped"] {
+        let task = xcron.json(id);
+        assert!(task.contains(r#""body":{"z": 1.10, "a": null}"#), "{task}");
+    }
+}
+
+#[test]
+fn a_missing_body_file_is_a_usage_error() {
+    let create = format!("task create --api 127.0.0.1:1 --after 1h --to {TARGET} --body @missing.json");
+    ends(&create, 2, "cannot read missing.json");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_id_is_tried_even_after_a_failure() {
+    let xcron = Fixture::start().await;
+    xcron.create("a", "");
+    xcron.create("b", "");
+    for command in [
+        "show",
+        "pause",
+        "resume",
+        "touch --after 9h",
+        "skip-next",
+        "run",
+        "delete",
+    ] {
+        let (code, output, errors) = xcron.user.types(&format!("task {command} a missing b -o id"));
+        assert_eq!((code, output.as_str()), (3, "a\nb\n"), "{command}: {errors}");
+        assert!(errors.starts_with("xcron: missing: "), "{command}: {errors}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn several_ids_exit_with_the_worst_code() {
+    let xcron = Fixture::start().await;
+    xcron.create("over", "");
+    xcron.ok("task skip-next over");
+    for ids in ["over missing", "missing over"] {
+        assert_eq!(xcron.user.types(&format!("task skip-next {ids}")).0, 4, "{ids}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_idempotency_key_covers_several_ids() {
+    let xcron = Fixture::start().await;
+    xcron.create("a", "");
+    xcron.create("b", "");
+    xcron.ok("task pause a b --idempotency-key k");
+    assert_eq!(xcron.ok("task list --status paused -o id").lines().count(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn updating_the_body_merges_and_names_the_kept_fields() {
+    let xcron = Fixture::start().await;
+    xcron.create("a", r#"--body {"day":1,"to":{"x":1,"y":2}}"#);
+    let (code, output, errors) = xcron.user.types(r#"task update a --body {"to":{"x":9}}"#);
+    assert_eq!((code, output.as_str()), (0, "updated a\n"));
+    assert!(
+        errors.contains("merged") && errors.contains("kept: day, to.y "),
+        "{errors}"
+    );
+    assert!(xcron.json("a").contains(r#""body":{"day":1,"to":{"x":9,"y":2}}"#));
+    ends("task update --help", 0, "merged into");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replace_body_drops_the_old_fields_and_keeps_the_countdown() {
+    let xcron = Fixture::start().await;
+    xcron.ok(&format!(
+        r#"task create --id a --after 9h --to {TARGET} --body {{"day":1,"to":{{"x":1}}}}"#
+    ));
+    let due = |task: &str| serde_json::from_str::<serde_json::Value>(task).expect("JSON")["next_due_at"].take();
+    let before = due(&xcron.json("a"));
+    xcron.ok(r#"task update a --replace-body {"to":{"y":2}}"#);
+    let task = xcron.json("a");
+    assert!(task.contains(r#""body":{"to":{"y":2}}"#), "{task}");
+    assert_eq!(due(&task), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replace_body_does_not_overwrite_a_concurrent_update() {
+    let xcron = Fixture::start().await;
+    xcron.create("a", r#"--body {"old":1}"#);
+    // `--curl` separates the command's read from its write.
+    let write = xcron.ok(r#"task update a --replace-body {"mine":1} --curl"#);
+    xcron.ok(r#"task update a --body {"theirs":1}"#);
+    let (_, response, _) = told(&Command::new("sh").args(["-c", &write]).output().expect("sh runs"));
+    assert!(response.contains(r#""status":412"#), "{write}: {response}");
+    assert!(xcron.json("a").contains(r#""body":{"old":1,"theirs":1}"#));
+}
