@@ -69,7 +69,7 @@ pub enum BrokenBackup {
     Record(#[from] RecordError),
     #[error("a part is missing, or belongs to another backup")]
     Gap,
-    #[error("the rows of group {} do not have the digest that its replicas had", .0.0)]
+    #[error("the rows of group {} do not match the digest of its replicas", .0.0)]
     Digest(GroupId),
 }
 

@@ -98,16 +98,16 @@ impl FlowLimits {
                 format!(" ({note})")
             };
             let at = rfc3339_ms(*at_ms);
-            let told = language.t("Its flow {} is paused since {}{}: no callback of it begins until it is resumed.");
+            let told = language.t("Its flow {} has been paused since {}{}: no callbacks start until it is resumed.");
             return told.with(name).with(at).with(note).into();
         }
-        let rate = self.pace.rate.map(|rate| language.t("begin at most {}").with(rate));
+        let rate = self.pace.rate.map(|rate| language.t("start at up to {}").with(rate));
         let concurrency = self
             .pace
             .concurrency
             .map(|most| language.t("run at most {} at a time").with(most));
         let limits: Vec<String> = rate.into_iter().chain(concurrency).map(String::from).collect();
-        let told = language.t("The callbacks of its flow {} {}, so they may have to wait.");
+        let told = language.t("Callbacks in its flow {} {}, so they may have to wait.");
         told.with(name)
             .with(limits.join(&language.t(", and ").to_string()))
             .into()
@@ -180,11 +180,11 @@ mod tests {
         };
         let mut limits = FlowLimits { pace, pause: None };
         let both =
-            "The callbacks of its flow api begin at most 5/s, and run at most 2 at a time, so they may have to wait.";
+            "Callbacks in its flow api start at up to 5/s, and run at most 2 at a time, so they may have to wait.";
         assert_eq!(limits.in_words("api", Language::English), both);
         let (at_ms, note) = (0, "repair".to_owned());
         limits.pause = Some(FlowPause { at_ms, note });
-        let paused = "Its flow api is paused since 1970-01-01T00:00:00.000Z (repair): no callback of it begins until it is resumed.";
+        let paused = "Its flow api has been paused since 1970-01-01T00:00:00.000Z (repair): no callbacks start until it is resumed.";
         assert_eq!(limits.in_words("api", Language::English), paused);
     }
 

@@ -82,14 +82,10 @@ impl FullQuota {
 /// What a create has exceeded. Sent between nodes: append-only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Exceeded {
-    #[error(
-        "the namespace has {0} pending tasks, and its quota allows no more: delete some, or ask for a higher quota"
-    )]
+    #[error("the namespace has reached its quota of {0} pending tasks: delete some, or request a higher quota")]
     Pending(u64),
-    #[error("the namespace creates more than {0} tasks in a second, which is its quota")]
+    #[error("the namespace has exceeded its quota of {0} creates per second")]
     Creates(u32),
-    #[error(
-        "it takes {bytes} bytes, and the namespace's quota allows {most} for a task: shorten its body or its headers"
-    )]
+    #[error("it has {bytes} bytes, but the namespace's quota allows {most} per task: shorten its body or its headers")]
     TaskBytes { bytes: u64, most: u32 },
 }

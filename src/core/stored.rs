@@ -23,13 +23,13 @@ pub use task::{DefinitionRecord, decode_task, encode_new_task, encode_task, extr
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// The version byte is unknown, or the value is empty.
-    #[error("{what}: version {version} is unknown to this release; start the one that has written it, or a newer one")]
+    #[error("{what}: version {version} is unknown to this release; start the release that wrote it, or a newer one")]
     Version { what: &'static str, version: u8 },
     /// The record has a section that is newer than this release.
     #[error("{what}: section {section} is unknown to this release; start a newer one")]
     Section { what: &'static str, section: u8 },
     /// The bytes do not decode, or there are more bytes than the record needs.
-    #[error("{what}: the stored bytes do not decode ({reason}); the record is damaged")]
+    #[error("{what}: cannot decode the stored bytes ({reason}); the record is damaged")]
     Damaged { what: &'static str, reason: String },
 }
 

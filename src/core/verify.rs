@@ -72,7 +72,7 @@ pub fn judge(checks: &BTreeMap<NodeId, Checked>, voters: &BTreeSet<NodeId>) -> B
             }
             Some(majority) if is_comparable(check, majority) && !differs(majority) => Some(Integrity::Intact),
             _ if consistent().any(|(_, other)| differs(other)) => Some(Integrity::Disputed(format!(
-                "the replicas differ at log index {}, and no majority of its release decides",
+                "the replicas differ at log index {}, and there is no majority among those of the same release",
                 check.index
             ))),
             // The replica that it has differed from may be the one that is missing now.

@@ -12,17 +12,17 @@ use xcron_types::limits::{FLOW_NAMES_BYTES_MAX, FLOWS_MAX, TOKENS_MAX};
 /// Why a namespace may not make an edit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
-    #[error("the namespace has limits or a pause on {0} flows, which is its share: remove those of one")]
+    #[error("the namespace has reached its limit of {0} flows with limits or a pause: remove one first")]
     Flows(usize),
     #[error(
-        "the names of the namespace's flows with limits would take more than {FLOW_NAMES_BYTES_MAX} bytes, which is its share: \
-         remove the limits of one"
+        "the names of the namespace's flows with limits would exceed {FLOW_NAMES_BYTES_MAX} bytes in total: remove the limits \
+         of a flow first"
     )]
     FlowNames,
-    #[error("the namespace has {0} tokens, which is its share: revoke one")]
+    #[error("the namespace has reached its limit of {0} tokens: revoke one first")]
     Tokens(usize),
     /// It is about something of another namespace or of the cluster, or about a token that does not exist.
-    #[error("the namespace has nothing with this name")]
+    #[error("not found in this namespace")]
     NotOwn,
 }
 

@@ -46,7 +46,7 @@ impl FromStr for GroupSet {
                 (Ok(first), Ok(last)) if first <= last => groups.extend(first..=last),
                 _ => {
                     return Err(format!(
-                        "{range:?} is not a group or a range of groups: write 0-3,7 or {NONE}"
+                        "{range:?} is not a group or a range of groups: expected a list such as 0-3,7, or {NONE}"
                     ));
                 }
             }

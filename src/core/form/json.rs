@@ -1,8 +1,4 @@
-//! Reads JSON and keeps each value as the client wrote it.
-//!
-//! A request is first split into fields that are still text. The API promises an order of checks, so size, type and meaning
-//! are checked one after the other. It also promises that a callback body reaches its target byte for byte. Used by
-//! `fields.rs`, and by the API for the requests of `/xcron/`.
+//! Reads single JSON values that are still text, for callers that must keep their bytes or check them in a fixed order.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,7 +8,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 pub use xcron_types::json::JsonMembers;
-use xcron_types::json::{Invalid, malformed};
+use xcron_types::json::{Invalid, malformed, type_of};
 
 /// The fields of a whole request.
 pub fn request<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Invalid> {
@@ -23,7 +19,7 @@ pub fn request<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Invalid> {
 /// The fields of an object inside of a request.
 pub fn object<'a, T: Deserialize<'a>>(raw: &'a RawValue, field: impl Display) -> Result<T, Invalid> {
     if !is_object(raw) {
-        return Err(wrong_kind(field, "an object", raw));
+        return Err(wrong_type(field, "an object", raw));
     }
     serde_json::from_str(raw.get()).map_err(|error| malformed(format!("`{field}`, counted from its start: {error}")))
 }
@@ -41,7 +37,7 @@ pub fn is_object(raw: &RawValue) -> bool {
 pub fn string(raw: &RawValue, field: impl Display) -> Result<Cow<'_, str>, Invalid> {
     let json = raw.get();
     let Some(inner) = json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) else {
-        return Err(wrong_kind(field, "a string", raw));
+        return Err(wrong_type(field, "a string", raw));
     };
     if !inner.contains('\\') {
         return Ok(Cow::Borrowed(inner));
@@ -49,7 +45,7 @@ pub fn string(raw: &RawValue, field: impl Display) -> Result<Cow<'_, str>, Inval
     let decoded = serde_json::from_str(json);
     decoded
         .map(Cow::Owned)
-        .map_err(|error| malformed(format!("`{field}`, counted from its start: {error}")))
+        .map_err(|_| malformed(format!("`{field}` contains an invalid Unicode escape")))
 }
 
 /// The digits of an integer field, as the client wrote them.
@@ -57,21 +53,12 @@ pub fn integer<'a>(raw: &'a RawValue, field: &str, wanted: &str) -> Result<&'a s
     let text = raw.get();
     let digits = text.strip_prefix('-').unwrap_or(text);
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(wrong_kind(field, wanted, raw));
+        return Err(wrong_type(field, wanted, raw));
     }
     Ok(text)
 }
 
 /// The error for a field of the wrong JSON type.
-pub fn wrong_kind(field: impl Display, wanted: &str, raw: &RawValue) -> Invalid {
-    let is = match raw.get().as_bytes().first() {
-        Some(b'{') => "an object",
-        Some(b'[') => "an array",
-        Some(b'"') => "a string",
-        Some(b't' | b'f') => "a boolean",
-        Some(b'n') => "null",
-        _ if raw.get().contains(['.', 'e', 'E']) => "a number with a fraction or an exponent",
-        _ => "a number",
-    };
-    malformed(format!("`{field}` must be {wanted}, not {is}"))
+pub fn wrong_type(field: impl Display, wanted: &str, raw: &RawValue) -> Invalid {
+    malformed(format!("`{field}` must be {wanted}, not {}", type_of(raw.get())))
 }

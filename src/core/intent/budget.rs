@@ -16,8 +16,8 @@ pub fn first_due_of_new(timetable: Option<&Timetable>, bounds: &Bounds, after_ms
     });
     checked.unwrap_or_else(|| {
         Err(format!(
-            "`schedule.exclude` passes over every due time, or over so many that the next ones are not found within \
-             {SCHEDULE_STEPS_MAX} steps: exclude less, use fewer lines and time zones, or give `start_at` or `end_at`"
+            "`schedule.exclude` excludes all runs, or so many that the next ones cannot be found within \
+             {SCHEDULE_STEPS_MAX} steps: exclude less, use fewer cron expressions and time zones, or set `start_at` or `end_at`"
         ))
     })
 }
@@ -25,13 +25,13 @@ pub fn first_due_of_new(timetable: Option<&Timetable>, bounds: &Bounds, after_ms
 /// The due times of a backfill, and one more than it takes.
 pub fn dues_to_backfill(task: &Task, from_ms: u64, to_ms: u64) -> Result<Vec<u64>, String> {
     let dues = steps::within(REQUEST_STEPS_MAX, || task.dues_between(from_ms, to_ms, REPLAYS_MAX + 1));
-    let dues = dues.ok_or_else(|| too_many_steps("give a shorter span"))?;
+    let dues = dues.ok_or_else(|| too_many_steps("use a shorter time range"))?;
     dues.map_err(|error| error.to_string())
 }
 
 /// The text for a request that has used up [`REQUEST_STEPS_MAX`].
 pub fn too_many_steps(advice: &str) -> String {
-    format!("the search for these due times takes more than {REQUEST_STEPS_MAX} steps: {advice}")
+    format!("finding these runs takes more than {REQUEST_STEPS_MAX} steps: {advice}")
 }
 
 #[cfg(test)]
@@ -53,6 +53,6 @@ mod tests {
         let at = |year: u32| instant_ms(&format!("{year}-01-01T00:00:00Z")).expect("an instant");
         let until = |year| dues_to_backfill(&task("t", leap_days.clone()), at(2000), at(year));
         assert_eq!(until(2010).map(|dues| dues.len()), Ok(3));
-        assert_eq!(until(2400), Err(too_many_steps("give a shorter span")));
+        assert_eq!(until(2400), Err(too_many_steps("use a shorter time range")));
     }
 }

@@ -33,17 +33,17 @@ pub struct Change<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsafe {
     #[error(
-        "the group would have {after} voters and must keep at least {least}: only nodes that drain reduce the number"
+        "the group would have {after} voters but must keep at least {least}: only draining a node reduces that number"
     )]
     Fewer { after: usize, least: usize },
-    /// A voter that is dead or lags would be removed without a replacement.
-    #[error("node {0:016x} is dead or lags: it stays a voter until another node has caught up in its place")]
+    /// A voter that is dead or lagging would be removed without a replacement.
+    #[error("node {0:016x} is dead or lagging: it stays a voter until another node has caught up in its place")]
     Unreplaced(NodeId),
-    /// Fewer replicas were asked for, but a voter that would stay is dead or lags.
-    #[error("node {0:016x} is dead or lags: no other voter can be removed until it has caught up")]
+    /// Fewer replicas were asked for, but a voter that would stay is dead or lagging.
+    #[error("node {0:016x} is dead or lagging: no other voter can be removed until it has caught up")]
     NotWell(NodeId),
     /// A node would become a voter that is not ready to.
-    #[error("node {0:016x} cannot become a voter: it is dead, lags, or drains")]
+    #[error("node {0:016x} cannot become a voter: it is dead, lagging or draining")]
     NotReady(NodeId),
     /// The group could not commit anything.
     #[error("no majority of the {0} new voters is alive and caught up")]

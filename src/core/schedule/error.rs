@@ -1,4 +1,4 @@
-//! The errors for a refused crontab line. Their texts are for the person who wrote the line.
+//! The errors for a refused cron expression. Their texts are for the person who wrote the line.
 //!
 //! Owns the error type and the names of the fields. `line.rs` and `field.rs` decide what is valid.
 
@@ -6,7 +6,7 @@ use std::fmt;
 
 use xcron_types::limits::CRON_BYTES_MAX;
 
-/// One of the fields of a crontab line. The ordinals decide what `~` stands for: they never change.
+/// One of the fields of a cron expression. The ordinals decide what `~` stands for: they never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Field {
     /// 0 to 59.
@@ -65,25 +65,25 @@ impl fmt::Display for Field {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
     /// Two commas in a row, or one at an end.
-    #[error("an item of the list is empty")]
+    #[error("is an empty list item")]
     Empty,
     /// Neither a number nor a name of this field.
-    #[error("is neither a number nor a name known here")]
+    #[error("is not a valid number or name")]
     NotAValue,
     /// A number outside the field's bounds.
     #[error("is out of range")]
     OutOfRange,
     /// A range whose end comes before its start.
-    #[error("runs backwards")]
+    #[error("is a reversed range")]
     Backwards,
     /// A range that ends in `SUN`, which is 0 in crontab.
-    #[error("runs backwards, because SUN is 0: write 7 for a Sunday that ends a range")]
+    #[error("is a reversed range, because SUN is 0: use 7 for Sunday at the end of a range")]
     BackwardsToSunday,
     /// `*/0`.
-    #[error("has a step of 0; the smallest is 1")]
+    #[error("has a step of 0; the minimum is 1")]
     StepZero,
     /// `5/15`.
-    #[error("has a step on a single value; write a range, as in 5-59/15")]
+    #[error("has a step on a single value; use a range, as in 5-59/15")]
     StepOnSingle,
     /// `~/5`.
     #[error("has a step, but ~ stands for a single value")]
@@ -95,39 +95,39 @@ pub enum Problem {
     #[error("has something after the * that is not a step, as in */5")]
     AfterStar,
     /// `L,15` and the like.
-    #[error("the signs L, W and # stand alone in their field")]
+    #[error("is in a list, but L, W and # must stand alone in their field")]
     SignInList,
     /// An item with L, W or # that has none of the supported forms.
-    #[error("is not a supported form of the signs L, W and #")]
+    #[error("is not a supported form of L, W and #")]
     BadSign,
     /// `29W` to `31W`.
-    #[error("is refused because not every month has that day: use 1W to 28W, or LW for the month's last working day")]
+    #[error("is not supported because not every month has that day: use 1W to 28W, or LW for the month's last weekday")]
     NearestTooLate,
     /// `?`, as other schedulers use it.
-    #[error("is not a sign of crontab: write * instead")]
+    #[error("is not supported: use * instead")]
     QuestionMark,
 }
 
-/// A crontab line, or its time zone, that was refused.
+/// A cron expression, or its time zone, that was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CronError {
-    #[error("the crontab line is empty: five fields are needed, as in 30 2 * * 1-5")]
+    #[error("the cron expression is empty: expected 5 fields, such as 30 2 * * 1-5")]
     Empty,
     /// More than [`CRON_BYTES_MAX`] bytes.
-    #[error("the crontab line has {bytes} bytes; at most {CRON_BYTES_MAX} are allowed")]
+    #[error("the cron expression has {bytes} bytes; the limit is {CRON_BYTES_MAX}")]
     TooLong { bytes: usize },
     #[error(
-        "found {found} field{} where a crontab line has 5: minute, hour, day of month, month, day of week; \
-         a sixth field, before them, has the seconds",
+        "found {found} field{}, expected 5 (minute, hour, day of month, month, day of week), \
+         or 6 with seconds first",
         if *found == 1 { "" } else { "s" }
     )]
     FieldCount { found: usize },
     /// `@reboot`.
-    #[error("@reboot names no time: a timer service has no boot to wait for")]
+    #[error("@reboot is not supported: it does not name a time")]
     Reboot,
     /// An `@` word that is not a macro.
     #[error(
-        "{name:?} is not a known macro; allowed: @yearly, @annually, @monthly, @weekly, @daily, @midnight, @hourly, \
+        "unknown macro {name:?}; allowed: @yearly, @annually, @monthly, @weekly, @daily, @midnight, @hourly, \
          with nothing after them"
     )]
     Macro {
@@ -135,7 +135,7 @@ pub enum CronError {
         name: String,
     },
     /// The time zone is not in the bundled database.
-    #[error("the time zone {name:?} is not known; use an IANA name such as Europe/Berlin or UTC")]
+    #[error("unknown time zone {name:?}; use an IANA name such as Europe/Berlin or UTC")]
     UnknownTimezone { name: String },
     #[error("{field}: {item:?} {problem}; allowed: {}", field.allowed())]
     Field {
@@ -144,6 +144,6 @@ pub enum CronError {
         problem: Problem,
     },
     /// The line passed every check here, but the evaluator refused it. This is a defect of xcron.
-    #[error("the schedule cannot be evaluated (as {line:?}); please report this line")]
+    #[error("the schedule cannot be evaluated (as {line:?}); please report this as a bug")]
     Unsupported { line: String },
 }

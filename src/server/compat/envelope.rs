@@ -1,129 +1,100 @@
-//! The form of every answer under `/xcron/*`: `{"uuid", "code", "message"?, "data"?}`, and the codes.
-//!
-//! `error.rs` owns the kinds of errors. This file maps them to codes and bytes.
+//! The form of every response under `/xcron/`: `{"uuid", "code", "message"?, "data"?}`.
 
 use std::borrow::Cow;
 
-use axum::body::Body;
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http_body_util::Full;
 use hyper::StatusCode;
-use hyper::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
-use crate::http::error::{ApiError, Kind};
-use crate::openapi::schema;
-use xcron_core::form::ScheduleForm;
+use crate::http::output::media_response;
+use crate::http::signature::JSON;
+use crate::http::{ApiError, Output, Signature};
 use xcron_core::form::schedule::TIMEZONE_DEFAULT;
+use xcron_core::form::show;
 use xcron_core::task::secret::Sight;
 use xcron_core::task::{BodyForm, Bounds, Delivery, Schedule, TaskView};
 use xcron_types::id::TaskId;
-use xcron_types::instant::rfc3339_ms;
-
-pub(crate) const FORBIDDEN: u16 = 1011;
-
-/// The code of each kind of error.
-pub(crate) fn code(kind: Kind) -> u16 {
-    match kind {
-        Kind::Malformed | Kind::Late | Kind::OtherNamespace => 1000,
-        Kind::NotTenDigits => 1001,
-        Kind::Past => 1002,
-        Kind::NoUrl => 1003,
-        Kind::Unavailable | Kind::Unknown | Kind::DiskReserve => 1004,
-        Kind::BadSchedule => 1005,
-        Kind::BadUrl => 1006,
-        Kind::TooLarge => 1007,
-        Kind::NotFound => 1008,
-        Kind::TooMany | Kind::Quota => 1009,
-        Kind::Taken
-        | Kind::Deleted
-        | Kind::Exists
-        | Kind::Outdated
-        | Kind::Finished
-        | Kind::Firing
-        | Kind::NotFailed
-        | Kind::NameTaken => 1012,
-        Kind::Unauthorised | Kind::NotAllowed => FORBIDDEN,
-        Kind::UnknownType => 1020,
-    }
-}
+use xcron_types::json::Timestamp;
+use xcron_types::problem::Code;
+use xcron_types::task as api;
 
 /// The latest instant with ten digits, in Unix seconds.
 const INSTANT_SECONDS_MAX: u64 = 9_999_999_999;
 
-/// Size of an answer without its message and data, in bytes.
+/// Size of a response without its message and data, in bytes.
 const ENVELOPE_BYTES: usize = 256;
 
-/// The `data` of a successful answer.
-#[derive(Debug)]
-pub(crate) enum Data {
-    /// No data: the task is deleted.
-    None,
-    /// The id of the created task.
-    Created(TaskId),
-    Task(Box<TaskView>, Sight),
-}
-
-/// The form of every answer of the original API.
+/// Every response of the original API. `code` says whether the request succeeded.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct Envelope<'a> {
-    /// A new id for each request.
+    /// The id of the request.
     uuid: &'a str,
-    /// 0 for success.
+    /// 0 for success. Any other code is an error.
     code: u16,
-    /// Only after a failure: what is wrong, and what to do.
+    /// What went wrong. Only in an error.
     #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<&'a str>,
+    /// The id of a created task, or the task that was queried.
     #[serde(skip_serializing_if = "Option::is_none")]
-    data: Option<DataFields<'a>>,
+    data: Option<Data<'a>>,
 }
 
 #[derive(Serialize, JsonSchema)]
 #[serde(untagged)]
-enum DataFields<'a> {
-    Created { task_id: &'a str },
-    Task(Box<TaskFields<'a>>),
+#[schemars(rename = "DataFields")]
+pub(super) enum Data<'a> {
+    // A generated client takes the first variant that fits, and a task has an id too.
+    Task(Box<OriginalTask<'a>>),
+    Created(OriginalTaskId<'a>),
 }
 
 #[derive(Serialize, JsonSchema)]
-#[schemars(rename = "OriginalTask")]
-struct TaskFields<'a> {
+pub(super) struct OriginalTaskId<'a> {
     task_id: &'a str,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct OriginalTask<'a> {
+    task_id: &'a str,
+    /// When the task was created, in Unix seconds.
     create_time: String,
+    /// 1 for a recurring task, 2 for a one-shot.
     r#type: u8,
+    /// The cron expression, or the time of a one-shot in Unix seconds.
     format: String,
-    /// `schedule` and `at` are present only if `format` does not show the whole schedule.
+    /// Only if `format` does not show the whole schedule.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "schema::schedule")]
-    schedule: Option<ScheduleForm<'a>>,
+    schedule: Option<api::Schedule>,
+    /// The exact time of a one-shot, if `format` does not show it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    at: Option<String>,
+    at: Option<Timestamp>,
+    /// The number of delivered runs.
     run_count: u64,
-    /// Present only for at-most-once tasks. The original API has none.
+    /// Only for an at-most-once task.
     #[serde(skip_serializing_if = "Option::is_none")]
-    delivery: Option<&'a str>,
+    delivery: Option<Delivery>,
+    /// The number of skipped runs. Only for an at-most-once task.
     #[serde(skip_serializing_if = "Option::is_none")]
     skipped_count: Option<u64>,
-    callback: CallbackFields<'a>,
+    callback: OriginalCallback<'a>,
 }
 
 #[derive(Serialize, JsonSchema)]
-#[schemars(rename = "OriginalCallback")]
-struct CallbackFields<'a> {
+struct OriginalCallback<'a> {
     url: Cow<'a, str>,
     #[schemars(with = "serde_json::Value")]
     body: &'a RawValue,
-    /// A body that is no JSON object. The original API has none.
+    /// The body, if it is not a JSON object. `body` is then `{}`.
     #[serde(skip_serializing_if = "Option::is_none")]
     body_base64: Option<String>,
 }
 
-impl<'a> TaskFields<'a> {
+impl<'a> OriginalTask<'a> {
     fn new(view: &'a TaskView, sight: Sight) -> Result<Self, ApiError> {
         let TaskView { task, state } = view;
         let definition = &task.definition;
@@ -151,7 +122,7 @@ impl<'a> TaskFields<'a> {
             }
         };
         let at = match &definition.schedule {
-            Schedule::Once { at_ms } if !is_whole => Some(rfc3339_ms(*at_ms)),
+            Schedule::Once { at_ms } if !is_whole => Some(Timestamp::from_millis(*at_ms)),
             _ => None,
         };
         let is_object = definition.callback.form == BodyForm::Json && definition.callback.body.starts_with(b"{");
@@ -162,22 +133,22 @@ impl<'a> TaskFields<'a> {
         };
         let body = serde_json::from_slice(shown).map_err(|error| {
             ApiError::new(
-                Kind::Unavailable,
-                format!("the stored callback body is damaged: {error}"),
+                Code::Unavailable,
+                format!("the stored callback body is corrupt: {error}"),
             )
         })?;
-        let is_once = definition.delivery == Delivery::AtMostOnce;
+        let at_most_once = definition.delivery == Delivery::AtMostOnce;
         Ok(Self {
             task_id: task.id.id(),
             create_time: (task.created_ms / 1_000).to_string(),
             r#type: kind,
             format,
-            schedule: (!is_whole).then(|| ScheduleForm::from(definition)),
+            schedule: (!is_whole).then(|| show::schedule(definition)),
             at,
             run_count: state.counts.delivered,
-            delivery: is_once.then(|| definition.delivery.name()),
-            skipped_count: is_once.then_some(state.counts.skipped),
-            callback: CallbackFields {
+            delivery: at_most_once.then_some(definition.delivery),
+            skipped_count: at_most_once.then_some(state.counts.skipped),
+            callback: OriginalCallback {
                 url: sight.url(&definition.callback.url),
                 body,
                 body_base64: (!is_object).then(|| STANDARD.encode(&definition.callback.body)),
@@ -186,75 +157,58 @@ impl<'a> TaskFields<'a> {
     }
 }
 
-impl<'a> DataFields<'a> {
-    fn new(data: &'a Data) -> Result<Option<Self>, ApiError> {
-        Ok(match data {
-            Data::None => None,
-            Data::Created(id) => Some(Self::Created { task_id: id.id() }),
-            Data::Task(view, sight) => Some(Self::Task(Box::new(TaskFields::new(view, *sight)?))),
-        })
+impl<'a> Data<'a> {
+    pub(super) fn created(id: &'a TaskId) -> Self {
+        Self::Created(OriginalTaskId { task_id: id.id() })
+    }
+
+    pub(super) fn task(view: &'a TaskView, sight: Sight) -> Result<Self, ApiError> {
+        OriginalTask::new(view, sight).map(|task| Self::Task(Box::new(task)))
     }
 }
 
-/// The answer to the call with this request id, and its code.
-pub(crate) fn answer(result: &Result<Data, ApiError>, id: Uuid) -> (u16, Response) {
-    let refused = match result.as_ref().map_err(Clone::clone).and_then(DataFields::new) {
-        Ok(data) => {
-            let envelope = |uuid: &_| {
-                encode(&Envelope {
-                    uuid,
-                    code: 0,
-                    message: None,
-                    data,
-                })
-            };
-            return (0, respond(StatusCode::OK, with_uuid(id, envelope)));
-        }
-        Err(refusal) => refusal,
-    };
-    let code = code(refused.kind);
-    let mut response = answer_refused(StatusCode::OK, code, &refused.message, id);
-    if let Some(seconds) = refused.retry_after_secs() {
-        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));
+/// An encoded envelope with code 0.
+pub(super) struct Success(Vec<u8>);
+
+impl Success {
+    pub(super) fn new(data: Option<Data<'_>>, request_id: Uuid) -> Self {
+        Self(encode(request_id, 0, None, data))
     }
-    (code, response)
 }
 
-/// The answer to an unknown path or method. The code is the HTTP status.
-pub(crate) fn answer_status(status: StatusCode, message: &str, id: Uuid) -> Response {
-    answer_refused(status, status.as_u16(), message, id)
+impl Output for Success {
+    fn describe(signature: &mut Signature) {
+        signature.json::<Envelope<'_>>(200);
+    }
+
+    fn into_response(self) -> Response {
+        media_response(StatusCode::OK, JSON, self.0)
+    }
 }
 
-/// The answer to a request that was refused before it reached a call.
-pub(crate) fn answer_refused(status: StatusCode, code: u16, message: &str, id: Uuid) -> Response {
-    let envelope = |uuid: &_| {
-        encode(&Envelope {
+/// The response for an error.
+pub(crate) fn answer_refused(status: StatusCode, code: u16, message: &str, request_id: Uuid) -> Response {
+    media_response(status, JSON, encode(request_id, code, Some(message), None))
+}
+
+fn encode(request_id: Uuid, code: u16, message: Option<&str>, data: Option<Data<'_>>) -> Vec<u8> {
+    let mut buffer = Uuid::encode_buffer();
+    let uuid = request_id.hyphenated().encode_lower(&mut buffer);
+    let mut bytes = Vec::with_capacity(ENVELOPE_BYTES);
+    serde_json::to_writer(
+        &mut bytes,
+        &Envelope {
             uuid,
             code,
-            message: Some(message),
-            data: None,
-        })
-    };
-    respond(status, with_uuid(id, envelope))
-}
-
-fn with_uuid(id: Uuid, encode: impl FnOnce(&str) -> Vec<u8>) -> Vec<u8> {
-    encode(id.hyphenated().encode_lower(&mut Uuid::encode_buffer()))
-}
-
-fn encode(envelope: &Envelope<'_>) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(ENVELOPE_BYTES);
-    serde_json::to_writer(&mut bytes, envelope)
-        .expect("strings, numbers and checked JSON always encode, a Vec takes them all");
+            message,
+            data,
+        },
+    )
+    .expect("strings, numbers and checked JSON always encode");
     bytes
 }
 
 /// A response with a JSON body.
 pub(crate) fn respond(status: StatusCode, json: Vec<u8>) -> Response {
-    let mut response = Response::new(Body::new(Full::from(json)));
-    *response.status_mut() = status;
-    response
-        .headers_mut()
-        .insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    response
+    media_response(status, JSON, json)
 }

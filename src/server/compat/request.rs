@@ -1,338 +1,232 @@
-//! Checks a request: from its bytes to a [`CreateRequest`] or a task id, or to the first error. The current time is an argument, so
-//! nothing here reads a clock. Called by `compat.rs`.
+//! Checks a request of the original API, without reading a clock.
 //!
-//! The order of the checks (size, JSON and types, `type`, format, URL, task id) is part of the API: doc/api/original.md.
+//! The order of the checks (size, JSON and types, `type`, format, URL, task id) is part of the API: doc/api/original.md. A null counts as
+//! absent, and unknown fields are ignored.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
-use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::compat::schedule;
-use crate::http::error::{self, ApiError};
-use xcron_core as core;
-use xcron_core::form::json;
-use xcron_core::form::read::check_url;
+use crate::http::ApiError;
+use xcron_core::form::callback::{check_body_size, check_url};
+use xcron_core::form::json::{integer, is_object, string, wrong_type};
+use xcron_core::form::read::OPTIONS;
 use xcron_core::form::schedule::{ScheduleNames, crontab};
-use xcron_core::task::{Definition, Delivery, Schedule};
+use xcron_core::intent::is_past;
+use xcron_core::task::{Bounds, Callback, Definition, Delivery, HistoryLimit, Misfire, Overlap, Schedule};
 use xcron_types::id::TaskId;
-use xcron_types::limits::BODY_BYTES_MAX;
+use xcron_types::json::{Invalid, JsonMembers, malformed};
+use xcron_types::problem::Code;
 
-pub(crate) mod forms;
-pub(crate) mod options;
+mod options;
 
-/// The callback body if the client has not given one.
-const BODY_DEFAULT: &str = "{}";
-/// Digits of a one-shot's instant: Unix seconds from 2001 to 2286.
-const INSTANT_DIGITS: usize = 10;
+/// The fields of a createTask and of its callback, besides [`OPTIONS`].
+pub(super) const CREATE_FIELDS: [&str; 6] = ["type", "format", "timezone", "task_id", "callback", "delivery"];
+pub(super) const CALLBACK_FIELDS: [&str; 2] = ["url", "body"];
 
-/// The fields of a createTask. A null counts as absent, and unknown fields are ignored.
-#[derive(Deserialize)]
-#[serde(expecting = "a JSON object")]
+/// Digits of a one-shot's time: Unix seconds from 2001 to 2286.
+const SECONDS_DIGITS: usize = 10;
+/// The codes that have no problem code of their own.
+const NOT_TEN_DIGITS: u16 = 1001;
+const UNKNOWN_TYPE: u16 = 1020;
+
+/// The body of a createTask, split into fields.
+pub(super) struct CreateBody<'a> {
+    fields: JsonMembers<'a>,
+    callback: Result<JsonMembers<'a>, Invalid>,
+}
+
+/// A valid createTask.
+pub(super) struct CreateRequest {
+    /// The id that the client has chosen.
+    pub(super) id: Option<TaskId>,
+    pub(super) definition: Definition,
+    /// Its time has passed. The request can still succeed if it repeats a create that was stored in time.
+    pub(super) is_past: bool,
+}
+
+/// The fields of the original createTask. Each has the right JSON type, and no other check was made.
 struct CreateFields<'a> {
-    #[serde(borrow)]
-    r#type: Option<&'a RawValue>,
-    #[serde(borrow)]
-    format: Option<&'a RawValue>,
-    #[serde(borrow)]
-    timezone: Option<&'a RawValue>,
-    #[serde(borrow)]
-    task_id: Option<&'a RawValue>,
-    #[serde(borrow)]
-    callback: Option<&'a RawValue>,
-    #[serde(borrow)]
-    delivery: Option<&'a RawValue>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(expecting = "a JSON object")]
-struct CallbackFields<'a> {
-    #[serde(borrow)]
-    url: Option<&'a RawValue>,
-    #[serde(borrow)]
-    body: Option<&'a RawValue>,
-}
-
-/// The URL and the body of a callback. The URL is not checked yet.
-struct Callback<'a> {
-    url: Option<Cow<'a, str>>,
+    kind: Option<i64>,
+    /// The digits, if it is an integer.
+    format: Cow<'a, str>,
+    timezone: Option<Cow<'a, str>>,
+    task_id: Option<Cow<'a, str>>,
+    delivery: Option<Cow<'a, str>>,
+    url: Cow<'a, str>,
     /// The client's JSON object, byte for byte.
     body: &'a str,
 }
 
-/// The fields of a deleteTask and a queryTask.
-#[derive(Deserialize)]
-#[serde(expecting = "a JSON object")]
-struct IdFields<'a> {
-    #[serde(borrow)]
-    task_id: Option<&'a RawValue>,
-}
-
-/// The value of `type`.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    Periodic,
-    Once,
-    Unknown,
-}
-
-/// The value of `format`. A number is accepted for an instant only.
-enum Format<'a> {
-    Text(Cow<'a, str>),
-    Integer(&'a str),
-}
-
-/// The fields of a createTask. Each has the right JSON type, and no other check was made.
-struct Create<'a> {
-    kind: Kind,
-    format: Option<Format<'a>>,
-    timezone: Option<Cow<'a, str>>,
-    task_id: Option<Cow<'a, str>>,
-    callback: Callback<'a>,
-    delivery: Option<Cow<'a, str>>,
-}
-
-/// The known fields of a createTask and of its callback, besides the options of `core/form/read.rs`.
-pub(crate) const CREATE_FIELDS: [&str; 6] = ["type", "format", "timezone", "task_id", "callback", "delivery"];
-pub(crate) const CALLBACK_FIELDS: [&str; 2] = ["url", "body"];
-
-/// The unknown fields of a createTask. Most of them are misspelt.
-pub(crate) fn ignored_fields(bytes: &[u8]) -> Vec<String> {
-    let fields = json::fields(bytes);
-    let callback = fields.get("callback").map(|raw| json::fields(raw.get().as_bytes()));
-    let unknown = fields.keys().filter(|name| !CREATE_FIELDS.contains(&name.as_ref()));
-    let mut names: Vec<String> = unknown.map(ToString::to_string).collect();
-    let callback = callback.unwrap_or_default();
-    let unknown = callback.keys().filter(|name| !CALLBACK_FIELDS.contains(&name.as_ref()));
-    names.extend(unknown.map(|name| format!("callback.{name}")));
-    names
-}
-
-/// A valid createTask.
-pub(crate) struct CreateRequest {
-    /// The id that the client has chosen.
-    pub(crate) id: Option<TaskId>,
-    pub(crate) definition: Definition,
-    /// The instant has passed. The request can still succeed if it repeats a create that was stored in time.
-    pub(crate) is_past: bool,
-}
-
-/// Checks a createTask at `now_ms`.
-pub(crate) fn create(bytes: &[u8], now_ms: u64) -> Result<CreateRequest, ApiError> {
-    let create = Create::read(bytes)?;
-    let (schedule, past) = match create.kind {
-        Kind::Once => {
-            let at_ms = instant(create.format.as_ref())?;
-            let past = schedule::not_past(at_ms, now_ms).err();
-            (Schedule::Once { at_ms }, past)
-        }
-        Kind::Periodic => {
-            let schedule = periodic(create.format.as_ref(), create.timezone.as_deref(), now_ms)?;
-            (schedule, None)
-        }
-        Kind::Unknown => {
-            return Err(ApiError::new(
-                error::Kind::UnknownType,
-                "`type` must be 1 (periodic: `format` is a crontab line) or 2 (once: `format` is Unix seconds)",
-            ));
-        }
-    };
-    let is_past = past.is_some();
-    let (url, id, delivery) = match (past, create.rest()) {
-        // The error about the instant goes first, unless the request can be the repetition of a stored create.
-        (Some(past), Err(_) | Ok((_, None, _))) => return Err(past),
-        (_, rest) => rest?,
-    };
-    let definition = Definition {
-        name: String::new(),
-        labels: Vec::new(),
-        bounds: core::task::Bounds::default(),
-        misfire: core::task::Misfire::default(),
-        overlap: core::task::Overlap::default(),
-        flow: None,
-        history: core::task::HistoryLimit::default(),
-        retry: None,
-        retention_ms: None,
-        schedule,
-        callback: core::task::Callback {
-            url,
-            body: create.callback.body.as_bytes().to_vec(),
-            ..core::task::Callback::default()
-        },
-        delivery,
-    };
-    Ok(CreateRequest {
-        id,
-        definition,
-        is_past,
-    })
-}
-
-/// Reads the task id of a deleteTask or queryTask from a JSON body.
-pub(crate) fn id(bytes: &[u8]) -> Result<TaskId, ApiError> {
-    let fields: IdFields<'_> = json::request(bytes)?;
-    let raw = fields
-        .task_id
-        .ok_or_else(|| ApiError::new(error::Kind::Malformed, "`task_id` is missing"))?;
-    task_id(&json::string(raw, "task_id")?, "task_id")
-}
-
-/// The task id in a query string, if there is one.
-pub(crate) fn id_in_query(query: &str) -> Option<Result<TaskId, ApiError>> {
-    let mut pairs = ::url::form_urlencoded::parse(query.as_bytes());
-    pairs
-        .find(|(name, _)| name == "task_id")
-        .map(|(_, text)| task_id(&text, "task_id"))
-}
-
-/// Checks the form of a task id. `field` is its name in the error text.
-pub(crate) fn task_id(text: &str, field: &str) -> Result<TaskId, ApiError> {
-    TaskId::parse(text).map_err(|error| ApiError::new(error::Kind::Malformed, format!("{field} {error}")))
-}
-
-/// The delivery mode, at least once by default.
-fn delivery(name: Option<&str>) -> Result<Delivery, ApiError> {
-    let Some(name) = name else {
-        return Ok(Delivery::default());
-    };
-    let found = Delivery::ALL.iter().find(|(known, _)| *known == name);
-    found.map(|(_, delivery)| *delivery).ok_or_else(|| {
-        ApiError::new(
-            error::Kind::Malformed,
-            "`delivery` must be \"at_least_once\" (the default) or \"at_most_once\"",
-        )
-    })
-}
-
-impl<'a> CallbackFields<'a> {
-    fn read(raw: Option<&'a RawValue>) -> Result<Self, ApiError> {
-        let read = raw.map(|raw| json::object::<Self>(raw, "callback")).transpose()?;
-        Ok(read.unwrap_or_default())
+impl<'a> CreateBody<'a> {
+    pub(super) fn parse(bytes: &'a [u8]) -> Result<Self, Invalid> {
+        let fields = JsonMembers::parse(bytes)?;
+        let callback = match fields.get("callback").filter(|raw| raw.get() != "null") {
+            None => Ok(JsonMembers::default()),
+            Some(raw) if !is_object(raw) => Err(wrong_type("callback", "an object", raw)),
+            Some(raw) => {
+                serde_json::from_str(raw.get()).map_err(|_| malformed("`callback` contains an invalid Unicode escape"))
+            }
+        };
+        Ok(Self { fields, callback })
     }
 
-    fn check_size(&self) -> Result<(), ApiError> {
-        if self.body.is_some_and(|body| body.get().len() > BODY_BYTES_MAX) {
-            let message = format!("`callback.body` must have at most {BODY_BYTES_MAX} bytes");
-            return Err(ApiError::new(error::Kind::TooLarge, message));
+    /// Checks the request at `now_ms`. Also returns the fields that are ignored.
+    pub(super) fn check(self, now_ms: u64) -> (Result<CreateRequest, ApiError>, Vec<String>) {
+        let no_fields = JsonMembers::default();
+        let callback = self.callback.as_ref().unwrap_or(&no_fields);
+        let (mut options, mut ignored) = (Vec::new(), Vec::new());
+        for (members, prefix, known) in [
+            (&self.fields, "", &CREATE_FIELDS[..]),
+            (callback, "callback.", &CALLBACK_FIELDS),
+        ] {
+            let others = members.0.iter().filter(|(name, _)| !known.contains(&&**name));
+            // Sorted, and a repeated field has its last value.
+            for (name, value) in others.map(|(name, value)| (name, *value)).collect::<BTreeMap<_, _>>() {
+                let path = format!("{prefix}{name}");
+                if OPTIONS.contains(&path.as_str()) && !name.contains('.') {
+                    options.push((path, value));
+                } else {
+                    ignored.push(path);
+                }
+            }
         }
-        Ok(())
+        let request = self.typed().and_then(|fields| {
+            let mut request = fields.check(now_ms)?;
+            if !options.is_empty() {
+                ignored.extend(options::add_valid(&options, &mut request.definition)?);
+            }
+            Ok(request)
+        });
+        (request, ignored)
     }
 
-    fn check_body(&self) -> Result<(), ApiError> {
-        match self.body.filter(|body| !json::is_object(body)) {
-            Some(body) => Err(json::wrong_kind("callback.body", "an object", body).into()),
-            None => Ok(()),
+    fn typed(&self) -> Result<CreateFields<'a>, ApiError> {
+        let [kind, format, timezone, task_id, _, delivery] = known(&self.fields, "", CREATE_FIELDS)?;
+        let [url, body] = known(
+            self.callback.as_ref().map_err(Clone::clone)?,
+            "callback.",
+            CALLBACK_FIELDS,
+        )?;
+        check_body_size(body.map_or(0, |body| body.get().len()))?;
+        let kind = kind.map(|raw| integer(raw, "type", "an integer")).transpose()?;
+        let kind = kind
+            .map(str::parse)
+            .transpose()
+            .map_err(|_| malformed("`type` is out of range"))?;
+        let format = match format {
+            Some(raw) if raw.get().starts_with('"') || kind == Some(1) => string(raw, "format")?,
+            Some(raw) => integer(raw, "format", "a string, or an integer for type 2")?.into(),
+            None => Cow::default(),
+        };
+        if let Some(body) = body.filter(|body| !is_object(body)) {
+            return Err(wrong_type("callback.body", "an object", body).into());
         }
-    }
-
-    fn read_texts(&self) -> Result<Callback<'a>, ApiError> {
-        let url = self.url.map(|raw| json::string(raw, "callback.url")).transpose()?;
-        Ok(Callback {
-            url,
-            body: self.body.map_or(BODY_DEFAULT, RawValue::get),
+        let text = |raw: Option<&'a RawValue>, field| raw.map(|raw| string(raw, field)).transpose();
+        Ok(CreateFields {
+            kind,
+            format,
+            timezone: text(timezone, "timezone")?,
+            task_id: text(task_id, "task_id")?,
+            delivery: text(delivery, "delivery")?,
+            url: text(url, "callback.url")?.unwrap_or_default(),
+            body: body.map_or("{}", RawValue::get),
         })
     }
 }
 
-impl Callback<'_> {
-    /// The URL, after the check that a callback can be sent to it.
-    fn url(&self) -> Result<String, ApiError> {
-        let url = self.url.as_deref().unwrap_or_default();
-        check_url(url)?;
-        Ok(url.to_owned())
+/// The values of these fields. Rejects one that is given twice.
+fn known<'a, const N: usize>(
+    members: &JsonMembers<'a>,
+    prefix: &str,
+    names: [&str; N],
+) -> Result<[Option<&'a RawValue>; N], Invalid> {
+    let mut values = [None; N];
+    for (name, value) in &members.0 {
+        if let Some(at) = names.iter().position(|known| known == name)
+            && values[at].replace(*value).is_some()
+        {
+            return Err(malformed(format!("`{prefix}{name}` is given twice")));
+        }
     }
+    Ok(values.map(|value| value.filter(|raw| raw.get() != "null")))
 }
 
-impl<'a> Create<'a> {
-    fn read(bytes: &'a [u8]) -> Result<Self, ApiError> {
-        let fields: CreateFields<'a> = json::request(bytes)?;
-        let callback = CallbackFields::read(fields.callback)?;
-        let text = |raw: Option<&'a RawValue>, field| raw.map(|raw| json::string(raw, field)).transpose();
-        callback.check_size()?;
-        let kind = fields.r#type.map_or(Ok(Kind::Unknown), Kind::read)?;
-        let format = fields.format.map(|raw| Format::read(raw, kind)).transpose()?;
-        callback.check_body()?;
-        Ok(Self {
-            kind,
-            format,
-            timezone: text(fields.timezone, "timezone")?,
-            task_id: text(fields.task_id, "task_id")?,
-            delivery: text(fields.delivery, "delivery")?,
-            callback: callback.read_texts()?,
+impl CreateFields<'_> {
+    fn check(self, now_ms: u64) -> Result<CreateRequest, ApiError> {
+        let schedule = match self.kind {
+            Some(1) => recurring(&self.format, self.timezone.as_deref(), now_ms)?,
+            Some(2) => once(&self.format)?,
+            _ => {
+                let message = "`type` must be 1 (recurring: `format` is a cron expression) or 2 (one-shot: `format` is Unix seconds)";
+                return Err(ApiError::malformed(message).with_original_code(UNKNOWN_TYPE));
+            }
+        };
+        let is_past = matches!(schedule, Schedule::Once { at_ms } if is_past(at_ms, now_ms));
+        let (id, delivery) = match self.check_rest() {
+            // The error about the time goes first, unless the request can be the repetition of a stored create.
+            Err(_) | Ok((None, _)) if is_past => {
+                let message = format!("`format` is in the past: the current time is {}", in_seconds(now_ms));
+                return Err(ApiError::new(Code::Past, message));
+            }
+            rest => rest?,
+        };
+        let definition = Definition {
+            name: String::new(),
+            labels: Vec::new(),
+            bounds: Bounds::default(),
+            misfire: Misfire::default(),
+            overlap: Overlap::default(),
+            flow: None,
+            history: HistoryLimit::default(),
+            retry: None,
+            retention_ms: None,
+            schedule,
+            callback: Callback {
+                url: self.url.into_owned(),
+                body: self.body.as_bytes().to_vec(),
+                ..Callback::default()
+            },
+            delivery,
+        };
+        Ok(CreateRequest {
+            id,
+            definition,
+            is_past,
         })
     }
 
     /// The fields that are checked after the schedule, in this order.
-    fn rest(&self) -> Result<(String, Option<TaskId>, Delivery), ApiError> {
-        let url = self.callback.url()?;
+    fn check_rest(&self) -> Result<(Option<TaskId>, Delivery), ApiError> {
+        check_url(&self.url)?;
         let id = self.task_id.as_deref().map(|id| task_id(id, "task_id")).transpose()?;
-        Ok((url, id, delivery(self.delivery.as_deref())?))
+        let delivery = self.delivery.as_deref().map(str::parse).transpose();
+        let delivery = delivery.map_err(|error| malformed(format!("`delivery` {error}")))?;
+        Ok((id, delivery.unwrap_or_default()))
     }
 }
 
-impl Kind {
-    fn read(raw: &RawValue) -> Result<Self, ApiError> {
-        let number = json::integer(raw, "type", "an integer")?.parse::<i64>();
-        match number {
-            Ok(1) => Ok(Self::Periodic),
-            Ok(2) => Ok(Self::Once),
-            Ok(_) => Ok(Self::Unknown),
-            Err(_) => Err(ApiError::new(
-                error::Kind::Malformed,
-                "`type` is too large for an integer",
-            )),
-        }
+fn once(digits: &str) -> Result<Schedule, ApiError> {
+    if digits.len() != SECONDS_DIGITS {
+        let message = format!("`format` must be Unix seconds with exactly {SECONDS_DIGITS} digits for type 2");
+        return Err(ApiError::malformed(message).with_original_code(NOT_TEN_DIGITS));
+    }
+    match digits.parse::<u64>() {
+        Ok(seconds) if !digits.starts_with('+') => Ok(Schedule::Once { at_ms: seconds * 1_000 }),
+        // As in the original API, a string of the right length that is not a number counts as a time in the past.
+        _ => Err(ApiError::new(
+            Code::Past,
+            format!("`format` must be a future time in Unix seconds for type 2, but {digits:?} is not a number"),
+        )),
     }
 }
 
-impl<'a> Format<'a> {
-    fn read(raw: &'a RawValue, kind: Kind) -> Result<Self, ApiError> {
-        if raw.get().starts_with('"') || kind == Kind::Periodic {
-            return Ok(Self::Text(json::string(raw, "format")?));
-        }
-        Ok(Self::Integer(json::integer(
-            raw,
-            "format",
-            "a string, or an integer for type 2",
-        )?))
-    }
-}
-
-/// The due time of a one-shot.
-fn instant(format: Option<&Format<'_>>) -> Result<u64, ApiError> {
-    let digits = match format {
-        Some(Format::Text(text)) => text.as_ref(),
-        Some(Format::Integer(text)) => text,
-        None => "",
-    };
-    if digits.len() != INSTANT_DIGITS {
-        return Err(ApiError::new(
-            error::Kind::NotTenDigits,
-            format!("`format` must be Unix seconds, exactly {INSTANT_DIGITS} digits, for type 2"),
-        ));
-    }
-    let seconds = digits.parse::<u64>().ok();
-    let Some(seconds) = seconds.filter(|_| digits.bytes().all(|byte| byte.is_ascii_digit())) else {
-        // The original API answers this way too: the length is right, and text that is not a number counts as an instant in
-        // the past.
-        return Err(ApiError::new(
-            error::Kind::Past,
-            format!("`format` must be Unix seconds for type 2: {digits:?} is no number, so it is not later than now"),
-        ));
-    };
-    Ok(seconds * 1_000)
-}
-
-/// A periodic schedule with a due time after `now_ms`.
-fn periodic(format: Option<&Format<'_>>, timezone: Option<&str>, now_ms: u64) -> Result<Schedule, ApiError> {
-    let expression = match format {
-        Some(Format::Text(text)) => text.as_ref(),
-        Some(Format::Integer(_)) | None => "",
-    };
+fn recurring(expression: &str, timezone: Option<&str>, now_ms: u64) -> Result<Schedule, ApiError> {
     if expression.is_empty() {
         return Err(ApiError::new(
-            error::Kind::BadSchedule,
-            "`format` must be a crontab line for type 1",
+            Code::BadSchedule,
+            "`format` must be a cron expression for type 1",
         ));
     }
     let names = ScheduleNames {
@@ -341,4 +235,21 @@ fn periodic(format: Option<&Format<'_>>, timezone: Option<&str>, now_ms: u64) ->
     };
     let (expression, timezone) = crontab(expression, timezone, &names, now_ms)?;
     Ok(Schedule::Cron { expression, timezone })
+}
+
+/// Reads the task id in the body of a deleteTask or a queryTask.
+pub(super) fn id(bytes: &[u8]) -> Result<TaskId, ApiError> {
+    let [id] = known(&JsonMembers::parse(bytes)?, "", ["task_id"])?;
+    let id = id.ok_or_else(|| malformed("`task_id` is required"))?;
+    task_id(&string(id, "task_id")?, "task_id")
+}
+
+/// Checks the form of a task id. `field` is its name in the message.
+pub(crate) fn task_id(text: &str, field: &str) -> Result<TaskId, ApiError> {
+    TaskId::parse(text).map_err(|error| ApiError::malformed(format!("{field} {error}")))
+}
+
+/// A time in Unix seconds, as `/xcron/` writes it.
+pub(super) fn in_seconds(ms: u64) -> String {
+    (ms / 1_000).to_string()
 }

@@ -190,7 +190,7 @@ async fn code_1002() {
         json!(-100_000_000),
     ] {
         let text = good_but(&[("/type", json!(2)), ("/format", format)]);
-        assert_refused(text, 1002, "is no number").await;
+        assert_refused(text, 1002, "is not a number").await;
     }
 }
 
@@ -246,7 +246,7 @@ async fn code_1004() {
     assert_eq!(answer.code(), 1004);
     let message = answer.message();
     assert!(
-        message.starts_with("whether the task is stored is not known") && message.contains("no leader"),
+        message.starts_with("the task may already be stored") && message.contains("no leader"),
         "{message}"
     );
 }
@@ -262,11 +262,11 @@ async fn code_1005() {
     ] {
         assert_refused(good_but(&[("/format", format)]), 1005, "`format`").await;
     }
-    assert_refused(good_but(&[("/format", json!("0 0 30 2 *"))]), 1005, "never fires").await;
+    assert_refused(good_but(&[("/format", json!("0 0 30 2 *"))]), 1005, "never matches").await;
     assert_refused(
         good_but(&[("/format", json!("TZ=Mars/Atlantis 0 0 * * *"))]),
         1005,
-        "`format`: the time zone \"Mars",
+        "`format`: unknown time zone \"Mars",
     )
     .await;
     for timezone in [json!("Mars/Atlantis"), json!(""), json!("x/".repeat(40))] {

@@ -25,12 +25,11 @@ pub struct Error {
 impl Error {
     /// The same error, seen from the object that has this member.
     pub fn in_member(mut self, name: &str) -> Self {
-        let step = if is_plain(name) {
-            format!(".{name}")
+        if is_plain(name) {
+            self.path.insert_str(0, &format!(".{name}"));
         } else {
-            format!("[{}]", quoted(name))
-        };
-        self.path.insert_str(0, &step);
+            self.complaint = format!("entry {name:?}{} {}", std::mem::take(&mut self.path), self.complaint);
+        }
         self
     }
 
@@ -55,11 +54,6 @@ fn is_plain(name: &str) -> bool {
         && name
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
-}
-
-/// A backtick would end the path in a message.
-fn quoted(name: &str) -> String {
-    format!("{name:?}").replace('`', r"\u{60}")
 }
 
 /// What a visitor expects. serde describes numbers by their Rust types.

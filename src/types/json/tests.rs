@@ -52,7 +52,7 @@ fn a_message_begins_with_the_path_and_names_no_rust_type() {
         (r#"{"tags":{"n":null}}"#, "`tags.n` must be a string, not null"),
         (
             r#"{"tags":{"a.`b":1}}"#,
-            r#"`tags["a.\u{60}b"]` must be a string, not a number"#,
+            r#"`tags` entry "a.`b" must be a string, not a number"#,
         ),
         (r#"{"items":[{"id":"a"},{}]}"#, "`items[1].id` is required"),
         (r#"{"items":{}}"#, "`items` must be an array, not an object"),

@@ -34,6 +34,7 @@ named_enum! {
         Redrive = "redrive",
         /// The outcome of another run, which `on_result` is notified of.
         Result = "result",
+        _ => Unknown,
     }
 }
 

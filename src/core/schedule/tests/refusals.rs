@@ -22,16 +22,16 @@ fn refusals_name_the_field_the_fault_and_the_allowed_values() {
         (", * * * *", Field::Minute, "empty"),
         ("*5 * * * *", Field::Minute, "after the *"),
         ("*-5 * * * *", Field::Minute, "after the *"),
-        ("-5 * * * *", Field::Minute, "neither a number nor a name"),
-        ("1-2-3 * * * *", Field::Minute, "neither a number nor a name"),
+        ("-5 * * * *", Field::Minute, "not a valid number or name"),
+        ("1-2-3 * * * *", Field::Minute, "not a valid number or name"),
         ("*/2/3 * * * *", Field::Minute, "not a number"),
-        ("L * * * *", Field::Minute, "neither a number nor a name"),
+        ("L * * * *", Field::Minute, "not a valid number or name"),
         ("* 24 * * *", Field::Hour, "is out of range"),
-        ("* 22-2 * * *", Field::Hour, r#""22-2" runs backwards"#),
+        ("* 22-2 * * *", Field::Hour, r#""22-2" is a reversed range"#),
         ("* 1-5/ * * *", Field::Hour, "not a number"),
         ("* * 0 * *", Field::DayOfMonth, "is out of range"),
         ("* * 32 * *", Field::DayOfMonth, "is out of range"),
-        ("* * ? * *", Field::DayOfMonth, "write * instead"),
+        ("* * ? * *", Field::DayOfMonth, "use * instead"),
         ("* * L,15 * *", Field::DayOfMonth, "stand alone"),
         ("* * L-31 * *", Field::DayOfMonth, "is out of range"),
         ("* * L-0 * *", Field::DayOfMonth, "is out of range"),
@@ -39,12 +39,12 @@ fn refusals_name_the_field_the_fault_and_the_allowed_values() {
         ("* * 31W * *", Field::DayOfMonth, "1W to 28W"),
         ("* * 32W * *", Field::DayOfMonth, "is out of range"),
         ("* * * 0 *", Field::Month, "is out of range"),
-        ("* * * NOV-FEB *", Field::Month, "runs backwards"),
-        ("* * * MON *", Field::Month, "neither a number nor a name"),
+        ("* * * NOV-FEB *", Field::Month, "is a reversed range"),
+        ("* * * MON *", Field::Month, "not a valid number or name"),
         ("* * * * 8", Field::DayOfWeek, "is out of range"),
-        ("* * * * FRI-SUN", Field::DayOfWeek, "write 7 for a Sunday"),
-        ("* * * * 7-1", Field::DayOfWeek, "runs backwards"),
-        ("* * * * MONDAY", Field::DayOfWeek, "neither a number nor a name"),
+        ("* * * * FRI-SUN", Field::DayOfWeek, "use 7 for Sunday"),
+        ("* * * * 7-1", Field::DayOfWeek, "is a reversed range"),
+        ("* * * * MONDAY", Field::DayOfWeek, "not a valid number or name"),
         ("* * * * 5#6", Field::DayOfWeek, "is out of range"),
         ("* * * * 5#", Field::DayOfWeek, "not a supported form"),
         ("* * * * 8#1", Field::DayOfWeek, "is out of range"),
@@ -83,12 +83,12 @@ fn refusals_of_seconds_and_choices() {
     for (expression, field, fault) in [
         ("~/5 * * * *", Field::Minute, "~ stands for a single value"),
         ("5~60 * * * *", Field::Minute, "is out of range"),
-        ("~5 * * * *", Field::Minute, "neither a number nor a name"),
-        ("9~5 * * * *", Field::Minute, "runs backwards"),
+        ("~5 * * * *", Field::Minute, "not a valid number or name"),
+        ("9~5 * * * *", Field::Minute, "is a reversed range"),
         ("60 * * * * *", Field::Second, "is out of range"),
-        ("L * * * * *", Field::Second, "neither a number nor a name"),
+        ("L * * * * *", Field::Second, "not a valid number or name"),
         ("* 60 * * * *", Field::Minute, "is out of range"),
-        ("* * * * FRI~SUN", Field::DayOfWeek, "write 7 for a Sunday"),
+        ("* * * * FRI~SUN", Field::DayOfWeek, "use 7 for Sunday"),
     ] {
         let said = refusal(expression);
         assert!(
@@ -102,10 +102,10 @@ fn refusals_of_seconds_and_choices() {
 fn refusals_of_whole_lines() {
     assert_eq!(Cron::parse(" \t", "UTC"), Err(CronError::Empty));
     assert_eq!(Cron::parse("TZ=UTC", "UTC"), Err(CronError::Empty));
-    assert!(refusal("* * * *").contains("found 4 fields where a crontab line has 5: minute, hour"));
-    assert!(refusal("*").contains("found 1 field where"));
+    assert!(refusal("* * * *").contains("found 4 fields, expected 5 (minute, hour"));
+    assert!(refusal("*").contains("found 1 field, expected"));
     assert!(refusal("0 0 * * * * *").contains("found 7 fields"));
-    assert!(refusal("* * * *").ends_with("a sixth field, before them, has the seconds"));
+    assert!(refusal("* * * *").ends_with("or 6 with seconds first"));
     assert!(refusal("@reboot").contains("@reboot"));
     assert!(refusal("@every 5m").contains("@hourly"));
     let long = format!("{} * * * *", "0,".repeat(200));

@@ -3,10 +3,9 @@
 
 use serde_json::value::RawValue;
 
-use xcron_core::form::invalid::Invalid;
-use xcron_core::form::json;
 use xcron_core::form::read::{OPTIONS, add_options};
 use xcron_core::task::Definition;
+use xcron_types::json::Invalid;
 
 const IN_CALLBACK: &str = "callback.";
 const HEADERS: &str = "callback.headers";
@@ -15,20 +14,16 @@ const SECRET_HEADERS: &str = "callback.secret_headers";
 /// One of [`OPTIONS`], with its value.
 type Given<'a> = (&'static str, &'a RawValue);
 
-/// Reads the valid options of a createTask into its definition. Returns the names of the others.
-pub(crate) fn add_valid(bytes: &[u8], definition: &mut Definition) -> Result<Vec<String>, Invalid> {
-    let fields = json::fields(bytes);
-    let callback = fields.get("callback").map(|raw| json::fields(raw.get().as_bytes()));
-    let callback = callback.unwrap_or_default();
-    let given = OPTIONS.into_iter().filter_map(|path| {
-        let value = match path.strip_prefix(IN_CALLBACK) {
-            Some(name) => callback.get(name),
-            None => fields.get(path),
-        };
-        Some((path, *value?))
-    });
+/// Reads the valid ones of these fields into the definition. Returns the paths of the others.
+pub(super) fn add_valid(fields: &[(String, &RawValue)], definition: &mut Definition) -> Result<Vec<String>, Invalid> {
+    let find = |path| {
+        fields
+            .iter()
+            .find(|(other, _)| other == path)
+            .map(|(_, value)| (path, *value))
+    };
     // Each option is tried alone, except the one that names headers.
-    let headers = callback.get("headers").map(|value| (HEADERS, *value));
+    let (given, headers) = (OPTIONS.into_iter().filter_map(find), find(HEADERS));
     let is_valid = |option: &Given<'_>| {
         let tried: Vec<_> = headers
             .filter(|_| option.0 == SECRET_HEADERS)
