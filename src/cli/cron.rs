@@ -218,7 +218,7 @@ mod tests {
         let (code, out, err) = cron(&["next", "0 22-2 * * *"]);
         assert_eq!((code, out.as_str()), (2, ""));
         assert!(
-            err.starts_with("xcron: hour: \"22-2\" runs backwards; allowed: "),
+            err.starts_with("xcron: hour: \"22-2\" is a reversed range; allowed: "),
             "{err}"
         );
         let (code, _, err) = cron(&["next", "@daily", "--tz", "Mars/Base"]);

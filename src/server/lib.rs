@@ -106,10 +106,7 @@ pub fn app(state: ApiState) -> App {
 
 /// All routes, with the description of each call.
 fn routes() -> Routes {
-    Routes::default()
-        .on(&compat::CREATE, compat::create)
-        .on(&compat::DELETE, compat::delete)
-        .on(&compat::QUERY, compat::query)
+    compat::routes()
         .merge(v1::routes())
         .merge(flows::routes())
         .merge(namespaces::routes())

@@ -274,10 +274,7 @@ async fn a_team_that_has_its_share_of_flows_leaves_others_able_to_pause_one() {
         .await;
     }
     let (status, text) = ask(&mut a, Method::POST, "/v1/flows/more/pause", Value::Null).await;
-    assert!(
-        status == 409 && text.contains("250 flows, which is its share"),
-        "{text}"
-    );
+    assert!(status == 409 && text.contains("its limit of 250 flows"), "{text}");
     call(&mut a, Method::POST, "/v1/flows/f0/pause", json!({})).await;
     call(&mut b, Method::POST, "/v1/flows/billing/pause", json!({})).await;
     call(

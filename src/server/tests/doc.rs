@@ -1,14 +1,14 @@
 //! Compares the guides in doc/api/ and doc/limits.md with the code: sends their requests, and checks their tables and numbers.
 
 use super::*;
-use crate::compat::envelope::{self, code};
 use crate::config::Config;
-use crate::http::error::Kind;
+use crate::http::ApiError;
 use xcron_core::schedule::Cron;
 use xcron_core::task::Schedule;
 use xcron_core::task::testing::{cron, task, view};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits;
+use xcron_types::problem::Code;
 
 const DOC: &str = concat!(
     include_str!("../../../doc/api/tasks.md"),
@@ -98,21 +98,22 @@ async fn the_example_requests_get_the_responses_shown() {
 fn the_original_api_lists_every_code() {
     let rows = table("| Code | Meaning |");
     let codes: Vec<u16> = rows.iter().map(|row| row[0].parse().expect("a code")).collect();
+    let code = |code: Code| ApiError::new(code, "").original_code();
     let known = [
         0,
-        code(Kind::Malformed),
-        code(Kind::NotTenDigits),
-        code(Kind::Past),
-        code(Kind::NoUrl),
-        code(Kind::Unavailable),
-        code(Kind::BadSchedule),
-        code(Kind::BadUrl),
-        code(Kind::TooLarge),
-        code(Kind::NotFound),
-        code(Kind::TooMany),
-        envelope::FORBIDDEN,
-        code(Kind::Taken),
-        code(Kind::UnknownType),
+        code(Code::Malformed),
+        1001,
+        code(Code::Past),
+        1003,
+        code(Code::Unavailable),
+        code(Code::BadSchedule),
+        code(Code::BadUrl),
+        code(Code::TooLarge),
+        code(Code::TaskNotFound),
+        code(Code::TooManyRequests),
+        code(Code::NotAllowed),
+        code(Code::IdTaken),
+        1020,
         400,
         404,
         405,

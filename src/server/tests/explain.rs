@@ -82,7 +82,7 @@ async fn a_schedule_is_previewed() {
     assert!(
         wrong.json()["detail"]
             .as_str()
-            .is_some_and(|why| why.contains("passes over every due time"))
+            .is_some_and(|why| why.contains("excludes all"))
     );
     let wrong = preview(json!({"schedule": {"cron": "61 * * * *"}})).await;
     assert_eq!(

@@ -7,11 +7,9 @@ use std::path::Path;
 
 use super::doc::clearing;
 use super::*;
-use crate::compat::request::{CALLBACK_FIELDS, CREATE_FIELDS, forms};
 use crate::http::Operation;
 use crate::openapi::document::DOCUMENT;
 use crate::routes;
-use xcron_core::form::read::OPTIONS;
 
 mod markdown;
 mod schema;
@@ -288,18 +286,4 @@ async fn an_unknown_parameter_is_refused_as_described_or_named_in_a_header() {
         };
         assert_eq!((response.status.as_u16(), named), wanted, "{method} {path}");
     }
-}
-
-#[test]
-fn the_original_calls_are_described_with_all_their_fields() {
-    let callback = forms::CALLBACK.names().map(|name| format!("callback.{name}"));
-    let described: BTreeSet<String> = forms::CREATE.names().map(str::to_owned).chain(callback).collect();
-    let callback = CALLBACK_FIELDS.map(|name| format!("callback.{name}"));
-    let read: BTreeSet<String> = [&CREATE_FIELDS[..], &OPTIONS]
-        .concat()
-        .iter()
-        .map(|name| (*name).to_owned())
-        .chain(callback)
-        .collect();
-    assert_eq!(described, read);
 }

@@ -133,7 +133,7 @@ mod tests {
         bytes[0] = 2;
         let refused = decode(&bytes).expect_err("from before the first release");
         assert!(
-            refused.to_string().contains("start the one that has written it"),
+            refused.to_string().contains("start the release that wrote it"),
             "{refused}"
         );
     }
