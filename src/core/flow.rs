@@ -101,7 +101,7 @@ impl FlowLimits {
             let told = language.t("Its flow {} has been paused since {}{}: no callbacks start until it is resumed.");
             return told.with(name).with(at).with(note).into();
         }
-        let rate = self.pace.rate.map(|rate| language.t("start at up to {}").with(rate));
+        let rate = self.pace.rate.map(|rate| language.t("begin at most {}").with(rate));
         let concurrency = self
             .pace
             .concurrency
@@ -180,7 +180,7 @@ mod tests {
         };
         let mut limits = FlowLimits { pace, pause: None };
         let both =
-            "Callbacks in its flow api start at up to 5/s, and run at most 2 at a time, so they may have to wait.";
+            "Callbacks in its flow api begin at most 5/s, and run at most 2 at a time, so they may have to wait.";
         assert_eq!(limits.in_words("api", Language::English), both);
         let (at_ms, note) = (0, "repair".to_owned());
         limits.pause = Some(FlowPause { at_ms, note });
