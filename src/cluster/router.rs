@@ -71,15 +71,8 @@ pub enum NotDone {
     Unavailable(String),
 }
 
-/// Which replica a read may use.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Consistency {
-    /// The leader's: it has everything that was acknowledged before.
-    #[default]
-    Linearizable,
-    /// Any: the latest changes may be missing, but it works without a leader.
-    Stale,
-}
+// Sent between nodes by its ordinals: append-only.
+pub use xcron_types::common::Consistency;
 
 /// All tasks of the cluster. After a success the change is durable, and every later call sees it.
 pub trait Tasks: Send + Sync + 'static {
