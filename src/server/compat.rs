@@ -155,7 +155,7 @@ async fn get(
     sight: Sight,
     QueriedId(id): QueriedId,
 ) -> Result<Success, ApiError> {
-    let consistency = query.consistency.unwrap_or_default().into();
+    let consistency = query.consistency.unwrap_or_default();
     let view = show(&api, context.limit, id.within(&namespace), consistency, "task_id").await?;
     Ok(Success::new(Some(Data::task(&view, sight)?), context.id))
 }
