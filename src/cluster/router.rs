@@ -71,7 +71,6 @@ pub enum NotDone {
     Unavailable(String),
 }
 
-// Sent between nodes by its ordinals: append-only.
 pub use xcron_types::common::Consistency;
 
 /// All tasks of the cluster. After a success the change is durable, and every later call sees it.
