@@ -94,11 +94,16 @@ fn texts(roots: &[&str], extension: &str) -> Vec<(String, String)> {
 
 #[test]
 fn every_text_for_people_has_its_translation_and_none_is_left_over() {
-    let sources = ["rs", "html"]
-        .into_iter()
-        .flat_map(|extension| texts(&["src"], extension));
-    let sources: String = sources.map(|(_, text)| text).collect();
-    let (_, table) = texts(&["src/types/language"], "tsv").remove(0);
+    check_catalog("src/dashboard/zh.tsv", |path| path.starts_with("src/dashboard/"));
+    check_catalog("src/types/language/zh.tsv", |path| !path.starts_with("src/dashboard/"));
+}
+
+/// `is_user` selects the source files whose texts are in this catalog.
+fn check_catalog(catalog: &str, is_user: fn(&str) -> bool) {
+    let files = [texts(&["src"], "rs"), texts(&["src"], "html")].concat();
+    let users = files.iter().filter(|(path, _)| is_user(path));
+    let sources: String = users.map(|(_, text)| text.as_str()).collect();
+    let (_, table) = texts(&[catalog], "tsv").remove(0);
     let known: Vec<&str> = table
         .lines()
         .filter_map(|line| Some(line.split_once('\t')?.0))
@@ -108,11 +113,14 @@ fn every_text_for_people_has_its_translation_and_none_is_left_over() {
         .skip(1)
         .filter_map(|rest| rest.trim_start().strip_prefix('"')?.split('"').next());
     let (translated, missing): (Vec<&str>, Vec<&str>) = used.partition(|text| known.contains(text));
-    assert!(missing.is_empty(), "add to src/types/language/zh.tsv: {missing:#?}");
+    assert!(missing.is_empty(), "add to {catalog}: {missing:#?}");
     // Words of the API, such as `running`, are translated where they are shown.
-    let is_used = |text: &&str| translated.contains(text) || sources.contains(&format!("\"{text}\""));
+    let is_used = |text: &&str| {
+        let quoted = format!("\"{text}\"");
+        translated.contains(text) || files.iter().any(|(_, source)| source.contains(&quoted))
+    };
     let unused: Vec<_> = known.iter().filter(|text| !is_used(text)).collect();
-    assert!(translated.len() > 100 && unused.is_empty(), "{unused:#?}");
+    assert!(translated.len() > 50 && unused.is_empty(), "{unused:#?}");
 }
 
 #[test]

@@ -1,1 +1,106 @@
-//! The web dashboard of xcron.
+//! The web dashboard. Each page has a file here and a template in `templates/`.
+//!
+//! Pages get all their data from the API, through a client with the visitor's permissions. So a page shows nothing that the visitor
+//! could not fetch. They work without JavaScript; the modules in `assets/` add live updates.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::response::Response;
+use axum::routing::{MethodRouter, get, post};
+
+use crate::visit::{PageResult, Visit};
+
+mod admin;
+mod assets;
+mod bulk;
+mod cluster;
+mod create;
+mod definition;
+mod edit;
+mod error;
+mod failed;
+mod fields;
+mod findings;
+mod flows;
+mod forecast;
+mod format;
+mod frame;
+mod host;
+mod language;
+mod list;
+mod login;
+mod overview;
+mod task;
+mod tasks;
+#[cfg(test)]
+mod tests;
+mod visit;
+
+pub use assets::{ASSETS_PATH, asset};
+pub use frame::{cookie, not_ready};
+pub use host::Host;
+pub use login::TOKEN_COOKIE;
+
+type HostOf = Arc<dyn Fn(&Request) -> Box<dyn Host> + Send + Sync>;
+
+/// The routes of all pages except [`home`]. `host_of` is called once for each request.
+pub fn routes<H: Host>(host_of: impl Fn(&Request) -> H + Send + Sync + 'static) -> Router {
+    let host_of: HostOf = Arc::new(move |request| Box::new(host_of(request)));
+    Router::new()
+        .route("/forecast", plain(forecast::page))
+        .route("/tasks", with_form(tasks::page, bulk::submit))
+        .route("/tasks/{id}", with_form(task::page, task::act))
+        .route("/tasks/{id}/edit", with_form(edit::page, edit::submit))
+        .route("/operations/{id}", with_form(bulk::progress, bulk::cancel))
+        .route("/new", with_form(create::page, create::submit))
+        .route("/failed", with_form(failed::page, failed::redrive))
+        .route("/flows", with_form(flows::page, flows::change))
+        .route("/cluster", with_form(cluster::page, cluster::drain))
+        .route("/tokens", with_form(admin::tokens, admin::change_token))
+        .route("/namespaces", with_form(admin::namespaces, admin::set_quota))
+        .route("/audit", plain(admin::audit))
+        .route("/login", with_form(login::page, login::log_in))
+        .route("/logout", with_form(login::page, login::log_out))
+        .route("/language", with_form(login::page, login::set_language))
+        .route(ASSETS_PATH, get(asset))
+        .with_state(host_of)
+}
+
+/// The overview at `/`. The host routes this path itself, because only browsers get a page there.
+pub async fn home(host: impl Host, request: Request) -> Response {
+    show(Visit::new(Box::new(host), request).await, overview::page).await
+}
+
+fn plain<P: Future<Output = PageResult> + Send + 'static>(page: fn(Arc<Visit>) -> P) -> MethodRouter<HostOf> {
+    get(move |State(host_of): State<HostOf>, request| async move {
+        show(Visit::new(host_of(&request), request).await, page).await
+    })
+}
+
+/// If the form is rejected, the page is shown again with the error and with the visitor's input.
+fn with_form<P, S>(page: fn(Arc<Visit>) -> P, submit: fn(Arc<Visit>) -> S) -> MethodRouter<HostOf>
+where
+    P: Future<Output = PageResult> + Send + 'static,
+    S: Future<Output = PageResult> + Send + 'static,
+{
+    plain(page).merge(post(move |State(host_of): State<HostOf>, request| async move {
+        let visit = Visit::new(host_of(&request), request).await;
+        if visit.error().is_none() {
+            match submit(visit.clone()).await {
+                Ok(response) => return response,
+                Err(error) => visit.fail(error),
+            }
+        }
+        show(visit, page).await
+    }))
+}
+
+async fn show<P: Future<Output = PageResult>>(visit: Arc<Visit>, page: fn(Arc<Visit>) -> P) -> Response {
+    let response = async { visit.reserve(page(visit.clone()).await?).await };
+    response.await.unwrap_or_else(|error| {
+        visit.fail(error);
+        visit.error_page()
+    })
+}

@@ -1,102 +1,107 @@
-//! The pages for people: their routes, and what becomes of a refusal. Each page has a file here and a template in `templates/`.
-//!
-//! Everything comes from the calls of the API, made inside of the process with the rights of whoever looks (`ask.rs`). So a page shows
-//! nothing that a client could not fetch. Pages work without script; the modules in `assets/` add what moves.
-
-use std::sync::Arc;
+//! Hosts the dashboard. Its client calls the API's router in process, with the identity and the context of the page's request.
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::Response;
-use axum::routing::{MethodRouter, get, post};
+use axum::routing::get;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http_body_util::BodyExt;
 use tower_service::Service as _;
 
-use crate::dashboard::visit::{Page, Visit};
+use crate::auth::access::Identified;
+use crate::http::call::read_body;
+use crate::http::context::Context;
+use crate::http::shares::Tenant;
 use crate::openapi::pages;
+use xcron_client::{Client, Transport, TransportError};
+use xcron_dashboard::Host;
+use xcron_runtime::entropy::SystemEntropy;
+use xcron_types::limits::REQUEST_BYTES_MAX;
 
-mod admin;
-mod ask;
-mod assets;
-mod bulk;
-mod cluster;
-mod create;
-mod definition;
-mod edit;
-mod failed;
-mod fields;
-mod findings;
-mod flows;
-mod forecast;
-mod frame;
-mod login;
-mod model;
-mod overview;
-mod task;
-mod tasks;
-mod visit;
+pub(crate) use xcron_dashboard::{ASSETS_PATH, asset, not_ready};
 
-pub(crate) use assets::{ASSETS_PATH, asset};
-pub(crate) use frame::not_ready;
-
-/// The routes of the pages, and those of `api`.
+/// The routes of the dashboard, and those of `api`.
 pub(crate) fn with_pages(api: Router) -> Router {
-    Router::new()
-        .route("/", get(home))
-        .route("/forecast", plain(forecast::page))
-        .route("/tasks", with_form(tasks::page, bulk::submit))
-        .route("/tasks/{id}", with_form(task::page, task::act))
-        .route("/tasks/{id}/edit", with_form(edit::page, edit::submit))
-        .route("/operations/{id}", with_form(bulk::progress, bulk::cancel))
-        .route("/new", with_form(create::page, create::submit))
-        .route("/failed", with_form(failed::page, failed::send_again))
-        .route("/flows", with_form(flows::page, flows::change))
-        .route("/cluster", with_form(cluster::page, cluster::drain))
-        .route("/tokens", with_form(admin::tokens, admin::change_token))
-        .route("/namespaces", with_form(admin::namespaces, admin::set_quota))
-        .route("/audit", plain(admin::audit))
-        .route("/login", with_form(login::page, login::enter))
-        .route("/logout", with_form(login::page, login::leave))
-        .route("/language", with_form(login::page, login::set_language))
-        .route(ASSETS_PATH, get(asset))
-        .with_state(api.clone())
+    let own = api.clone();
+    xcron_dashboard::routes(move |request| Visitor::new(own.clone(), request))
+        .route("/", get(home).with_state(api.clone()))
         .merge(api)
 }
 
-/// `GET /`: the overview for a browser. Anything else gets the answer to an unknown path.
+/// `GET /`: the overview for a browser. Other clients get the response for an unknown path.
 async fn home(State(mut api): State<Router>, request: Request) -> Response {
     if pages::is_wanted(&request) {
-        return show(Visit::of(api, request).await, overview::page).await;
+        return xcron_dashboard::home(Visitor::new(api, &request), request).await;
     }
-    let Ok(answer) = api.call(request).await;
-    answer
+    let Ok(response) = api.call(request).await;
+    response
 }
 
-fn plain<P: Future<Output = Page> + Send + 'static>(page: fn(Arc<Visit>) -> P) -> MethodRouter<Router> {
-    get(move |State(api), request| async move { show(Visit::of(api, request).await, page).await })
+/// The API, for the sender of one request.
+#[derive(Clone)]
+struct Visitor {
+    api: Router,
+    identified: Option<Identified>,
+    context: Context,
 }
 
-/// If the form is refused, the page comes again with the reason, and with what was typed.
-fn with_form<P, S>(page: fn(Arc<Visit>) -> P, submit: fn(Arc<Visit>) -> S) -> MethodRouter<Router>
-where
-    P: Future<Output = Page> + Send + 'static,
-    S: Future<Output = Page> + Send + 'static,
-{
-    plain(page).merge(post(move |State(api), request| async move {
-        let visit = Visit::of(api, request).await;
-        if visit.refusal().is_none() {
-            match submit(visit.clone()).await {
-                Ok(response) => return response,
-                Err(refused) => visit.refuse(refused),
-            }
+impl Visitor {
+    fn new(api: Router, request: &Request) -> Self {
+        let mut context = Context::of(request, &SystemEntropy::default());
+        context.bodies.tenant = Tenant::of(request);
+        Self {
+            api,
+            identified: request.extensions().get().cloned(),
+            context,
         }
-        show(visit, page).await
-    }))
+    }
 }
 
-async fn show<P: Future<Output = Page>>(visit: Arc<Visit>, page: fn(Arc<Visit>) -> P) -> Response {
-    let shown = async { visit.counted(page(visit.clone()).await?).await };
-    shown.await.unwrap_or_else(|refused| {
-        visit.refuse(refused);
-        visit.refused_page()
-    })
+impl Transport for Visitor {
+    fn send(&self, mut request: Request<Bytes>) -> BoxFuture<'_, Result<Response<xcron_client::Body>, TransportError>> {
+        request.extensions_mut().insert(self.context.clone());
+        if let Some(identified) = &self.identified {
+            request.extensions_mut().insert(identified.clone());
+        }
+        Box::pin(async move {
+            let Ok(response) = self.api.clone().call(request.map(Body::from)).await;
+            Ok(response.map(|body| body.map_err(Into::into).boxed_unsync()))
+        })
+    }
+}
+
+impl Host for Visitor {
+    fn client(&self) -> Client {
+        Client::with_transport(self.clone())
+    }
+
+    fn request_id(&self) -> String {
+        self.context.id.to_string()
+    }
+
+    fn is_secure(&self) -> bool {
+        self.context.is_secure
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.context.clock.wall_ms()
+    }
+
+    fn read_body(&self, request: Request) -> BoxFuture<'_, Result<Bytes, String>> {
+        Box::pin(async move {
+            let (parts, body) = request.into_parts();
+            let whole = read_body(body, &parts.headers, REQUEST_BYTES_MAX, &self.context).await;
+            whole.map(|whole| whole.bytes).map_err(|error| error.message)
+        })
+    }
+
+    fn reserve(&self, page: Response) -> BoxFuture<'_, Result<Response, String>> {
+        let bodies = &self.context.bodies;
+        Box::pin(async move {
+            let page = bodies.answers().read(bodies.tenant, page).await;
+            page.map_err(|error| error.message)
+        })
+    }
 }

@@ -127,6 +127,9 @@ pub trait Page {
     /// An entry of the list.
     type Item;
 
+    /// The token that requests the next page, or `None` on the last one.
+    fn next_page_token(&self) -> Option<&str>;
+
     /// The groups whose entries are missing from this page.
     fn incomplete(&self) -> &[MissingGroup] {
         &[]

@@ -174,6 +174,10 @@ pub struct RefusedFire {
 impl Page for FirePage {
     type Item = Fire;
 
+    fn next_page_token(&self) -> Option<&str> {
+        self.next_page_token.as_deref()
+    }
+
     fn into_items(self) -> Vec<Fire> {
         self.fires
     }
@@ -181,6 +185,10 @@ impl Page for FirePage {
 
 impl Page for FailedPage {
     type Item = FailedFire;
+
+    fn next_page_token(&self) -> Option<&str> {
+        self.next_page_token.as_deref()
+    }
 
     fn incomplete(&self) -> &[MissingGroup] {
         &self.incomplete

@@ -1,16 +1,13 @@
-//! The languages of texts for people. The English text is the key of its translation, as with gettext.
+//! Translations. The English text is the key of its translation, as with gettext.
 //!
-//! `language/zh.tsv` has a line for each text. `{}` stands for the next value, and `{2}` for the second. `tests/tidy` checks that no
-//! text is missing there. Used by explanations and by the pages; errors and logs are in English only.
+//! `language/zh.tsv` has the texts of explanations, and the dashboard has a catalog of its own. `tests/tidy` checks that no text is
+//! missing. Errors and logs are in English only.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 use std::sync::LazyLock;
 
-static CHINESE: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| {
-    let lines = include_str!("language/zh.tsv").lines();
-    lines.filter_map(|line| line.split_once('\t')).collect()
-});
+static EXPLANATIONS: LazyLock<Catalog> = LazyLock::new(|| Catalog::parse(include_str!("language/zh.tsv")));
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Language {
@@ -35,20 +32,52 @@ impl Language {
         }
     }
 
-    /// Translates a text. One without a translation stays as it is.
+    /// Translates a text of an explanation.
     pub fn t(self, english: &str) -> Phrase<'_> {
-        let pattern = match self {
-            Self::English => english,
-            Self::Chinese => CHINESE.get(english).copied().unwrap_or(english),
+        EXPLANATIONS.translate(self, english)
+    }
+}
+
+/// English texts and their Chinese translations.
+#[derive(Debug)]
+pub struct Catalog(BTreeMap<&'static str, &'static str>);
+
+impl Catalog {
+    /// Each line has a text, a tab and the translation. `{}` stands for the next value, and `{2}` for the second.
+    pub fn parse(lines: &'static str) -> Self {
+        Self(lines.lines().filter_map(|line| line.split_once('\t')).collect())
+    }
+
+    /// A text without a translation stays in English.
+    pub fn translate<'a>(&self, language: Language, english: &'a str) -> Phrase<'a> {
+        let pattern = match language {
+            Language::English => english,
+            Language::Chinese => self.0.get(english).copied().unwrap_or(english),
         };
         Phrase {
             pattern,
             values: Vec::new(),
         }
     }
+
+    /// The first text whose translation drops or repeats a value.
+    pub fn first_mismatch(&self) -> Option<&'static str> {
+        // The first value shows whether a placeholder inside a value is left alone.
+        let marks = ["<{}>", "<b>", "<c>", "<d>", "<e>"];
+        self.0.keys().copied().find(|english| {
+            let [expected, actual] = [Language::English, Language::Chinese].map(|language| {
+                let text = marks
+                    .iter()
+                    .fold(self.translate(language, english), Phrase::with)
+                    .to_string();
+                marks.map(|mark| text.matches(mark).count())
+            });
+            expected != actual || expected.iter().sum::<usize>() != english.matches("{}").count()
+        })
+    }
 }
 
-/// A translated text, and the values for its gaps.
+/// A translated text, and the values for its placeholders.
 #[derive(Clone, Debug)]
 pub struct Phrase<'a> {
     pattern: &'a str,
@@ -90,18 +119,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_translation_has_the_values_of_its_text() {
-        let marks = ["<{}>", "<b>", "<c>", "<d>", "<e>"];
-        for english in CHINESE.keys() {
-            let used = |language: Language| {
-                let text = marks.iter().fold(language.t(english), Phrase::with).to_string();
-                marks.map(|mark| text.matches(mark).count())
-            };
-            assert_eq!(used(Language::English), used(Language::Chinese), "{english}");
-            assert_eq!(
-                used(Language::English).iter().sum::<usize>(),
-                english.matches("{}").count()
-            );
-        }
+    fn each_translation_has_the_placeholders_of_its_text() {
+        assert_eq!(EXPLANATIONS.first_mismatch(), None);
+    }
+
+    #[test]
+    fn a_translation_that_drops_a_value_is_a_mismatch() {
+        let catalog = Catalog::parse("{} by {}\t{2} {1}\n{} of {}\t{1} {1}");
+        assert_eq!(catalog.first_mismatch(), Some("{} of {}"));
     }
 }

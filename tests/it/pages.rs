@@ -1,4 +1,4 @@
-//! The pages for people, as a browser without script uses them on three nodes.
+//! The dashboard, as a browser without script uses them on three nodes.
 
 use hyper::header::{CONTENT_SECURITY_POLICY, LOCATION, SET_COOKIE};
 use hyper::{Method, StatusCode};
@@ -130,10 +130,15 @@ async fn failed_fires_are_sent_again_and_each_page_keeps_to_its_policy() {
         .expect("it answers");
     shows(&mut browser, "/failed?namespace=other", "name=\"fire\"").await;
     shows(&mut browser, "/", "/tasks/soon").await;
-    shows(&mut browser, "/", "the task fails (http_500)").await;
+    shows(
+        &mut browser,
+        "/",
+        "1 run failed in the last hour: task fails (http_500)",
+    )
+    .await;
     let shown = shows(&mut browser, "/failed", "name=\"fire\"").await;
     let (_, done) = submit(&mut browser, "/failed", &[("fire", value_of(&shown, "fire"))]).await;
-    assert!(page(&mut browser, &done).await.text().contains("1 sent again"));
+    assert!(page(&mut browser, &done).await.text().contains("1 redriven"));
     sink.wait_for("fails", 2).await;
 
     for path in [

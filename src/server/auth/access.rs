@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use hyper::Uri;
-use hyper::header::{AUTHORIZATION, COOKIE, HeaderMap};
+use hyper::header::{AUTHORIZATION, HeaderMap};
 use hyper::http::Extensions;
 use hyper::http::uri::PathAndQuery;
 use parking_lot::Mutex;
@@ -24,6 +24,7 @@ use crate::http::rate::{RequestClient, RequestRate};
 use crate::http::signature::Endpoint;
 use xcron_cluster::router::DirectoryCalls;
 use xcron_core::access::{Scope, TOKEN_PREFIX, TokenDigest};
+use xcron_dashboard::{TOKEN_COOKIE, cookie};
 use xcron_runtime::clock::Clock;
 use xcron_runtime::networks::Networks;
 use xcron_types::id::Namespace;
@@ -36,9 +37,6 @@ pub(crate) mod party;
 pub(crate) const ANYBODY: &str = "anybody";
 /// The name of a caller with the token that is derived from the cluster's secret.
 pub(crate) const OPERATOR: &str = "operator";
-
-/// The cookie in which a browser keeps its token.
-pub(crate) const COOKIE_NAME: &str = "xcron_token";
 
 /// Every callback has this header, in every release. A task can neither set it nor have a proxy remove it (`core/form/headers.rs`).
 const CALLBACK: &str = "xcron-task-id";
@@ -200,7 +198,7 @@ impl Access {
     fn token<'h>(&self, headers: &'h HeaderMap) -> Option<&'h str> {
         let is_good = |token: &&str| !self.0.rules.is_open || self.owner(TokenDigest::of(token)).is_ok();
         let own = bearer(headers).filter(|token| token.starts_with(TOKEN_PREFIX));
-        own.or_else(|| cookie(headers, COOKIE_NAME).filter(is_good))
+        own.or_else(|| cookie(headers, TOKEN_COOKIE).filter(is_good))
     }
 
     fn without_token(&self, path: &str, client: IpAddr) -> Result<Caller, Unidentified> {
@@ -308,15 +306,6 @@ fn bearer(headers: &HeaderMap) -> Option<&str> {
         .unzip();
     let token = token.filter(|_| scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case("bearer")));
     token.map(str::trim)
-}
-
-/// A cookie of a browser (`dashboard/login.rs`). Requests that a page of another site sends are refused (`guard.rs`).
-pub(crate) fn cookie<'h>(headers: &'h HeaderMap, wanted: &str) -> Option<&'h str> {
-    let texts = headers.get_all(COOKIE).iter().filter_map(|text| text.to_str().ok());
-    let mut pairs = texts
-        .flat_map(|text| text.split(';'))
-        .filter_map(|pair| pair.trim().split_once('='));
-    pairs.find(|(name, _)| *name == wanted).map(|(_, value)| value)
 }
 
 /// Refuses a request whose caller may not use the endpoint. Confines a caller of one namespace to it.

@@ -111,6 +111,10 @@ pub struct TaskPage {
 impl Page for TaskPage {
     type Item = Task;
 
+    fn next_page_token(&self) -> Option<&str> {
+        self.next_page_token.as_deref()
+    }
+
     fn incomplete(&self) -> &[MissingGroup] {
         &self.incomplete
     }

@@ -46,19 +46,24 @@ async fn test_call(browser: &mut Client, sink: &Sink) {
         ("test_key", "k"),
     ];
     let shown = submit(browser, "/new", &fields).await.0.text();
-    assert!(shown.contains("Test call: failed (http_500)"), "{shown}");
+    assert!(shown.contains("Test request: failed (http_500)"), "{shown}");
     assert_eq!(sink.arrivals().last().expect("one").headers["x-a"], "b");
-    assert!(!shows(browser, "/tasks", "/tasks/order").await.contains("test call"));
+    assert!(!shows(browser, "/tasks", "/tasks/order").await.contains("test request"));
     assert!(
         submit(browser, "/new", &fields)
             .await
             .0
             .text()
-            .contains("was sent already")
+            .contains("has already been sent")
     );
-    shows(browser, "/", "has failed").await;
-    shows(browser, "/?namespace=other", "Callbacks fail in the namespace default").await;
-    shows(browser, "/failed", "No failed fire").await;
+    shows(browser, "/", "The last callback to").await;
+    shows(
+        browser,
+        "/?namespace=other",
+        "Callbacks are failing in namespace default",
+    )
+    .await;
+    shows(browser, "/failed", "No failed runs").await;
 }
 
 /// The URL of a task that has failed is corrected. That does not start its schedule again.
@@ -107,7 +112,7 @@ async fn bulk(browser: &mut Client, sink: &Sink) {
     shows(
         browser,
         "/new?kind=at&value=2100-01-01T00:00:00Z",
-        "That second is crowded",
+        "other tasks are due in the same second",
     )
     .await;
     let (list, mut fields) = (
@@ -151,7 +156,7 @@ async fn limits(browser: &mut Client) {
         &[("do", "set"), ("name", "bank"), ("concurrency", "7")],
     )
     .await;
-    shows(browser, "/flows", "7 at a time").await;
+    shows(browser, "/flows", "7 concurrent").await;
     submit(browser, "/flows", &[("do", "pause"), ("name", "bank")]).await;
     shows(browser, "/", "bank is paused").await;
     submit(browser, "/namespaces", &[("name", "shop"), ("pending", "12345")]).await;

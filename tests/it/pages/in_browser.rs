@@ -60,7 +60,7 @@ async fn life_of_a_task(browser: &mut Browser, nodes: &[String], sink: &Sink) {
     browser.shows("#state", "pending").await;
     browser.press("details:has([value=delete]) summary").await;
     browser.press("[value=delete]").await;
-    browser.shows("main", "The task is deleted").await;
+    browser.shows("main", "Task deleted").await;
 }
 
 async fn failed_fire(browser: &mut Browser, node: &str, sink: &Sink) {
@@ -79,7 +79,7 @@ async fn failed_fire(browser: &mut Browser, node: &str, sink: &Sink) {
     .await;
     browser.press("[name=fire]").await;
     browser.press("[value=marked]").await;
-    browser.shows("main", "1 sent again").await;
+    browser.shows("main", "1 redriven").await;
     sink.wait_for("fails", 2).await;
 }
 
@@ -87,12 +87,12 @@ async fn failed_fire(browser: &mut Browser, node: &str, sink: &Sink) {
 async fn nodes_die(browser: &mut Browser, node: &str, cluster: &mut Cluster) {
     browser.open(&format!("{node}/cluster")).await;
     cluster.kill(2);
-    browser.shows("#findings", "is lost").await;
-    browser.shows("#changes", "now leads the groups").await;
+    browser.shows("#findings", "is down").await;
+    browser.shows("#changes", "became leader of groups").await;
     cluster.kill(1);
     browser.shows("main", "Some groups have no leader").await;
     cluster.kill(0);
-    browser.shows("main", "This node does not answer").await;
+    browser.shows("main", "This node is not responding").await;
     cluster.spawn_as(0, &cluster.launch_again(0).argument("--require-token"));
     cluster.restart(1).await;
     cluster.ready(0).await;

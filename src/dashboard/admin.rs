@@ -1,0 +1,128 @@
+//! `/tokens`, `/namespaces` and `/audit`: access, quotas and the audit log.
+
+use std::sync::Arc;
+
+use askama::Template;
+
+use crate::fields;
+use crate::format::{TimestampExt, grouped};
+use crate::visit::{PageResult, Visit};
+use xcron_types::audit::AuditEntry;
+use xcron_types::namespaces::{NamespaceStatus, Quota};
+use xcron_types::query;
+use xcron_types::tokens::{Scope, Token};
+
+/// Entries of the audit log on the page. The search finds older ones.
+const AUDIT_ROWS_MAX: usize = 100;
+
+#[derive(Template)]
+#[template(path = "tokens.html")]
+struct Tokens<'a> {
+    v: &'a Visit,
+    list: Vec<Token>,
+    /// A new token. It appears only in this response, and in no URL.
+    created: Option<String>,
+    /// The signing secrets that were requested.
+    secrets: Vec<String>,
+}
+
+pub(crate) async fn tokens(v: Arc<Visit>) -> PageResult {
+    let page = Tokens {
+        v: &v,
+        list: v.api.list_tokens().await?.tokens,
+        created: None,
+        secrets: Vec::new(),
+    };
+    Ok(v.show(v.t("Tokens"), &page))
+}
+
+pub(crate) async fn change_token(v: Arc<Visit>) -> PageResult {
+    if let Some(name) = v.fields.given("revoke") {
+        v.api.revoke_token(name).await?;
+        return Ok(v.go("/tokens?done=edit"));
+    }
+    let (created, secrets) = if let Some(name) = v.fields.given("sign_with") {
+        (None, v.scoped(v.api.get_secret(name)).await?.secrets)
+    } else {
+        // The field `namespace` is that of the page, not that of the token.
+        let mut pairs = v.fields.among(&["name", "scope", "expires_in"]);
+        pairs.extend(v.fields.given("only").map(|only| ("namespace", only)));
+        let token = fields::parse(&pairs)?;
+        (Some(v.api.create_token(&token).await?.token), Vec::new())
+    };
+    let page = Tokens {
+        v: &v,
+        // The new token must be shown even if the list fails.
+        list: v.api.list_tokens().await.unwrap_or_default().tokens,
+        created,
+        secrets,
+    };
+    Ok(v.show(v.t("Tokens"), &page))
+}
+
+#[derive(Template)]
+#[template(path = "namespaces.html")]
+struct Namespaces<'a> {
+    v: &'a Visit,
+    list: Vec<NamespaceStatus>,
+    /// `None` for a visitor who may not see the cluster.
+    default: Option<Quota>,
+}
+
+/// The limits in the order of the table's columns.
+fn columns(quota: &Quota) -> [Option<u64>; 5] {
+    [
+        quota.pending,
+        quota.creates_per_second.map(u64::from),
+        quota.task_bytes.map(u64::from),
+        quota.attempts_per_second.map(u64::from),
+        quota.callbacks_in_flight.map(u64::from),
+    ]
+}
+
+/// The page whose form is filled in with this namespace and quota.
+fn edit_path(namespace: &str, quota: &Quota) -> String {
+    let path = format!("/namespaces?name={namespace}&{}", query::encode(quota));
+    path.trim_end_matches('&').to_owned()
+}
+
+pub(crate) async fn namespaces(v: Arc<Visit>) -> PageResult {
+    let list = v.api.list_namespaces().await?.namespaces;
+    let (title, default) = if v.sees_cluster() {
+        (v.t("Namespaces"), Some(v.api.get_default_quota().await?.quota))
+    } else {
+        (v.t("Quota"), None)
+    };
+    Ok(v.show(title, &Namespaces { v: &v, list, default }))
+}
+
+pub(crate) async fn set_quota(v: Arc<Visit>) -> PageResult {
+    let quota = v.fields.parse()?;
+    match v.fields.get("name") {
+        "*" => v.api.put_default_quota(&quota).raw().await?,
+        name => v.api.put_namespace(name, &quota).raw().await?,
+    };
+    Ok(v.go("/namespaces?done=edit"))
+}
+
+#[derive(Template)]
+#[template(path = "audit.html")]
+struct Audit<'a> {
+    v: &'a Visit,
+    entries: Vec<AuditEntry>,
+}
+
+pub(crate) async fn audit(v: Arc<Visit>) -> PageResult {
+    let mut entries = v.api.audit().await?.entries;
+    entries.retain(|entry| {
+        let about = [&entry.what, &entry.namespace, &entry.task, &entry.filter];
+        [&entry.who, &entry.from]
+            .into_iter()
+            .chain(about)
+            .flatten()
+            .chain([&entry.path])
+            .any(|text| text.contains(v.fields.get("search")))
+    });
+    entries.truncate(AUDIT_ROWS_MAX);
+    Ok(v.show(v.t("Audit log"), &Audit { v: &v, entries }))
+}

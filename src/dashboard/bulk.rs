@@ -1,0 +1,68 @@
+//! One action on all tasks of a list: the dry run, the confirmation, and the progress at `/operations/{id}`.
+
+use std::sync::Arc;
+
+use askama::Template;
+
+use crate::error::PageError;
+use crate::fields::encoded;
+use crate::format::{TimestampExt, grouped};
+use crate::tasks::{self, FILTERS};
+use crate::visit::{PageResult, Visit};
+use xcron_types::json::Timestamp;
+use xcron_types::operations::{BulkAction, BulkPreview, BulkRequest, Operation, OperationStatus};
+use xcron_types::tasks::ListOrder;
+use xcron_types::tokens::Scope;
+
+#[derive(Template)]
+#[template(path = "bulk.html")]
+struct Confirm<'a> {
+    v: &'a Visit,
+    dry_run: BulkPreview,
+    is_irreversible: bool,
+}
+
+#[derive(Template)]
+#[template(path = "operation.html")]
+struct Progress<'a> {
+    v: &'a Visit,
+    operation: Operation,
+}
+
+/// `POST /tasks`.
+pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
+    let action = v.fields.get("action").parse().map_err(|_| v.unknown_action())?;
+    let mut bulk = BulkRequest::new(tasks::filter(&v)?, action);
+    if bulk.filter.order.take() == Some(ListOrder::Due) {
+        // This order leaves out the tasks without a next run, so the action must leave them out too.
+        bulk.filter.due_after.get_or_insert(Timestamp::from_millis(0));
+    }
+    if action == BulkAction::Pause {
+        bulk.note = v.fields.given("note").map(str::to_owned);
+    }
+    let is_irreversible = matches!(action, BulkAction::Delete | BulkAction::Run);
+    if let Some(confirm) = v.fields.given("confirm") {
+        if !is_irreversible || v.fields.is("typed", v.fields.get("count")) {
+            bulk.confirm = Some(confirm.to_owned());
+            let operation = v.scoped(v.api.bulk(&bulk)).await?;
+            return Ok(v.go(format!("/operations/{}", operation.id)));
+        }
+        v.fail(PageError::bad_request(v.t("Type the number of tasks to confirm.")));
+    }
+    let page = Confirm {
+        v: &v,
+        dry_run: v.scoped(v.api.bulk_preview(&bulk)).await?,
+        is_irreversible,
+    };
+    Ok(v.show(v.t("Dry run"), &page))
+}
+
+pub(crate) async fn progress(v: Arc<Visit>) -> PageResult {
+    let operation = v.scoped(v.api.get_operation(&v.id)).await?;
+    Ok(v.show(v.t("Bulk operation"), &Progress { v: &v, operation }))
+}
+
+pub(crate) async fn cancel(v: Arc<Visit>) -> PageResult {
+    v.scoped(v.api.cancel_operation(&v.id)).await?;
+    Ok(v.go(format!("/operations/{}", encoded(&v.id))))
+}

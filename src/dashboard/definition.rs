@@ -1,0 +1,239 @@
+//! The definition of a task as text: to read, to compare, and to paste into a shell.
+//!
+//! Values keep the client's own text. A parsed body would lose the order of its members and the digits of long numbers.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, Value};
+
+use crate::fields::{flag, quoted};
+use crate::visit::Visit;
+use xcron_types::json::JsonMembers;
+use xcron_types::json::merge::canonical;
+use xcron_types::task::Definition;
+use xcron_types::text::{JSON_BLANKS, escaped_except};
+
+/// The fields for which `xcron task create` has a flag.
+const FLAGS: [(&str, &str); 16] = [
+    ("name", "name"),
+    ("flow", "flow"),
+    ("overlap", "overlap"),
+    ("schedule.cron", "cron"),
+    ("schedule.timezone", "timezone"),
+    ("schedule.at", "at"),
+    ("schedule.after", "after"),
+    ("schedule.every", "every"),
+    ("schedule.end_at", "until"),
+    ("schedule.max_runs", "times"),
+    ("schedule.jitter", "jitter"),
+    ("callback.url", "to"),
+    ("callback.method", "method"),
+    ("callback.timeout", "timeout"),
+    ("callback.sign_with", "sign-with"),
+    ("misfire.policy", "misfire"),
+];
+
+/// A JSON object with bounded nesting.
+pub(crate) struct DefinitionText(String);
+
+/// One value that an edit changes. An empty string means that the value is absent.
+#[derive(Debug)]
+pub(crate) struct Difference {
+    pub(crate) path: String,
+    pub(crate) before: String,
+    pub(crate) after: String,
+}
+
+impl DefinitionText {
+    pub(crate) fn of(definition: &Definition) -> Self {
+        Self(serde_json::to_string(definition).expect("a body that was read from JSON encodes"))
+    }
+
+    pub(crate) fn parse(text: &str) -> serde_json::Result<Self> {
+        serde_json::from_str::<Map<String, Value>>(text).map(|_| Self(text.to_owned()))
+    }
+
+    pub(crate) fn indented(&self) -> String {
+        escaped_except(&indented(&self.0, 0), &JSON_BLANKS).into_owned()
+    }
+
+    /// The merge patch that turns this definition into the other, and what it changes.
+    pub(crate) fn patch_to(&self, other: &Self) -> (String, Vec<Difference>) {
+        let mut differences = Vec::new();
+        let patch = patch("", &self.0, &other.0, &mut differences);
+        (patch.unwrap_or_else(|| "{}".to_owned()), differences)
+    }
+
+    pub(crate) fn curl(&self, v: &Visit) -> String {
+        let has_token = v.who.as_ref().is_ok_and(|who| who.name != "anybody");
+        let token = if has_token {
+            " -H \"Authorization: Bearer $XCRON_TOKEN\""
+        } else {
+            ""
+        };
+        let url = format!("{}/v1{}", v.origin, v.task(&v.id, ""));
+        format!("curl -X PUT {}{token} -d {}", quoted(&url), quoted(&self.0))
+    }
+
+    /// `None` if no flag can carry a field: the command would create a different task.
+    pub(crate) fn command(&self, id: &str) -> Option<String> {
+        Some(format!("xcron task create{}{}", flag("id", id), flags("", &self.0)?))
+    }
+}
+
+/// `None` for anything but an object.
+fn members(json: &str) -> Option<Vec<(String, &str)>> {
+    let JsonMembers(members) = serde_json::from_str(json).ok()?;
+    Some(
+        members
+            .into_iter()
+            .map(|(name, value)| (name.into_owned(), value.get()))
+            .collect(),
+    )
+}
+
+fn object(members: Vec<(String, impl AsRef<str>)>) -> String {
+    let members = members
+        .into_iter()
+        .map(|(name, value)| format!("{}:{}", Value::from(name), value.as_ref()));
+    format!("{{{}}}", members.collect::<Vec<_>>().join(","))
+}
+
+fn below(path: &str, name: &str) -> String {
+    if path.is_empty() {
+        name.to_owned()
+    } else {
+        format!("{path}.{name}")
+    }
+}
+
+/// A line for each field of the task. What lies deeper, such as the body, stays as it is.
+fn indented(json: &str, depth: usize) -> String {
+    let Some(members) = members(json).filter(|_| depth < 2) else {
+        return json.to_owned();
+    };
+    let margin = "  ".repeat(depth);
+    let line = |(name, value)| format!("{margin}  {}: {}", Value::from(name), indented(value, depth + 1));
+    format!(
+        "{{\n{}\n{margin}}}",
+        members.into_iter().map(line).collect::<Vec<_>>().join(",\n")
+    )
+}
+
+/// `None` if both mean the same. An empty string means that the member is absent.
+fn patch(path: &str, before: &str, after: &str, differences: &mut Vec<Difference>) -> Option<String> {
+    let old = members(before);
+    let Some(new) = members(after).filter(|new| old.is_some() || (before.is_empty() && !new.is_empty())) else {
+        // A merge patch cannot set a null: it removes the member.
+        let left = if after == "null" { "" } else { after };
+        if before == after || canonical(before) == canonical(left) {
+            return None;
+        }
+        differences.push(Difference {
+            path: path.to_owned(),
+            before: before.to_owned(),
+            after: left.to_owned(),
+        });
+        return Some(if left.is_empty() { "null" } else { left }.to_owned());
+    };
+    let mut old: BTreeMap<String, &str> = old.into_iter().flatten().collect();
+    let mut both: Vec<_> = new
+        .into_iter()
+        .map(|(name, after)| (old.remove(&name).unwrap_or_default(), after, name))
+        .collect();
+    both.extend(old.into_iter().map(|(name, before)| (before, "", name)));
+    let change = |(before, after, name): (_, _, String)| {
+        patch(&below(path, &name), before, after, differences).map(|patch| (name, patch))
+    };
+    let changed: Vec<_> = both.into_iter().filter_map(change).collect();
+    // The API replaces a schedule as a whole.
+    (!changed.is_empty()).then(|| {
+        if path == "schedule" {
+            after.to_owned()
+        } else {
+            object(changed)
+        }
+    })
+}
+
+fn flags(path: &str, json: &str) -> Option<String> {
+    let text = serde_json::from_str::<String>(json).unwrap_or_else(|_| json.to_owned());
+    // The command trims both parts of a pair.
+    let is_trimmed = |name: &str| name.trim() == name && text.trim() == text;
+    if let Some((_, name)) = FLAGS.iter().find(|(known, _)| *known == path) {
+        // No argument can have a zero byte.
+        (!text.contains('\0')).then(|| flag(name, &text))
+    } else if let Some(name) = path.strip_prefix("labels.") {
+        is_trimmed(name).then(|| flag("label", &format!("{name}={text}")))
+    } else if let Some(name) = path.strip_prefix("callback.headers.") {
+        is_trimmed(name).then(|| flag("header", &format!("{name}: {text}")))
+    } else if path == "callback.secret_headers" {
+        let names: Vec<String> = serde_json::from_str(json).ok()?;
+        Some(names.iter().map(|name| flag("secret-header", name)).collect())
+    } else if path == "callback.body" {
+        Some(flag("body", json))
+    } else if path == "delivery" {
+        Some(if text == "at_most_once" { " --at-most-once" } else { "" }.to_owned())
+    } else {
+        members(json)?
+            .into_iter()
+            .map(|(name, value)| flags(&below(path, &name), value))
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STORED: &str = r#"{"name":"it's","schedule":{"after":"5m","jitter":"1s"},"callback":{"url":"http://a/","body":{"z":12345678901234567890123, "a":null}}}"#;
+
+    #[test]
+    fn an_edit_sends_only_what_was_changed() {
+        let stored = DefinitionText::parse(STORED).expect("JSON");
+        for (old, new, patch, paths) in [
+            ("\n", " ", "{}", ""),
+            ("//a/", "//b/", r#"{"callback":{"url":"http://b/"}}"#, "callback.url"),
+            (
+                "5m",
+                "6m",
+                r#"{"schedule":{"after":"6m","jitter":"1s"}}"#,
+                "schedule.after",
+            ),
+            (
+                "123,",
+                "124,",
+                r#"{"callback":{"body":{"z":12345678901234567890124}}}"#,
+                "callback.body.z",
+            ),
+            (
+                r#""name": "it's""#,
+                r#""labels":{"a":"b"}"#,
+                r#"{"labels":{"a":"b"},"name":null}"#,
+                "labels.a name",
+            ),
+        ] {
+            let typed = DefinitionText::parse(&stored.indented().replace(old, new)).expect(new);
+            let (found, differences) = stored.patch_to(&typed);
+            let changed: Vec<String> = differences.into_iter().map(|difference| difference.path).collect();
+            assert_eq!([canonical(&found), changed.join(" ")], [patch, paths]);
+        }
+    }
+
+    #[test]
+    fn a_command_has_every_field_or_there_is_none() {
+        let command = |text: &str| DefinitionText::parse(text).expect("JSON").command("-t");
+        let start = r"xcron task create --id=-t --name='it'\''s' --after=5m --jitter=1s --to=http://a/";
+        assert_eq!(
+            command(STORED),
+            Some(format!(r#"{start} --body='{{"z":12345678901234567890123, "a":null}}'"#))
+        );
+        assert_eq!(command(&STORED.replace("jitter", "start_at")), None);
+        assert_eq!(command(&STORED.replace("it's", r"\u0000")), None);
+        assert_eq!(command(r#"{"labels":{"a":" b"}}"#), None);
+        assert_eq!(
+            command(r#"{"callback":{"headers":{"a":"***"},"secret_headers":["a"]}}"#).as_deref(),
+            Some("xcron task create --id=-t --header='a: ***' --secret-header=a")
+        );
+    }
+}

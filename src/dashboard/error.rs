@@ -1,0 +1,37 @@
+//! Why a form was rejected, or a page cannot be shown.
+
+use std::fmt::Display;
+
+use axum::http::StatusCode;
+
+use xcron_client::Error;
+
+#[derive(Clone, Debug)]
+pub(crate) struct PageError {
+    pub(crate) status: StatusCode,
+    pub(crate) detail: String,
+}
+
+impl PageError {
+    pub(crate) fn new(status: StatusCode, detail: impl Display) -> Self {
+        let detail = detail.to_string();
+        Self { status, detail }
+    }
+
+    pub(crate) fn bad_request(detail: impl Display) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, detail)
+    }
+}
+
+impl From<Error> for PageError {
+    fn from(error: Error) -> Self {
+        let status = error.status().filter(|status| !status.is_success());
+        let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        match error {
+            Error::Unknown { source, .. } => (*source).into(),
+            Error::Invalid(detail) => Self::bad_request(detail),
+            Error::Rejected { problem, .. } => Self::new(status, problem.detail),
+            other => Self::new(status, other),
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! `/flows`: targets and flows, with their activity, limits and pauses.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use askama::Template;
+
+use crate::error::PageError;
+use crate::format::{TimestampExt, filter_of, grouped};
+use crate::visit::{PageResult, Visit};
+use xcron_types::flows::Flow;
+use xcron_types::tokens::Scope;
+
+/// Further flows are found by their names.
+const ROWS_MAX: usize = 50;
+
+#[derive(Template)]
+#[template(path = "flows.html")]
+struct Flows<'a> {
+    v: &'a Visit,
+    found: Vec<Flow>,
+}
+
+/// The flows with their activity. Those that need attention come first.
+pub(crate) async fn list(v: &Visit) -> Result<Vec<Flow>, PageError> {
+    let mut flows = v.scoped(v.api.list_flows()).param("activity", true).await?.flows;
+    let is_failing = |flow: &Flow| flow.activity.as_ref().is_some_and(|activity| activity.failing);
+    flows.sort_by_key(|flow| Reverse((flow.paused.is_some(), is_failing(flow))));
+    Ok(flows)
+}
+
+pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
+    let mut found = list(&v).await?;
+    found.retain(|flow| flow.name.contains(v.fields.get("search")));
+    Ok(v.show(v.t("Targets and flows"), &Flows { v: &v, found }))
+}
+
+pub(crate) async fn change(v: Arc<Visit>) -> PageResult {
+    let name = v.fields.get("name");
+    let request = match v.fields.get("do") {
+        "set" => v.api.put_flow(name, &v.fields.parse()?),
+        "pause" => v.api.pause_flow(name, &v.fields.parse()?),
+        "resume" => v.api.resume_flow(name),
+        _ => return Err(v.unknown_action()),
+    };
+    v.scoped(request).await?;
+    Ok(v.go("/flows?done=edit"))
+}

@@ -1,0 +1,32 @@
+//! What the dashboard needs from the server that it runs in.
+
+use axum::body::Bytes;
+use axum::extract::Request;
+use axum::response::Response;
+use futures_util::future::BoxFuture;
+
+use xcron_client::Client;
+
+/// The server's side of one request for a page.
+///
+/// The server authenticates the visitor and rejects cross-site requests before the dashboard is called. Errors are messages for
+/// the visitor.
+pub trait Host: Send + Sync + 'static {
+    /// A client whose requests are authorized and audited as the visitor's.
+    fn client(&self) -> Client;
+
+    /// A unique id of this request. Forms use it as their idempotency key.
+    fn request_id(&self) -> String;
+
+    /// Whether the browser uses HTTPS.
+    fn is_secure(&self) -> bool;
+
+    /// The node's time, in milliseconds since the Unix epoch.
+    fn now_ms(&self) -> u64;
+
+    /// Reads a form within the server's limits on size, time and memory.
+    fn read_body(&self, request: Request) -> BoxFuture<'_, Result<Bytes, String>>;
+
+    /// Counts a page against the visitor's share of response memory until the browser has read it.
+    fn reserve(&self, page: Response) -> BoxFuture<'_, Result<Response, String>>;
+}

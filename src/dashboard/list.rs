@@ -1,0 +1,99 @@
+//! Joins pages of a list. One page can be empty although there are more: the API scans a limited number of entries for each.
+
+use std::convert::identity;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::error::PageError;
+use xcron_client::Request;
+use xcron_types::common::{MissingGroup, Page};
+use xcron_types::task::Callback;
+use xcron_types::tasks::{Task, TaskPage};
+
+/// The limits on reading more pages after the first.
+const PAGES_MAX: usize = 40;
+const PAGES_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The entries of one or more consecutive pages.
+pub(crate) struct List<T> {
+    pub(crate) entries: Vec<T>,
+    pub(crate) next_page_token: Option<String>,
+    /// The groups that did not respond.
+    pub(crate) incomplete: Vec<MissingGroup>,
+}
+
+impl<T> Default for List<T> {
+    fn default() -> Self {
+        Self {
+            entries: Vec::new(),
+            next_page_token: None,
+            incomplete: Vec::new(),
+        }
+    }
+}
+
+impl<T> List<T> {
+    /// Whether the API has no entries other than these.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.next_page_token.is_none() && self.incomplete.is_empty()
+    }
+
+    fn append<P: Page<Item = T>>(&mut self, page: P, keep: fn(T) -> T) {
+        for missing in page.incomplete() {
+            if self.incomplete.iter().all(|known| known.group != missing.group) {
+                self.incomplete.push(missing.clone());
+            }
+        }
+        self.next_page_token = page.next_page_token().map(str::to_owned);
+        self.entries.extend(page.into_items().into_iter().map(keep));
+    }
+}
+
+/// Reads the page with this token, and more pages until there are `count` entries or a limit is reached.
+pub(crate) async fn read<P: Page + Send + 'static>(
+    request: Request<P>,
+    token: Option<&str>,
+    count: usize,
+) -> Result<List<P::Item>, PageError> {
+    read_with(request, token, count, identity).await
+}
+
+/// Like [`read`], but keeps only the URL of each callback. Lists show no bodies, which would take most of their memory.
+pub(crate) async fn tasks(
+    request: Request<TaskPage>,
+    token: Option<&str>,
+    count: usize,
+) -> Result<List<Task>, PageError> {
+    let url_only = |mut task: Task| {
+        task.definition.callback = Callback::new(task.definition.callback.url);
+        task
+    };
+    read_with(request, token, count, url_only).await
+}
+
+async fn read_with<P: Page + Send + 'static>(
+    request: Request<P>,
+    token: Option<&str>,
+    count: usize,
+    keep: fn(P::Item) -> P::Item,
+) -> Result<List<P::Item>, PageError> {
+    let page = |token: Option<&str>| match token {
+        Some(token) => request.clone().param("page_token", token),
+        None => request.clone(),
+    };
+    let mut list = List::default();
+    list.append(page(token).await?, keep);
+    let more = async {
+        for _ in 0..PAGES_MAX {
+            if list.next_page_token.is_none() || list.entries.len() >= count {
+                break;
+            }
+            let next = page(list.next_page_token.as_deref()).await?;
+            list.append(next, keep);
+        }
+        Ok::<_, PageError>(())
+    };
+    timeout(PAGES_TIMEOUT, more).await.unwrap_or(Ok(()))?;
+    Ok(list)
+}

@@ -1,0 +1,76 @@
+//! `/login` and `/language`: the browser's cookies. Scripts cannot read the token. Other sites can use it only for links to pages:
+//! the server rejects their other requests.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::http::header::{HeaderValue, SET_COOKIE};
+use axum::response::Response;
+
+use crate::error::PageError;
+use crate::frame::{LANGUAGE_COOKIE, redirect};
+use crate::visit::{PageResult, Visit};
+use xcron_types::language::Language;
+
+/// The cookie that holds the token of a visitor who has logged in.
+pub const TOKEN_COOKIE: &str = "xcron_token";
+
+#[derive(Template)]
+#[template(path = "login.html")]
+struct Login<'a> {
+    v: &'a Visit,
+}
+
+pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
+    Ok(v.show(v.t("Log in"), &Login { v: &v }))
+}
+
+/// The next page shows whether the token is valid.
+pub(crate) async fn log_in(v: Arc<Visit>) -> PageResult {
+    let token = v.fields.get("token");
+    let is_token = |b: u8| b.is_ascii_alphanumeric() || b"-_".contains(&b);
+    if token.is_empty() || !token.bytes().all(is_token) {
+        return Err(PageError::bad_request(
+            v.t("Invalid token: it must contain only letters, digits, - and _."),
+        ));
+    }
+    Ok(back_with(&v, &format!("{TOKEN_COOKIE}={token}")))
+}
+
+pub(crate) async fn log_out(v: Arc<Visit>) -> PageResult {
+    Ok(back_with(&v, &format!("{TOKEN_COOKIE}=; Max-Age=0")))
+}
+
+pub(crate) async fn set_language(v: Arc<Visit>) -> PageResult {
+    let tag = Language::of_tag(v.fields.get("language")).unwrap_or_default().tag();
+    Ok(back_with(&v, &format!("{LANGUAGE_COOKIE}={tag}; Max-Age=31536000")))
+}
+
+/// Sets a cookie, and returns to the page that had the form.
+fn back_with(v: &Visit, cookie: &str) -> Response {
+    let mut response = redirect(v.fields.given("back").filter(|path| is_own(path)).unwrap_or("/"));
+    let secure = if v.host.is_secure() { "; Secure" } else { "" };
+    let cookie = HeaderValue::try_from(format!("{cookie}; Path=/; HttpOnly; SameSite=Lax{secure}"));
+    response
+        .headers_mut()
+        .insert(SET_COOKIE, cookie.expect("the value was checked"));
+    response
+}
+
+/// Whether a browser stays on this host with the path. It reads a backslash as a slash, and drops tabs.
+fn is_own(path: &str) -> bool {
+    path.starts_with('/') && !path.starts_with("//") && path.bytes().all(|b| b.is_ascii_graphic() && b != b'\\')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_form_leads_to_another_host() {
+        assert!(is_own("/tasks?target=http://a"));
+        for path in ["//a.example", "/\\a.example", "/\t/a.example", "https://a.example", ""] {
+            assert!(!is_own(path), "{path}");
+        }
+    }
+}
