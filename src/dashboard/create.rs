@@ -163,5 +163,9 @@ fn schedule(v: &Visit) -> Result<Schedule, PageError> {
     if kind == "cron" {
         pairs.extend(v.fields.among(&["timezone"]));
     }
+    // The API responds to an invalid `at` with 422, as it does to an invalid cron expression.
+    if kind == "at" && v.fields.get("value").parse::<Timestamp>().is_err() {
+        return fields::parse(&pairs).map_err(|error| PageError::new(StatusCode::UNPROCESSABLE_ENTITY, error.detail));
+    }
     fields::parse(&pairs)
 }

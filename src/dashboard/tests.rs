@@ -159,6 +159,17 @@ async fn the_body_of_a_new_task_is_sent_byte_for_byte() {
 }
 
 #[tokio::test]
+async fn an_invalid_schedule_has_the_status_that_the_api_gives() {
+    for (form, expected) in [
+        ("do=create&kind=at&value=x", 422),
+        ("do=create&kind=after&value=x", 400),
+    ] {
+        let (status, _) = FakeHost::new(&[]).page("POST", "/new", form).await;
+        assert_eq!(status, expected, "{form}");
+    }
+}
+
+#[tokio::test]
 async fn a_bulk_action_with_a_repeated_filter_is_rejected() {
     let host = FakeHost::new(&[NO_TASKS]);
     let (status, _) = host.page("POST", "/tasks", "action=pause&flow=a&flow=b").await;
