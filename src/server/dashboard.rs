@@ -11,7 +11,7 @@ use http_body_util::BodyExt;
 use tower_service::Service as _;
 
 use crate::auth::access::Identified;
-use crate::http::call::read_body;
+use crate::http::body::read_body;
 use crate::http::context::Context;
 use crate::http::shares::Tenant;
 use crate::openapi::pages;
