@@ -1,7 +1,7 @@
 //! The audit log of this node: who has changed something, from where, with which result, and who was refused.
 //!
-//! Owns the entries and the newest of them in memory, which `audited.rs` shows. The node writes them to files (`node/audit_file.rs`).
-//! Every route tells of its calls (`reference/routes.rs`), and `audit/trail.rs` collects what each has done.
+//! Keeps the newest entries in memory for `v1/audit.rs`. The node writes all of them to files (`node/audit_file.rs`).
+//! `audit/trail.rs` collects what each request has done.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -11,14 +11,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
 use xcron_core::access::Scope;
+use xcron_types::audit::AuditEntry;
 use xcron_types::id::Namespace;
 use xcron_types::instant::rfc3339_ms;
+use xcron_types::json::Timestamp;
 use xcron_types::limits::AUDIT_ENTRIES_KEPT;
 
 pub(crate) mod trail;
@@ -27,56 +28,15 @@ pub(crate) mod trail;
 const PATH_CHARS_MAX: usize = 256;
 const FILTER_CHARS_MAX: usize = 4_096;
 
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "AuditEntry")]
-pub(crate) struct Entry<'a> {
-    at: String,
-    /// The name of the token; `anybody` without one, and null for one that is not valid.
-    who: Option<&'a str>,
-    /// Address and port of the client. Behind a trusted proxy: what that has told, usually without a port.
-    from: Option<String>,
-    method: &'a str,
-    path: &'a str,
-    /// The HTTP status of the answer, or of the item of a batch. 499: the request ended without an answer.
-    status: u16,
-    /// `xcron-request-id` of the answer. The entries of one request have the same.
-    request: String,
-    /// What was made, where the path does not say it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    what: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    namespace: Option<&'a str>,
-    /// What was asked for: `create`, `put`, `patch`, `delete`, `pause` and the like for tasks, otherwise the id of the call.
-    action: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    task: Option<&'a str>,
-    /// The tasks of a bulk call, as the query string of a list. Empty: all.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    filter: Option<&'a str>,
-    /// The id of the operation that a bulk call has begun.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    operation: Option<String>,
-    /// `done`, `dry_run`, `nothing_done`, or the code of a problem, such as `unknown`. `begun`: further entries of the request follow. An
-    /// operation ends as `done`, `cancelled` or `failed`.
-    result: &'a str,
-    /// At the end of an operation: the tasks to which the action was done.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    tasks_done: Option<u64>,
-    /// And those to which it was not.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    tasks_refused: Option<u64>,
-    /// Whose room in the log the entry takes. When the log is full, the largest share loses its oldest entries.
-    share: &'a str,
-}
-
-/// What a handler has done, for the audit log. It adds this to the extensions of its answer.
+/// What a handler has changed, for the audit log. The handler adds it to the extensions of its response.
 #[derive(Clone, Debug)]
-pub(crate) struct Made(pub(crate) Arc<str>);
+pub(crate) struct Change(pub(crate) Arc<str>);
 
-impl Made {
-    pub(crate) fn on<B>(self, mut answer: hyper::Response<B>) -> hyper::Response<B> {
-        answer.extensions_mut().insert(self);
-        answer
+impl Change {
+    /// A setting and its new value, as JSON with sorted keys.
+    pub(crate) fn of(setting: &str, value: &impl Serialize) -> Self {
+        let value = serde_json::to_value(value).expect("plain structs always encode");
+        Self(format!("{setting} {value}").into())
     }
 }
 
@@ -201,24 +161,24 @@ impl Audit {
             0 => from.ip().to_string(),
             _ => from.to_string(),
         };
-        let entry = Entry {
-            at: rfc3339_ms(now_ms),
-            who: note.who.as_deref(),
+        let entry = AuditEntry {
+            at: Timestamp::from_millis(now_ms),
+            who: note.who.as_deref().map(str::to_owned),
             from: note.from.map(from),
-            method: note.method,
-            path: beginning(&note.path, PATH_CHARS_MAX),
+            method: note.method.to_owned(),
+            path: truncated(&note.path, PATH_CHARS_MAX),
             status,
             request: note.request.to_string(),
-            what: deed.what.as_deref(),
-            namespace: note.namespace.as_ref().map(Namespace::as_str),
-            action: deed.action.unwrap_or(note.action),
-            task: deed.task.as_deref().or(note.task.as_deref()),
-            filter: deed.filter.as_deref().map(|filter| beginning(filter, FILTER_CHARS_MAX)),
+            what: deed.what.as_deref().map(str::to_owned),
+            namespace: note.namespace.as_ref().map(Namespace::to_string),
+            action: deed.action.unwrap_or(note.action).to_owned(),
+            task: deed.task.clone().or_else(|| note.task.clone()),
+            filter: deed.filter.as_deref().map(|filter| truncated(filter, FILTER_CHARS_MAX)),
             operation: deed.operation.map(|id| id.to_string()),
-            result: &deed.result,
+            result: deed.result.clone(),
             tasks_done: deed.tasks.map(|(done, _)| done),
             tasks_refused: deed.tasks.map(|(_, refused)| refused),
-            share: &note.share,
+            share: note.share.to_string(),
         };
         let line = serde_json::value::to_raw_value(&entry).expect("plain structs always encode");
         if let Some(sink) = part.sink.get() {
@@ -249,6 +209,6 @@ impl Newest {
     }
 }
 
-fn beginning(text: &str, chars_max: usize) -> &str {
-    text.char_indices().nth(chars_max).map_or(text, |(end, _)| &text[..end])
+fn truncated(text: &str, chars_max: usize) -> String {
+    text.chars().take(chars_max).collect()
 }

@@ -60,9 +60,9 @@ async fn every_task_is_exported_and_the_last_page_has_no_link() {
 async fn unknown_parameters_are_refused_by_name() {
     let (app, _readiness) = app_with(FakeTasks::default());
     for (query, part) in [
-        ("cursor=x", "`cursor` is \"x\""),
-        ("finished=1", "`finished` is \"1\""),
-        ("limit=3", "no parameter \"limit\""),
+        ("cursor=x", "invalid `cursor` \"x\""),
+        ("finished=1", "invalid `finished` \"1\""),
+        ("limit=3", "unknown parameter \"limit\""),
     ] {
         let answer = get(&app, &format!("/v1/export?{query}")).await;
         assert_eq!(answer.status, StatusCode::BAD_REQUEST, "{query}");

@@ -1,41 +1,26 @@
-//! `GET /v1/audit`: shows the audit log of this node.
+//! `GET /v1/audit`: the audit log of this node.
 
 use axum::extract::State;
-use axum::response::Response;
-use hyper::StatusCode;
-use schemars::JsonSchema;
 
 use crate::Shared;
-use crate::auth::audit::Entry;
-use crate::compat::envelope::respond;
-use crate::http::routes::Routes;
-use crate::openapi::{Answer, Call};
-use xcron_core::access::Scope;
-
-static LIST: Call = Call {
-    id: "audit",
-    title: "Lists who has changed something through this node, or was refused, the newest first",
-    about: "The last 1,000 that were done, and the last 1,000 that were refused; whoever has the most of them loses theirs first. The \
-            files `audit.log` and `refused.log` in the data directory have more. Writes on tasks are recorded if `audit_writes` is set.",
-    answers: &[Answer::json::<Listed<'_>>(200, "The entries")],
-    needs: Some(Scope::Admin),
-    ..Call::get("/v1/audit")
-};
+use crate::http::{ApiError, Operation, RawJson, Routes};
+use xcron_types::audit::AuditLog;
+use xcron_types::tokens::Scope;
 
 pub(crate) fn routes() -> Routes {
-    Routes::default().on(&LIST, list)
+    Routes::default().route(&LIST, list)
 }
 
-#[derive(JsonSchema)]
-#[schemars(rename = "Audit")]
-#[expect(dead_code, reason = "the entries are written one by one")]
-struct Listed<'a> {
-    entries: Vec<Entry<'a>>,
-    /// Entries since the start of the node that are not listed any more.
-    omitted: u64,
-}
+static LIST: Operation = Operation {
+    id: "audit",
+    summary: "List this node's audit log",
+    description: "Returns the last 1,000 changes and the last 1,000 denied requests, newest first. The caller with the most entries \
+                  loses them first. `audit.log` and `refused.log` in the data directory hold more. Task writes are recorded only if \
+                  `audit_writes` is set.",
+    scope: Some(Scope::Admin),
+    ..Operation::get("/v1/audit")
+};
 
-/// `GET /v1/audit`.
-async fn list(State(api): Shared) -> Response {
-    respond(StatusCode::OK, api.audit.newest())
+async fn list(State(api): Shared) -> Result<RawJson<AuditLog>, ApiError> {
+    Ok(RawJson::new(api.audit.newest()))
 }

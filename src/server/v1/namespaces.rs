@@ -1,302 +1,158 @@
-//! `/v1/namespaces` and `/v1/default-quota`: the quotas of namespaces, and how much of them is used. `core/quota.rs` has their
-//! meaning.
+//! `/v1/namespaces` and `/v1/default-quota`: quotas and their usage. `core/quota.rs` has their meaning.
 
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, Request, State};
-use axum::response::Response;
-use hyper::{StatusCode, Uri};
-use schemars::JsonSchema;
-use serde::Serialize;
+use axum::extract::State;
 
-use crate::auth::audit::Made;
-use crate::auth::team::{ONLY, only};
-use crate::compat::envelope::respond;
-use crate::http::body::WholeBody;
-use crate::http::call::read;
-use crate::http::context::Context;
-use crate::http::error::{ApiError, Kind};
-use crate::http::problem::{self, codes};
-use crate::http::routes::Routes;
-use crate::openapi::{Answer, BODIES, Body, Call, Parameter};
-use crate::v1::directory::{edit, known};
+use crate::auth::audit::Change;
+use crate::http::{ApiError, Context, Extended, Json, Operation, Path, PathParameter, Routes};
+use crate::v1::directory::{edit_for, known};
 use crate::{ApiState, Shared};
-use xcron_core::access::Scope;
 use xcron_core::directory::{Directory, Edit};
-use xcron_core::form::fields::Fields;
-use xcron_core::form::invalid::{Invalid, malformed};
-use xcron_core::form::table::{FieldKind, Form, FormField};
-use xcron_core::form::task::NAMESPACE;
 use xcron_core::quota::FullQuota;
 use xcron_types::id::Namespace;
-
-const PENDING_MAX: u64 = 1 << 40;
-/// Highest limit on creates, attempts and callbacks.
-const COUNT_MAX: u64 = 1_000_000;
-const TASK_BYTES_MAX: u64 = 1 << 30;
-const NAME: Parameter = Parameter::path("name", NAMESPACE, "The name of the namespace", "billing");
-const FIELDS: Form = Form::new(
-    "Quota",
-    &[
-        FormField::new(
-            "pending",
-            FieldKind::Integer(1, PENDING_MAX),
-            "Most tasks that wait for a due time",
-        ),
-        FormField::new(
-            "creates_per_second",
-            FieldKind::Integer(1, COUNT_MAX),
-            "Most tasks that are created in a second",
-        ),
-        FormField::new(
-            "task_bytes",
-            FieldKind::Integer(1, TASK_BYTES_MAX),
-            "Most bytes of one task, with its URL, headers and body",
-        ),
-        FormField::new(
-            "attempts_per_second",
-            FieldKind::Integer(1, COUNT_MAX),
-            "Most attempts that begin in a second",
-        ),
-        FormField::new(
-            "callbacks_in_flight",
-            FieldKind::Integer(1, COUNT_MAX),
-            "Most callbacks at the same time",
-        ),
-    ],
-);
-
-static LIST: Call = Call {
-    id: "namespaces",
-    title: "Lists the namespaces with quotas",
-    about: "With a namespace it lists that one, even if it has no quota of its own.",
-    parameters: &[ONLY],
-    answers: &[Answer::json::<Listed<'_>>(200, "The namespaces, by name")],
-    ..Call::get("/v1/namespaces")
-};
-static SHOW: Call = Call {
-    id: "getNamespace",
-    title: "Shows the quota of a namespace, and how much of it is used",
-    parameters: &[NAME, ONLY],
-    answers: &[Answer::json::<Shown<'_>>(
-        200,
-        "Its quota. A namespace without one is shown too",
-    )],
-    problems: &[&[&codes::MALFORMED]],
-    ..Call::get("/v1/namespaces/{name}")
-};
-static PUT: Call = Call {
-    id: "putNamespace",
-    title: "Sets the quota of a namespace",
-    about: "It holds in the whole cluster. A namespace may pass it by what is accepted in two seconds. A limit that is left out is \
-            removed: then that of the default quota holds.",
-    parameters: &[NAME],
-    body: Some(Body::new(
-        &FIELDS,
-        &[
-            r#"{"pending":1000000,"creates_per_second":500,"task_bytes":4096}"#,
-            "{}",
-        ],
-    )),
-    answers: &[Answer::json::<Shown<'_>>(200, "The new quota")],
-    needs: Some(Scope::Admin),
-    problems: &[BODIES, &[&codes::NAME_TAKEN, &codes::UNKNOWN]],
-    ..Call::new("PUT", "/v1/namespaces/{name}")
-};
-static SHOW_DEFAULT: Call = Call {
-    id: "getDefaultQuota",
-    title: "Shows the default quota",
-    answers: &[Answer::json::<ShownDefault>(200, "The default quota")],
-    ..Call::get("/v1/default-quota")
-};
-static PUT_DEFAULT: Call = Call {
-    id: "putDefaultQuota",
-    title: "Sets the default quota",
-    about: "Each of its limits holds for every namespace that does not have that limit itself, `default` included. A limit that is \
-            left out is removed.",
-    body: Some(Body::new(
-        &FIELDS,
-        &[r#"{"attempts_per_second":500,"callbacks_in_flight":200}"#, "{}"],
-    )),
-    answers: &[Answer::json::<ShownDefault>(200, "The new default quota")],
-    needs: Some(Scope::Admin),
-    problems: &[BODIES, &[&codes::UNKNOWN]],
-    ..Call::new("PUT", "/v1/default-quota")
-};
+use xcron_types::namespaces::{DefaultQuota, NamespaceList, NamespaceStatus, Quota, SetQuota};
+use xcron_types::problem::Code;
+use xcron_types::tokens::Scope;
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
-        .on(&LIST, list)
-        .on(&SHOW, show)
-        .on(&PUT, put)
-        .on(&SHOW_DEFAULT, show_default)
-        .on(&PUT_DEFAULT, put_default)
+        .route(&LIST, list)
+        .route(&GET, get)
+        .route(&PUT, put)
+        .route(&GET_DEFAULT, get_default)
+        .route(&PUT_DEFAULT, put_default)
 }
 
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "Namespaces")]
-struct Listed<'a> {
-    namespaces: Vec<Shown<'a>>,
-}
+impl PathParameter for Namespace {
+    const DESCRIPTION: &str = "The namespace's name.";
+    const EXAMPLE: &str = "billing";
 
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "Namespace")]
-struct Shown<'a> {
-    name: &'a str,
-    /// The limits that it has itself.
-    quota: ShownQuota,
-    /// The limits that hold: its own, and for the rest those of the default quota.
-    effective: ShownQuota,
-    /// Tasks that wait for a due time, about a second ago. Null unless they are counted for a quota.
-    pending: Option<u64>,
-}
-
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "NamespaceQuota")]
-struct ShownQuota {
-    pending: Option<u64>,
-    creates_per_second: Option<u32>,
-    task_bytes: Option<u32>,
-    attempts_per_second: Option<u32>,
-    callbacks_in_flight: Option<u32>,
-}
-
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "DefaultQuota")]
-struct ShownDefault {
-    quota: ShownQuota,
-}
-
-impl From<FullQuota> for ShownQuota {
-    fn from(quota: FullQuota) -> Self {
-        Self {
-            pending: quota.pending,
-            creates_per_second: quota.creates_per_second,
-            task_bytes: quota.task_bytes,
-            attempts_per_second: quota.attempts_per_second,
-            callbacks_in_flight: quota.callbacks_in_flight,
-        }
+    fn parse(text: String) -> Result<Self, ApiError> {
+        Self::parse(&text).map_err(|error| ApiError::malformed(format!("the namespace's name {error}")))
     }
 }
 
-impl<'a> Shown<'a> {
-    fn new(api: &ApiState, directory: &Directory, name: &'a str) -> Self {
-        Self {
-            name,
-            quota: directory.own_quota(name).into(),
-            effective: directory.quota(name).into(),
-            pending: api.tasks.pending_of(name),
-        }
+static LIST: Operation = Operation {
+    id: "namespaces",
+    summary: "List namespaces with quotas",
+    description: "With `namespace`, lists only that one, even if it has no quota of its own.",
+    ..Operation::get("/v1/namespaces")
+};
+
+async fn list(State(api): Shared, only: Option<Namespace>) -> Result<Json<NamespaceList>, ApiError> {
+    let directory = known(&api)?;
+    let status = |name: &str| status(&api, &directory, name);
+    let namespaces = match only {
+        Some(only) => vec![status(only.as_str())],
+        None => directory.with_quotas().into_iter().map(|name| status(name)).collect(),
+    };
+    Ok(Json(NamespaceList { namespaces }))
+}
+
+static GET: Operation = Operation {
+    id: "getNamespace",
+    summary: "Get a namespace's quota and usage",
+    description: "Also works for a namespace without a quota.",
+    ..Operation::get("/v1/namespaces/{name}")
+};
+
+async fn get(
+    State(api): Shared,
+    Path(name): Path<Namespace>,
+    only: Option<Namespace>,
+) -> Result<Json<NamespaceStatus>, ApiError> {
+    if let Some(only) = only.filter(|only| *only != name) {
+        let message = format!("the request is restricted to namespace {only}, but its path names {name}");
+        return Err(ApiError::new(Code::NotAllowed, message));
     }
+    Ok(Json(status(&api, &*known(&api)?, name.as_str())))
 }
 
-type Name = Result<Path<String>, PathRejection>;
+static PUT: Operation = Operation {
+    id: "putNamespace",
+    summary: "Set a namespace's quota",
+    description: "The quota applies across the cluster, and may be exceeded by what is accepted in two seconds. An omitted limit is \
+                  removed, so that the default quota applies.",
+    scope: Some(Scope::Admin),
+    problems: &[&[Code::NameTaken, Code::Unknown]],
+    examples: &[
+        r#"{"pending":1000000,"creates_per_second":500,"task_bytes":4096}"#,
+        "{}",
+    ],
+    ..Operation::put("/v1/namespaces/{name}")
+};
 
-fn named(name: Name) -> Result<Namespace, ApiError> {
-    let Path(name) = name.map_err(|error| malformed(format!("the name in the path: {error}")))?;
-    Namespace::parse(&name).map_err(|error| malformed(format!("the name of a namespace {error}")).into())
+async fn put(
+    State(api): Shared,
+    context: Context,
+    Path(name): Path<Namespace>,
+    Json(quota): Json<SetQuota>,
+) -> Result<Extended<Json<NamespaceStatus>, Change>, ApiError> {
+    let change = set(&api, &context, Some(&name), quota).await?;
+    let status = status(&api, &*known(&api)?, name.as_str());
+    Ok(Extended(Json(status), Some(change)))
 }
 
-fn json(value: &impl Serialize) -> Response {
-    respond(
-        StatusCode::OK,
-        serde_json::to_vec(value).expect("plain structs always encode"),
-    )
+static GET_DEFAULT: Operation = Operation {
+    id: "getDefaultQuota",
+    summary: "Get the default quota",
+    ..Operation::get("/v1/default-quota")
+};
+
+async fn get_default(State(api): Shared) -> Result<Json<DefaultQuota>, ApiError> {
+    let quota = public(known(&api)?.default_quota);
+    Ok(Json(DefaultQuota { quota }))
 }
 
-/// `GET /v1/namespaces`.
-async fn list(State(api): Shared, uri: Uri) -> Response {
-    listed(&api, &uri).unwrap_or_else(|error| problem::of(&error))
-}
+static PUT_DEFAULT: Operation = Operation {
+    id: "putDefaultQuota",
+    summary: "Set the default quota",
+    description: "Each limit applies to every namespace that does not set it, including `default`. An omitted limit is removed.",
+    scope: Some(Scope::Admin),
+    problems: &[&[Code::Unknown]],
+    examples: &[r#"{"attempts_per_second":500,"callbacks_in_flight":200}"#, "{}"],
+    ..Operation::put("/v1/default-quota")
+};
 
-fn listed(api: &ApiState, uri: &Uri) -> Result<Response, ApiError> {
-    let (only, directory) = (only(uri.query())?, known(api)?);
-    let show = |name| Shown::new(api, &directory, name);
-    let namespaces = match &only {
-        Some(only) => vec![show(only.as_str())],
-        None => directory
-            .with_quotas()
-            .into_iter()
-            .map(String::as_str)
-            .map(show)
-            .collect(),
-    };
-    Ok(json(&Listed { namespaces }))
-}
-
-/// `GET /v1/namespaces/{name}`.
-async fn show(State(api): Shared, name: Name, uri: Uri) -> Response {
-    let shown = named(name).and_then(|name| match only(uri.query())? {
-        Some(only) if only != name => {
-            let message = format!("the request is for the namespace {only} alone, and its path names {name}");
-            Err(ApiError::new(Kind::NotAllowed, message))
-        }
-        _ => shown(&api, &name),
-    });
-    shown.unwrap_or_else(|error| problem::of(&error))
-}
-
-fn shown(api: &ApiState, name: &Namespace) -> Result<Response, ApiError> {
-    let directory = known(api)?;
-    Ok(json(&Shown::new(api, &directory, name.as_str())))
-}
-
-/// `PUT /v1/namespaces/{name}`.
-async fn put(State(api): Shared, name: Name, request: Request) -> Response {
-    let changed = async {
-        let name = named(name)?;
-        let made = set(&api, Some(&name), request).await?;
-        shown(&api, &name).map(|answer| made.on(answer))
-    };
-    changed.await.unwrap_or_else(|error| problem::of(&error))
-}
-
-/// `GET /v1/default-quota`.
-async fn show_default(State(api): Shared) -> Response {
-    shown_default(&api).unwrap_or_else(|error| problem::of(&error))
-}
-
-fn shown_default(api: &ApiState) -> Result<Response, ApiError> {
-    let quota = known(api)?.default_quota.into();
-    Ok(json(&ShownDefault { quota }))
-}
-
-/// `PUT /v1/default-quota`.
-async fn put_default(State(api): Shared, request: Request) -> Response {
-    let made = set(&api, None, request).await;
-    let changed = made.and_then(|made| Ok(made.on(shown_default(&api)?)));
-    changed.unwrap_or_else(|error| problem::of(&error))
+async fn put_default(
+    State(api): Shared,
+    context: Context,
+    Json(quota): Json<SetQuota>,
+) -> Result<Extended<Json<DefaultQuota>, Change>, ApiError> {
+    let change = set(&api, &context, None, quota).await?;
+    Ok(Extended(get_default(State(api)).await?, Some(change)))
 }
 
 /// Sets the quota of a namespace, or the default quota.
-async fn set(api: &ApiState, name: Option<&Namespace>, request: Request) -> Result<Made, ApiError> {
-    let context = Context::of(&request, api.entropy.as_ref());
-    let WholeBody {
-        bytes,
-        reservation: _reservation,
-    } = read(request, &context).await?;
-    let full = "as many namespaces have quotas as can: remove that of another one, and use the default quota";
-    let quota = quota(&bytes)?;
-    edit(
-        api,
-        context.limit,
-        Edit::quota(name.map(Namespace::to_string), quota),
-        full,
-    )
-    .await?;
-    Ok(Made(format!("quota {}", serde_json::json!(quota)).into()))
+async fn set(api: &ApiState, context: &Context, name: Option<&Namespace>, wanted: SetQuota) -> Result<Change, ApiError> {
+    let narrow = |limit: u64| u32::try_from(limit).ok();
+    let quota = FullQuota {
+        pending: wanted.pending.map(|limit| limit.0),
+        creates_per_second: wanted.creates_per_second.and_then(|limit| narrow(limit.0)),
+        task_bytes: wanted.task_bytes.and_then(|limit| narrow(limit.0)),
+        attempts_per_second: wanted.attempts_per_second.and_then(|limit| narrow(limit.0)),
+        callbacks_in_flight: wanted.callbacks_in_flight.and_then(|limit| narrow(limit.0)),
+    };
+    let edit = Edit::quota(name.map(Namespace::to_string), quota);
+    let full = "too many namespaces have quotas; remove one, or use the default quota";
+    edit_for(api, None, context.limit, edit, full).await?;
+    Ok(Change::of("quota", &wanted))
 }
 
-fn quota(body: &[u8]) -> Result<FullQuota, Invalid> {
-    let fields = Fields::of_request(body, &FIELDS)?;
-    let count = |name, most| -> Result<Option<u32>, Invalid> {
-        let count = fields.integer(name, 1..=most)?;
-        Ok(count.and_then(|count| u32::try_from(count).ok()))
-    };
-    Ok(FullQuota {
-        pending: fields.integer("pending", 1..=PENDING_MAX)?,
-        creates_per_second: count("creates_per_second", COUNT_MAX)?,
-        task_bytes: count("task_bytes", TASK_BYTES_MAX)?,
-        attempts_per_second: count("attempts_per_second", COUNT_MAX)?,
-        callbacks_in_flight: count("callbacks_in_flight", COUNT_MAX)?,
-    })
+fn status(api: &ApiState, directory: &Directory, name: &str) -> NamespaceStatus {
+    NamespaceStatus {
+        name: name.to_owned(),
+        quota: public(directory.own_quota(name)),
+        effective: Some(public(directory.quota(name))),
+        pending: api.tasks.pending_of(name),
+    }
+}
+
+fn public(quota: FullQuota) -> Quota {
+    Quota {
+        pending: quota.pending,
+        creates_per_second: quota.creates_per_second,
+        task_bytes: quota.task_bytes,
+        attempts_per_second: quota.attempts_per_second,
+        callbacks_in_flight: quota.callbacks_in_flight,
+    }
 }

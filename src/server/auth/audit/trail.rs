@@ -11,7 +11,7 @@ use hyper::StatusCode;
 use hyper::body::Body as _;
 use parking_lot::Mutex;
 
-use crate::auth::audit::{Audit, Deed, Made, Note};
+use crate::auth::audit::{Audit, Change, Deed, Note};
 use crate::http::error::ApiError;
 use crate::http::problem::{self, ProblemCode, codes};
 use xcron_runtime::clock::Clock;
@@ -72,7 +72,7 @@ impl Trail {
                 None => success,
             };
             deeds.push(Deed {
-                what: answer.extensions().get().map(|Made(what)| what.clone()),
+                what: answer.extensions().get().map(|Change(what)| what.clone()),
                 result: result.to_owned(),
                 ..Deed::default()
             });
