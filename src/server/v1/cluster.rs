@@ -3,16 +3,14 @@
 use axum::extract::State;
 
 use crate::Shared;
-use crate::http::{
-    Accepted, ApiError, Context, Json, Operation, Path, PathParameter, QueryFirst, Routes,
-};
+use crate::http::{Accepted, ApiError, Context, Json, Operation, Path, PathParameter, QueryFirst, Routes};
 use crate::v1::directory::edit;
 use xcron_cluster::admin::status::fewer_replicas;
 use xcron_cluster::admin::{DrainError, Removable, RemoveError};
 use xcron_core::directory::Edit;
 use xcron_types::cluster::{
-    Activity, ClockAccepted, ClusterStatus, FiringResumed, NodeDraining, NodeRemoved, Replicas,
-    SetReplicas, StatusQuery, Verification, VerifyQuery,
+    Activity, ClockAccepted, ClusterStatus, FiringResumed, NodeDraining, NodeRemoved, Replicas, SetReplicas,
+    StatusQuery, Verification, VerifyQuery,
 };
 use xcron_types::json::must_be;
 use xcron_types::limits::REPLICAS_MAX;
@@ -51,7 +49,10 @@ static STATUS: Operation = Operation {
     ..Operation::get("/v1/cluster")
 };
 
-async fn status(State(api): Shared, QueryFirst(query): QueryFirst<StatusQuery>) -> Result<Json<ClusterStatus>, ApiError> {
+async fn status(
+    State(api): Shared,
+    QueryFirst(query): QueryFirst<StatusQuery>,
+) -> Result<Json<ClusterStatus>, ApiError> {
     Ok(Json(if query.cached == Some(true) {
         api.cluster.observe().await.status.clone()
     } else {
@@ -80,7 +81,10 @@ static VERIFY: Operation = Operation {
     ..Operation::post("/v1/cluster/verify")
 };
 
-async fn verify(State(api): Shared, QueryFirst(query): QueryFirst<VerifyQuery>) -> Result<Json<Verification>, ApiError> {
+async fn verify(
+    State(api): Shared,
+    QueryFirst(query): QueryFirst<VerifyQuery>,
+) -> Result<Json<Verification>, ApiError> {
     let run = match query.run {
         None => api.entropy.next_u64(),
         Some(text) => u64::from_str_radix(&text, 16)
@@ -126,7 +130,10 @@ static DRAIN: Operation = Operation {
     ..Operation::post("/v1/cluster/nodes/{id}:drain")
 };
 
-async fn drain(State(api): Shared, Path(NodeInPath(segment)): Path<NodeInPath>) -> Result<Accepted<NodeDraining>, ApiError> {
+async fn drain(
+    State(api): Shared,
+    Path(NodeInPath(segment)): Path<NodeInPath>,
+) -> Result<Accepted<NodeDraining>, ApiError> {
     let node = segment.strip_suffix(":drain").ok_or_else(|| {
         let message = format!("unknown node action {segment:?}; expected {{id}}:drain");
         ApiError::new(Code::NotFound, message)

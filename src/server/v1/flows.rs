@@ -90,7 +90,11 @@ static GET: Operation = Operation {
     ..Operation::get("/v1/flows/{name}")
 };
 
-async fn get(State(api): Shared, Path(FlowName(name)): Path<FlowName>, namespace: Namespace) -> Result<Json<Flow>, ApiError> {
+async fn get(
+    State(api): Shared,
+    Path(FlowName(name)): Path<FlowName>,
+    namespace: Namespace,
+) -> Result<Json<Flow>, ApiError> {
     Ok(Json(public(&*known(&api)?, &flow_key(&namespace, &name))))
 }
 
@@ -183,7 +187,12 @@ impl Input for FlowInPath {
 
 impl FlowInPath {
     /// Makes the edit, and returns the flow as it is afterwards.
-    async fn edit(self, api: &ApiState, query: FlowWriteQuery, edit: impl FnOnce(String) -> Edit) -> Result<Json<Flow>, ApiError> {
+    async fn edit(
+        self,
+        api: &ApiState,
+        query: FlowWriteQuery,
+        edit: impl FnOnce(String) -> Edit,
+    ) -> Result<Json<Flow>, ApiError> {
         let Self { key, team, limit } = self;
         let bytes = parts_of(&key).1.len();
         let is_imported = query.imported == Some(true) && team.is_none();

@@ -123,7 +123,12 @@ async fn put_default(
 }
 
 /// Sets the quota of a namespace, or the default quota.
-async fn set(api: &ApiState, context: &Context, name: Option<&Namespace>, wanted: SetQuota) -> Result<Change, ApiError> {
+async fn set(
+    api: &ApiState,
+    context: &Context,
+    name: Option<&Namespace>,
+    wanted: SetQuota,
+) -> Result<Change, ApiError> {
     let narrow = |limit: u64| u32::try_from(limit).ok();
     let quota = FullQuota {
         pending: wanted.pending.map(|limit| limit.0),

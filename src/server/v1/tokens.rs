@@ -101,7 +101,8 @@ async fn create(
         expire_ms,
     };
     let details = public(&name, &stored);
-    let conflict = format!("token {name:?} already exists, or there are too many tokens; choose another name, or revoke one");
+    let conflict =
+        format!("token {name:?} already exists, or there are too many tokens; choose another name, or revoke one");
     let add = Edit::AddToken(name, stored);
     edit_for(&api, caller.namespace.as_ref(), context.limit, add, &conflict).await?;
     let covered = details.namespace.as_deref().unwrap_or("all namespaces");
@@ -112,13 +113,15 @@ async fn create(
 fn validate(new: &NewToken) -> Result<(), Invalid> {
     // The audit log uses these two names for other callers.
     if !is_plain(&new.name) || [ANYBODY, OPERATOR].contains(&new.name.as_str()) {
-        let valid = format!("1 to {TOKEN_NAME_CHARS_MAX} letters, digits and . _ -, other than {ANYBODY} and {OPERATOR}");
+        let valid =
+            format!("1 to {TOKEN_NAME_CHARS_MAX} letters, digits and . _ -, other than {ANYBODY} and {OPERATOR}");
         return Err(must_be("name", valid));
     }
     match new.expires_in {
-        Some(lifetime) if !(LIFETIME_MIN..=LIFETIME_MAX).contains(&lifetime) => {
-            Err(must_be("expires_in", format!("a duration from {LIFETIME_MIN} to {LIFETIME_MAX}")))
-        }
+        Some(lifetime) if !(LIFETIME_MIN..=LIFETIME_MAX).contains(&lifetime) => Err(must_be(
+            "expires_in",
+            format!("a duration from {LIFETIME_MIN} to {LIFETIME_MAX}"),
+        )),
         _ => Ok(()),
     }
 }
@@ -218,7 +221,10 @@ fn belongs_to(token: &access::Token, namespace: &Namespace) -> bool {
 
 /// The directory's name for what a namespace calls `name`: that of one of its tokens, or else `namespace:name`.
 fn full_name(name: &str, namespace: &Namespace, directory: &Directory) -> String {
-    let is_own = directory.tokens.get(name).is_some_and(|token| belongs_to(token, namespace));
+    let is_own = directory
+        .tokens
+        .get(name)
+        .is_some_and(|token| belongs_to(token, namespace));
     if is_own || name.contains(':') {
         name.to_owned()
     } else {
