@@ -3,5 +3,4 @@
 pub(crate) mod access;
 pub(crate) mod audit;
 pub(crate) mod gate;
-pub(crate) mod team;
 pub(crate) mod url_visibility;

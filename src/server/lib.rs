@@ -13,7 +13,6 @@ use tokio::sync::watch;
 use crate::http::routes::Routes;
 use crate::http::{fallback, health, waiting};
 use crate::openapi::pages;
-use crate::v1::{audit, backup, cluster, export, flows, limits, namespaces, secrets, tokens, verify};
 use xcron_cluster::admin::ClusterCalls;
 use xcron_cluster::router::{DirectoryCalls, Tasks};
 use xcron_fire::throttle::CreatePace;
@@ -108,21 +107,6 @@ pub fn app(state: ApiState) -> App {
 fn routes() -> Routes {
     compat::routes()
         .merge(v1::routes())
-        .merge(flows::routes())
-        .merge(namespaces::routes())
-        .merge(limits::routes())
-        .merge(audit::routes())
-        .merge(tokens::routes())
-        .merge(secrets::routes())
-        .merge(export::routes())
-        .merge(backup::routes())
-        .on(&cluster::STATUS, cluster::status)
-        .on(&cluster::ACTIVITY, cluster::activity)
-        .on(&verify::VERIFY, verify::verify)
-        .on(&cluster::REPLICAS, cluster::replicas)
-        .on(&cluster::DRAIN, cluster::drain)
-        .on(&cluster::REMOVE, cluster::remove)
-        .on(&cluster::ACCEPT_CLOCK, cluster::accept_clock)
         .merge(waiting::routes())
         .merge(health::routes())
         .merge(pages::routes())

@@ -6,29 +6,28 @@ pub use batch::BatchPlaces;
 pub use forecast::Forecasts;
 
 mod actions;
-pub(crate) mod audit;
-pub(crate) mod backup;
+mod audit;
+mod backup;
 mod batch;
 mod bulk;
-pub(crate) mod cluster;
+mod cluster;
 pub(crate) mod directory;
 mod events;
 mod explain;
-pub(crate) mod export;
+mod export;
 mod fires;
-pub(crate) mod flows;
+mod flows;
 mod forecast;
-pub(crate) mod limits;
+mod limits;
 mod list;
-pub(crate) mod namespaces;
+mod namespaces;
 mod operations;
 pub(crate) mod page_tokens;
 mod paging;
 mod redrive;
 pub(crate) mod secrets;
 mod tasks;
-pub(crate) mod tokens;
-pub(crate) mod verify;
+mod tokens;
 mod writes;
 
 /// In the order of the OpenAPI document.
@@ -44,4 +43,13 @@ pub(crate) fn routes() -> Routes {
         .merge(explain::routes())
         .merge(events::routes())
         .merge(forecast::routes())
+        .merge(flows::routes())
+        .merge(namespaces::routes())
+        .merge(limits::routes())
+        .merge(audit::routes())
+        .merge(tokens::routes())
+        .merge(secrets::routes())
+        .merge(export::routes())
+        .merge(backup::routes())
+        .merge(cluster::routes())
 }

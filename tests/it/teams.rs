@@ -132,7 +132,7 @@ async fn the_tokens_of_others_look_like_those_that_do_not_exist() {
     for name in ["ci", "b:ci", "b-admin", "ops", "nobody", "b:nobody"] {
         let (status, text) = ask(&mut a, Method::DELETE, &format!("/v1/tokens/{name}"), Value::Null).await;
         assert!(
-            status == 404 && text.contains("this node knows no token"),
+            status == 404 && text.contains(&format!(r#"token \"{name}\" not found"#)),
             "{name}: {text}"
         );
     }
@@ -301,7 +301,7 @@ async fn a_name_of_a_flow_is_limited_unless_it_is_stored_or_imported() {
         path(most + 1, "?imported=true"),
     ] {
         let (status, text) = ask(&mut a, Method::PUT, &path, rate.clone()).await;
-        assert!(status == 400 && text.contains("may have 2048 bytes"), "{text}");
+        assert!(status == 400 && text.contains("at most 2048 bytes"), "{text}");
     }
     let name = format!("http://{}", host(10 * most));
     let line = json!({"v": 1, "flow": {"namespace": "a", "name": name, "rate": "1/s", "paused": {"note": "old"}}});
