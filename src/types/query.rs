@@ -282,6 +282,14 @@ mod tests {
     }
 
     #[test]
+    fn an_error_of_a_parsed_string_names_the_parameter() {
+        for (query, start) in [("label=a", "invalid `label`"), ("due_after=a", "invalid `due_after`")] {
+            let error = parse::<crate::tasks::Filter>(query).expect_err(query).to_string();
+            assert!(error.starts_with(start), "{error}");
+        }
+    }
+
+    #[test]
     fn a_missing_parameter_is_named() {
         let error = parse::<Cursor>("").expect_err("no token");
         assert_eq!(error.to_string(), "the parameter `token` is required");
