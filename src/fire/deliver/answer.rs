@@ -22,9 +22,9 @@ fn wish(headers: &HeaderMap) -> Wish {
         let mut values = headers.get_all(name).into_iter();
         values.any(|value| value.as_bytes().trim_ascii().eq_ignore_ascii_case(wanted.as_bytes()))
     };
-    if says("xcron-stop", "true") {
+    if says(xcron_types::webhook::STOP, "true") {
         Wish::EndTask
-    } else if says("webhook-delivery", "abort-message") {
+    } else if says(xcron_types::webhook::DELIVERY, "abort-message") {
         Wish::EndFire
     } else {
         Wish::Nothing

@@ -8,21 +8,22 @@ use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use crate::deliver::Attempt;
 use xcron_runtime::secret::ClusterSecret;
 use xcron_types::instant::rfc3339_ms;
+use xcron_types::webhook;
 
 /// The value of `User-Agent`.
 pub(super) const AGENT: &str = concat!("xcron/", env!("CARGO_PKG_VERSION"));
 
-const WEBHOOK_ID: HeaderName = HeaderName::from_static("webhook-id");
-const WEBHOOK_TIMESTAMP: HeaderName = HeaderName::from_static("webhook-timestamp");
-const WEBHOOK_SIGNATURE: HeaderName = HeaderName::from_static("webhook-signature");
-const TASK_ID: HeaderName = HeaderName::from_static("xcron-task-id");
-const NAMESPACE: HeaderName = HeaderName::from_static("xcron-namespace");
-const DUE: HeaderName = HeaderName::from_static("xcron-due");
-const TRIGGER: HeaderName = HeaderName::from_static("xcron-trigger");
-const ATTEMPT: HeaderName = HeaderName::from_static("xcron-attempt");
-const RUN: HeaderName = HeaderName::from_static("xcron-run");
-const GENERATION: HeaderName = HeaderName::from_static("xcron-generation");
-const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+const WEBHOOK_ID: HeaderName = HeaderName::from_static(webhook::ID);
+const WEBHOOK_TIMESTAMP: HeaderName = HeaderName::from_static(webhook::TIMESTAMP);
+const WEBHOOK_SIGNATURE: HeaderName = HeaderName::from_static(webhook::SIGNATURE);
+const TASK_ID: HeaderName = HeaderName::from_static(webhook::TASK_ID);
+const NAMESPACE: HeaderName = HeaderName::from_static(webhook::NAMESPACE);
+const DUE: HeaderName = HeaderName::from_static(webhook::DUE);
+const TRIGGER: HeaderName = HeaderName::from_static(webhook::TRIGGER);
+const ATTEMPT: HeaderName = HeaderName::from_static(webhook::ATTEMPT);
+const RUN: HeaderName = HeaderName::from_static(webhook::RUN);
+const GENERATION: HeaderName = HeaderName::from_static(webhook::GENERATION);
+const TRACEPARENT: HeaderName = HeaderName::from_static(webhook::TRACEPARENT);
 
 /// All headers of this attempt, except those that the client adds itself (host, length, user agent).
 pub(super) fn callback_headers(attempt: &Attempt, secret: &ClusterSecret) -> HeaderMap {
