@@ -212,3 +212,6 @@ fn unknown_parameter(name: &str, signature: &Signature) -> ApiError {
         format!("unknown parameter {name:?}: expected one of {}", known.join(", "))
     })
 }
+
+#[cfg(test)]
+mod tests;

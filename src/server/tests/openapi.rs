@@ -11,6 +11,7 @@ use crate::http::Operation;
 use crate::openapi::document::DOCUMENT;
 use crate::routes;
 
+mod generators;
 mod markdown;
 mod schema;
 

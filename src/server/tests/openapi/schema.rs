@@ -83,6 +83,19 @@ fn wrong_fields(document: &Value, schemas: &[&Value], value: &Value) -> Option<S
             return Some(format!("{name}: {wrong}"));
         }
     }
+    let of_others = schemas.iter().filter_map(|schema| schema.get("additionalProperties"));
+    for schema in of_others.filter(|schema| schema.is_object()) {
+        let mut others = value
+            .as_object()
+            .into_iter()
+            .flatten()
+            .filter(|(name, _)| !known.contains(name.as_str()));
+        if let Some(wrong) =
+            others.find_map(|(name, field)| Some(format!("{name}: {}", wrong(document, &[schema], field)?)))
+        {
+            return Some(wrong);
+        }
+    }
     let is_open = known.is_empty()
         || schemas
             .iter()
