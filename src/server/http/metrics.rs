@@ -9,25 +9,25 @@ use xcron_runtime::metrics::{Counter, Counters, Gauge, Histograms, declare};
 
 declare! {
     pub struct Metrics {
-        /// Requests answered, by call and code.
+        /// API responses, by operation and code.
         answers: Counters<(&'static str, u16)> = "api_answers", ("call", "code");
-        /// Time to answer a request, by call.
+        /// Time to respond to a request, by operation.
         duration: Histograms = "api_duration_seconds", "call", API_SECONDS;
         /// Open connections to the API.
         connections: Gauge = "api_connections";
-        /// Requests whose answer has not begun.
+        /// Requests whose response has not started.
         in_flight: Gauge = "api_requests_in_flight";
-        /// Time for which batches were held back for the store, in milliseconds.
+        /// Time that batches were throttled for the store, in milliseconds.
         batch_pause_ms: Counter = "api_batch_pause_ms";
-        /// Time for which creates and batches were held back for late fires, in milliseconds.
+        /// Time that creates and batches were throttled because runs were late, in milliseconds.
         give_way_ms: Counter = "api_give_way_ms";
-        /// Items of batches whose result is a problem.
+        /// Batch items that failed.
         batch_failures: Counter = "api_batch_failures";
         /// Requests refused for their token, their origin or a limit, by HTTP status.
         refusals: Counters = "api_refusals", "status";
         /// When the certificate of the API expires, in seconds since the Unix epoch; 0 without TLS.
         certificate_expiry: Gauge = "api_certificate_expiry_seconds";
-        /// TLS handshakes that have failed, as when a client refuses an expired certificate.
+        /// Failed TLS handshakes, such as when a client rejects an expired certificate.
         tls_failures: Counter = "api_tls_failures";
     }
 }
@@ -40,14 +40,14 @@ impl Metrics {
         drop(REFUSALS.map(|status| self.refusals.of(status)));
     }
 
-    /// Counts an answer if it is such a refusal. Most of them come before any handler.
+    /// Counts a response if it is such a refusal. Most of them come before any handler.
     pub(crate) fn note_status(&self, status: StatusCode) {
         if let Some(label) = REFUSALS.into_iter().find(|label| *label == status.as_str()) {
             self.refusals.inc(label);
         }
     }
 
-    /// Counts an answer. `call` is its name in `/openapi.json`. `code` is 0 for success; under `/v1` it is the HTTP status. `duration`
+    /// Counts a response. `call` is the operation id in `/openapi.json`. `code` is 0 for success; under `/v1` it is the HTTP status. `duration`
     /// begins when the request's header has been read.
     pub fn answered(&self, call: &'static str, code: u16, duration: Duration) {
         self.answers.inc((call, code));
