@@ -104,25 +104,25 @@ HELP xcron_window_entries Upcoming runs held in memory.
 TYPE xcron_window_entries gauge
 HELP xcron_tasks_paused Paused tasks. The count is capped at a few thousand.
 TYPE xcron_tasks_paused gauge
-HELP xcron_api_answers Requests answered, by call and code.
+HELP xcron_api_answers API responses, by operation and code.
 TYPE xcron_api_answers counter
-HELP xcron_api_duration_seconds Time to answer a request, by call.
+HELP xcron_api_duration_seconds Time to respond to a request, by operation.
 TYPE xcron_api_duration_seconds histogram
 HELP xcron_api_connections Open connections to the API.
 TYPE xcron_api_connections gauge
-HELP xcron_api_requests_in_flight Requests whose answer has not begun.
+HELP xcron_api_requests_in_flight Requests whose response has not started.
 TYPE xcron_api_requests_in_flight gauge
-HELP xcron_api_batch_pause_ms Time for which batches were held back for the store, in milliseconds.
+HELP xcron_api_batch_pause_ms Time that batches were throttled for the store, in milliseconds.
 TYPE xcron_api_batch_pause_ms counter
-HELP xcron_api_give_way_ms Time for which creates and batches were held back for late fires, in milliseconds.
+HELP xcron_api_give_way_ms Time that creates and batches were throttled because runs were late, in milliseconds.
 TYPE xcron_api_give_way_ms counter
-HELP xcron_api_batch_failures Items of batches whose result is a problem.
+HELP xcron_api_batch_failures Batch items that failed.
 TYPE xcron_api_batch_failures counter
 HELP xcron_api_refusals Requests refused for their token, their origin or a limit, by HTTP status.
 TYPE xcron_api_refusals counter
 HELP xcron_api_certificate_expiry_seconds When the certificate of the API expires, in seconds since the Unix epoch; 0 without TLS.
 TYPE xcron_api_certificate_expiry_seconds gauge
-HELP xcron_api_tls_failures TLS handshakes that have failed, as when a client refuses an expired certificate.
+HELP xcron_api_tls_failures Failed TLS handshakes, such as when a client rejects an expired certificate.
 TYPE xcron_api_tls_failures counter
 HELP xcron_log_batch_jobs Writes per log sync, across all groups.
 TYPE xcron_log_batch_jobs histogram
