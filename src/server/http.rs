@@ -9,7 +9,7 @@ pub(crate) use headers::{Conditions, IdempotencyKey, IfMatch, NoConditions};
 pub(crate) use input::{BodyStream, Incoming, Input, Path, PathParameter, Query, QueryFirst, TaskInPath};
 pub(crate) use operation::{DEFINITIONS, Operation, READS, WRITES};
 pub(crate) use output::{
-    Accepted, Binary, Created, Either, EventStream, Extended, Json, Ndjson, NoStore, Output, Page, RawJson, Tagged,
+    Accepted, Binary, Created, Either, EventStream, Extended, Json, JsonBytes, Ndjson, NoStore, Output, Page, Tagged,
     Upserted, json_response, next_page,
 };
 pub(crate) use routes::{CountedByHandler, Routes};

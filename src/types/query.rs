@@ -4,17 +4,23 @@
 
 use std::borrow::Cow;
 use std::fmt;
+use std::iter::Peekable;
 
-use serde::de::value::{MapDeserializer, SeqDeserializer};
-use serde::de::{self, DeserializeOwned, Deserializer, Expected, IntoDeserializer, Unexpected, Visitor};
+use serde::de::{
+    self, DeserializeOwned, DeserializeSeed, Deserializer, Expected, IntoDeserializer, MapAccess, SeqAccess,
+    Unexpected, Visitor,
+};
 use serde::{Serialize, forward_to_deserialize_any};
 use serde_json::Value;
 use url::form_urlencoded;
 
 /// An invalid query string. The message names the parameter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct QueryError(String);
+#[error("{message}")]
+pub struct QueryError {
+    message: String,
+    names_parameter: bool,
+}
 
 /// The query string of a struct, or of a tuple of structs, without the `?`. `None` and an empty `Vec` are left out.
 pub fn encode(parameters: &impl Serialize) -> String {
@@ -63,25 +69,37 @@ pub fn names<T: DeserializeOwned>() -> &'static [&'static str] {
     names
 }
 
+impl QueryError {
+    fn named(message: String) -> Self {
+        Self {
+            message,
+            names_parameter: true,
+        }
+    }
+}
+
 impl de::Error for QueryError {
     fn custom<T: fmt::Display>(message: T) -> Self {
-        Self(message.to_string())
+        Self {
+            message: message.to_string(),
+            names_parameter: false,
+        }
     }
 
     fn invalid_type(_: Unexpected<'_>, expected: &dyn Expected) -> Self {
-        Self(format!("must be {expected}"))
+        Self::custom(format_args!("must be {expected}"))
     }
 
     fn invalid_value(_: Unexpected<'_>, expected: &dyn Expected) -> Self {
-        Self(format!("must be {expected}"))
+        Self::custom(format_args!("must be {expected}"))
     }
 
     fn unknown_variant(_: &str, expected: &'static [&'static str]) -> Self {
-        Self(format!("must be one of {}", expected.join(", ")))
+        Self::custom(format_args!("must be one of {}", expected.join(", ")))
     }
 
     fn missing_field(name: &'static str) -> Self {
-        Self(format!("the parameter `{name}` is required"))
+        Self::named(format!("the parameter `{name}` is required"))
     }
 }
 
@@ -111,12 +129,11 @@ impl<'de> Deserializer<'de> for Parameters<'_> {
                 given.push(Parameter::new(name, value, self.takes_first));
             }
         }
-        let fields = given.into_iter().map(|parameter| (parameter.name, parameter));
-        visitor.visit_map(MapDeserializer::new(fields))
+        visitor.visit_map(Remaining(given.into_iter().peekable()))
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, QueryError> {
-        Err(QueryError("a query string must be read into a flat struct".to_owned()))
+        Err(de::Error::custom("a query string must be read into a flat struct"))
     }
 
     forward_to_deserialize_any! {
@@ -143,21 +160,46 @@ impl<'q> Parameter<'q> {
         }
     }
 
-    /// Reads the only value, and names the parameter in an error.
-    fn read<T>(self, read: impl FnOnce(&str) -> Result<T, QueryError>) -> Result<T, QueryError> {
-        let Self { name, first, .. } = &self;
+    /// The only value.
+    fn text(&self) -> Result<&str, QueryError> {
         if !self.further.is_empty() && !self.takes_first {
-            return Err(QueryError(format!("`{name}` must be given only once")));
+            return Err(QueryError::named(format!("`{}` must be given only once", self.name)));
         }
-        read(first).map_err(|error| QueryError(format!("invalid `{name}` {first:?}: {error}")))
+        Ok(&self.first)
+    }
+
+    /// Names the parameter in an error. This wraps the whole type, which may check a value after it has read it.
+    fn read<'de, S: DeserializeSeed<'de>>(&self, seed: S) -> Result<S::Value, QueryError> {
+        seed.deserialize(self).map_err(|error| {
+            if error.names_parameter {
+                return error;
+            }
+            QueryError::named(format!("invalid `{}` {:?}: {error}", self.name, self.first))
+        })
     }
 }
 
-impl IntoDeserializer<'_, QueryError> for Parameter<'_> {
-    type Deserializer = Self;
+/// The fields of a struct, or the items of a `Vec`, that are still to be read.
+struct Remaining<I: Iterator>(Peekable<I>);
 
-    fn into_deserializer(self) -> Self {
-        self
+impl<'de, 'q, I: Iterator<Item = Parameter<'q>>> MapAccess<'de> for Remaining<I> {
+    type Error = QueryError;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, QueryError> {
+        let name = self.0.peek().map(|parameter| parameter.name.into_deserializer());
+        name.map(|name| seed.deserialize(name)).transpose()
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, QueryError> {
+        self.0.next().expect("serde reads a key before its value").read(seed)
+    }
+}
+
+impl<'de, 'q, I: Iterator<Item = Parameter<'q>>> SeqAccess<'de> for Remaining<I> {
+    type Error = QueryError;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, QueryError> {
+        self.0.next().map(|item| item.read(seed)).transpose()
     }
 }
 
@@ -165,16 +207,17 @@ impl IntoDeserializer<'_, QueryError> for Parameter<'_> {
 macro_rules! parsed {
     ($($method:ident $visit:ident $expected:literal;)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, QueryError> {
-            self.read(|text| visitor.$visit(text.parse().map_err(|_| QueryError(concat!("must be ", $expected).to_owned()))?))
+            let value = self.text()?.parse();
+            visitor.$visit(value.map_err(|_| <QueryError as de::Error>::custom(concat!("must be ", $expected)))?)
         }
     )*};
 }
 
-impl<'de> Deserializer<'de> for Parameter<'_> {
+impl<'de> Deserializer<'de> for &Parameter<'_> {
     type Error = QueryError;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, QueryError> {
-        self.read(|text| visitor.visit_str(text))
+        visitor.visit_str(self.text()?)
     }
 
     parsed! {
@@ -196,10 +239,9 @@ impl<'de> Deserializer<'de> for Parameter<'_> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, QueryError> {
-        let values = std::iter::once(self.first).chain(self.further);
-        visitor.visit_seq(SeqDeserializer::new(
-            values.map(|value| Self::new(self.name, value, false)),
-        ))
+        let values = std::iter::once(&self.first).chain(&self.further);
+        let items = values.map(|value| Parameter::new(self.name, Cow::Borrowed(value), false));
+        visitor.visit_seq(Remaining(items.peekable()))
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -208,7 +250,7 @@ impl<'de> Deserializer<'de> for Parameter<'_> {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, QueryError> {
-        self.read(|text| visitor.visit_enum(text.into_deserializer()))
+        visitor.visit_enum(self.text()?.into_deserializer())
     }
 
     forward_to_deserialize_any! {
@@ -302,6 +344,17 @@ mod tests {
             parse_first::<Search>("size=1&size=x").map(|search| search.size),
             Ok(Some(1))
         );
+    }
+
+    #[test]
+    fn an_error_of_a_check_after_reading_names_the_parameter() {
+        #[derive(Debug, Deserialize)]
+        struct Paging {
+            #[serde(rename = "page_size")]
+            _size: crate::common::PageSize,
+        }
+        let error = parse::<Paging>("page_size=0").expect_err("too small").to_string();
+        assert!(error.starts_with(r#"invalid `page_size` "0": must be"#), "{error}");
     }
 
     #[test]

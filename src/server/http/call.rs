@@ -2,84 +2,19 @@
 
 use std::time::Duration;
 
-use axum::extract::Request;
-
 use crate::ApiState;
 use crate::auth::audit::trail::Begun;
-use crate::http::body::WholeBody;
-use crate::http::context::Context;
 use crate::http::error::{ApiError, Words, read_error};
-use crate::openapi::Parameter;
 use xcron_cluster::router::Consistency;
-use xcron_core::form::table::FieldKind;
 use xcron_core::intent::{self, Intent, Written};
 use xcron_core::task::TaskView;
 use xcron_fire::throttle::ITEMS_PER_CREATE;
 use xcron_runtime::entropy::Entropy;
 use xcron_types::id::{Namespace, TaskId};
-use xcron_types::limits::REQUEST_BYTES_MAX;
 use xcron_types::problem::Code;
 
 pub(crate) use crate::http::body::read_body;
 pub(crate) use crate::http::context::within;
-pub(crate) use throttle_creates as give_way;
-
-/// The value of a parameter that is one of some names, or a boolean. `None`: it is not given.
-pub(crate) fn choice(query: &str, parameter: &Parameter) -> Result<Option<&'static str>, ApiError> {
-    let name = parameter.field.name;
-    let known = match parameter.field.kind {
-        FieldKind::Choice(known) => known(),
-        _ => vec!["true", "false"],
-    };
-    let Some((_, given)) = ::url::form_urlencoded::parse(query.as_bytes()).find(|(other, _)| other == name) else {
-        return Ok(None);
-    };
-    let unknown = || ApiError::new(Code::Malformed, format!("`{name}` is {given:?}: give one of {known:?}"));
-    known
-        .iter()
-        .copied()
-        .find(|known| *known == given)
-        .map(Some)
-        .ok_or_else(unknown)
-}
-
-/// Which replica may answer, as the query string asks.
-pub(crate) fn consistency(query: &str) -> Result<Consistency, ApiError> {
-    let mut pairs = ::url::form_urlencoded::parse(query.as_bytes());
-    match pairs.find(|(name, _)| name == "consistency") {
-        None => Ok(Consistency::Linearizable),
-        Some((_, value)) if value == "linearizable" => Ok(Consistency::Linearizable),
-        Some((_, value)) if value == "stale" => Ok(Consistency::Stale),
-        Some(_) => Err(ApiError::new(
-            Code::Malformed,
-            "`consistency` must be \"stale\" or \"linearizable\" (the default)",
-        )),
-    }
-}
-
-/// The namespace that the query string names, or `default`.
-pub(crate) fn namespace(query: &str) -> Result<Namespace, ApiError> {
-    let mut pairs = ::url::form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| name == "namespace");
-    let malformed = |message| ApiError::new(Code::Malformed, message);
-    match (pairs.next(), pairs.next()) {
-        (None, _) => Ok(Namespace::default()),
-        (Some((_, name)), None) => {
-            Namespace::parse(&name).map_err(|error| malformed(format!("`namespace` is {name:?}: it {error}")))
-        }
-        (Some(_), Some(_)) => Err(malformed("`namespace` is given twice: give it once".to_owned())),
-    }
-}
-
-/// Reads the whole body. The caller keeps the reservation in it until the request is answered.
-pub(crate) async fn read(request: Request, context: &Context) -> Result<WholeBody, ApiError> {
-    read_up_to(request, REQUEST_BYTES_MAX, context).await
-}
-
-/// [`read`] for a call that takes another number of bytes.
-pub(crate) async fn read_up_to(request: Request, bytes_max: usize, context: &Context) -> Result<WholeBody, ApiError> {
-    let (parts, body) = request.into_parts();
-    read_body(body, &parts.headers, bytes_max, context).await
-}
 
 /// The error for a step that took longer than `limit`.
 pub(crate) fn timed_out(limit: Option<Duration>, what: &str, retry: &str) -> ApiError {

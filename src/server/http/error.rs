@@ -12,112 +12,6 @@ use xcron_types::query::QueryError;
 /// After this time some of the fires that a task waits for have usually ended, in milliseconds.
 const BUSY_MS: u64 = 1_000;
 
-/// What was wrong.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
-    /// The body is not JSON, or a field has the wrong JSON type.
-    Malformed,
-    /// The body did not arrive in time.
-    Late,
-    /// The request has no valid token.
-    Unauthorised,
-    /// The token does not allow the call.
-    NotAllowed,
-    /// Something else in the directory has the name.
-    NameTaken,
-    /// The request or the callback body is too large.
-    TooLarge,
-    /// `type` has an unknown value.
-    UnknownType,
-    /// `format` does not have the number of digits of an instant.
-    NotTenDigits,
-    /// The instant is in the past.
-    Past,
-    /// The schedule is invalid, or it never fires.
-    BadSchedule,
-    NoUrl,
-    /// The callback URL is not accepted.
-    BadUrl,
-    /// The body names another namespace than the request.
-    OtherNamespace,
-    NotFound,
-    /// The id belongs to another task.
-    Taken,
-    /// The task was deleted, and its id is still reserved.
-    Deleted,
-    /// The task exists, and the request required that it does not (`If-None-Match`).
-    Exists,
-    /// The task has a newer revision than the one in `If-Match`.
-    Outdated,
-    /// The task is finished: it has no further due time.
-    Finished,
-    /// The due time in question has come, and its fire has begun.
-    Firing,
-    /// The task has no such failed fire.
-    NotFailed,
-    TooMany,
-    DiskReserve,
-    /// The namespace has or creates too many tasks.
-    Quota,
-    /// No node can do it at the moment. Nothing was done.
-    Unavailable,
-    /// The result is unknown: it may have been done.
-    Unknown,
-}
-
-//LEGACY-BEGIN
-const KINDS: &[(Kind, Code)] = &[
-    (Kind::Malformed, Code::Malformed),
-    (Kind::UnknownType, Code::Malformed),
-    (Kind::NotTenDigits, Code::Malformed),
-    (Kind::Late, Code::RequestTimeout),
-    (Kind::Unauthorised, Code::Unauthorised),
-    (Kind::NotAllowed, Code::NotAllowed),
-    (Kind::NameTaken, Code::NameTaken),
-    (Kind::TooLarge, Code::TooLarge),
-    (Kind::Past, Code::Past),
-    (Kind::BadSchedule, Code::BadSchedule),
-    (Kind::BadUrl, Code::BadUrl),
-    (Kind::NoUrl, Code::BadUrl),
-    (Kind::OtherNamespace, Code::OtherNamespace),
-    (Kind::NotFound, Code::TaskNotFound),
-    (Kind::Taken, Code::IdTaken),
-    (Kind::Deleted, Code::Deleted),
-    (Kind::Exists, Code::Exists),
-    (Kind::Outdated, Code::Outdated),
-    (Kind::Finished, Code::Finished),
-    (Kind::Firing, Code::Firing),
-    (Kind::NotFailed, Code::NotFailed),
-    (Kind::TooMany, Code::TooManyRequests),
-    (Kind::DiskReserve, Code::DiskReserve),
-    (Kind::Quota, Code::QuotaExceeded),
-    (Kind::Unavailable, Code::Unavailable),
-    (Kind::Unknown, Code::Unknown),
-];
-
-/// A [`Code`], or a [`Kind`].
-pub(crate) trait Cause {
-    fn split(self) -> (Code, Kind);
-}
-
-impl Cause for Code {
-    fn split(self) -> (Code, Kind) {
-        let kind = KINDS.iter().find(|(_, code)| *code == self);
-        (self, kind.map_or(Kind::Malformed, |(kind, _)| *kind))
-    }
-}
-
-impl Cause for Kind {
-    fn split(self) -> (Code, Kind) {
-        let (_, code) = KINDS
-            .iter()
-            .find(|(kind, _)| *kind == self)
-            .expect("every kind has a code");
-        (code.clone(), self)
-    }
-}
-//LEGACY-END
-
 /// The field of the request that an error is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WrongField {
@@ -130,7 +24,6 @@ pub(crate) struct WrongField {
 /// An error response, before it is rendered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ApiError {
-    pub(crate) kind: Kind,
     pub(crate) code: Code,
     /// Its number under `/xcron/`, if that does not follow from `code`.
     pub(crate) original_code: Option<u16>,
@@ -143,17 +36,10 @@ pub(crate) struct ApiError {
 
 impl ApiError {
     /// An error without `Retry-After`.
-    pub(crate) fn new(code: impl Cause, message: impl Into<String>) -> Self {
-        let (code, kind) = code.split();
+    pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
         Self {
-            kind,
             code,
-            original_code: match kind {
-                Kind::NotTenDigits => Some(1001),
-                Kind::NoUrl => Some(1003),
-                Kind::UnknownType => Some(1020),
-                _ => None,
-            },
+            original_code: None,
             message: message.into(),
             field: None,
             retry_after_ms: None,
@@ -242,13 +128,6 @@ impl From<Invalid> for ApiError {
         Self {
             field,
             original_code: (invalid.fault == Fault::NoUrl).then_some(1003),
-            //LEGACY-BEGIN
-            kind: if invalid.fault == Fault::NoUrl {
-                Kind::NoUrl
-            } else {
-                code.clone().split().1
-            },
-            //LEGACY-END
             ..Self::new(code, invalid.message)
         }
     }

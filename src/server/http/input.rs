@@ -16,7 +16,7 @@ use crate::http::bodies::Reservation;
 use crate::http::body::{WholeBody, read_body};
 use crate::http::context::Context;
 use crate::http::error::ApiError;
-use crate::http::output::{Json, RawJson};
+use crate::http::output::{Json, JsonBytes};
 use crate::http::signature::{Parameter, Signature};
 use xcron_types::common::NamespaceQuery;
 use xcron_types::id::{Namespace, TaskId};
@@ -61,13 +61,6 @@ impl Incoming {
         self.reservation.get_or_insert(reservation);
         Ok(bytes)
     }
-
-    //LEGACY-BEGIN
-    pub(crate) fn into_request(mut self) -> axum::extract::Request {
-        self.parts.extensions.insert(self.context);
-        axum::extract::Request::from_parts(self.parts, self.body)
-    }
-    //LEGACY-END
 
     /// Drops all but the reservation. The headers keep the connection's buffer in memory.
     pub(crate) fn finish(self) -> Option<Reservation> {
@@ -242,7 +235,7 @@ impl<T: DeserializeOwned + JsonSchema + Send> Input for Option<Json<T>> {
     }
 }
 
-impl<T: JsonSchema> Input for RawJson<T> {
+impl<T: JsonSchema> Input for JsonBytes<T> {
     fn describe(signature: &mut Signature) {
         signature.body::<T>(true);
     }
@@ -253,13 +246,13 @@ impl<T: JsonSchema> Input for RawJson<T> {
 }
 
 /// `None` if the body has no bytes.
-impl<T: JsonSchema> Input for Option<RawJson<T>> {
+impl<T: JsonSchema> Input for Option<JsonBytes<T>> {
     fn describe(signature: &mut Signature) {
         signature.body::<T>(false);
     }
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
-        let json = RawJson::extract(request).await?;
+        let json = JsonBytes::extract(request).await?;
         Ok((!json.bytes.is_empty()).then_some(json))
     }
 }

@@ -95,12 +95,12 @@ media_outputs! {
 }
 
 /// The bytes of a request or a response that is documented as `T`, but that the handler parses or encodes itself.
-pub(crate) struct RawJson<T> {
+pub(crate) struct JsonBytes<T> {
     pub(crate) bytes: Bytes,
     documented: PhantomData<fn() -> T>,
 }
 
-impl<T> RawJson<T> {
+impl<T> JsonBytes<T> {
     pub(crate) fn new(bytes: impl Into<Bytes>) -> Self {
         Self {
             bytes: bytes.into(),
@@ -109,7 +109,7 @@ impl<T> RawJson<T> {
     }
 }
 
-impl<T: JsonSchema> Output for RawJson<T> {
+impl<T: JsonSchema> Output for JsonBytes<T> {
     fn describe(signature: &mut Signature) {
         signature.json::<T>(200);
     }

@@ -22,8 +22,8 @@ use crate::http::operation::Operation;
 use crate::http::problem::OriginalCode;
 use crate::http::response_memory;
 use crate::http::shares::Tenant;
-use crate::http::signature::{Endpoint, Parameter, Signature};
-use crate::openapi::{Call, ignored};
+use crate::http::signature::{Endpoint, Signature};
+use crate::openapi::ignored;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
 
@@ -53,7 +53,6 @@ pub(crate) struct CountedByHandler;
 pub(crate) struct Routes<S = ApiState> {
     pub(crate) router: Router<Arc<S>>,
     pub(crate) endpoints: Vec<Arc<Endpoint>>,
-    pub(crate) calls: Vec<&'static Call>,
 }
 
 /// Hides the type of a handler, so that the shared steps are compiled once and not for every route.
@@ -69,7 +68,6 @@ impl<S: RouteState> Default for Routes<S> {
         Self {
             router: Router::new(),
             endpoints: Vec::new(),
-            calls: Vec::new(),
         }
     }
 }
@@ -95,44 +93,10 @@ impl<S: RouteState> Routes<S> {
         self
     }
 
-    //LEGACY-BEGIN
-    /// Adds a call and its untyped handler.
-    #[must_use]
-    pub(crate) fn on<T: 'static>(
-        mut self,
-        call: &'static Call,
-        handler: impl axum::handler::Handler<T, Arc<S>>,
-    ) -> Self {
-        self.calls.push(call);
-        let operation = Operation {
-            method: call.method,
-            id: call.id,
-            scope: call.needs,
-            is_lenient: ["getTask", "cluster"].contains(&call.id),
-            ..Operation::get(call.path)
-        };
-        let mut signature = Signature::default();
-        signature.parameters.extend(call.query().map(|field| Parameter::Query {
-            names: std::slice::from_ref(&field.name),
-            schema: <() as schemars::JsonSchema>::json_schema,
-        }));
-        let boxed: BoxedHandler<S> = Box::new(move |state, request| {
-            let future = axum::handler::Handler::call(handler.clone(), request.into_request(), state);
-            Box::pin(async move {
-                let mut response = future.await;
-                response.extensions_mut().insert(CountedByHandler);
-                Ok(response)
-            })
-        });
-        self.boxed(operation, signature, boxed)
-    }
-    //LEGACY-END
-
     #[must_use]
     pub(crate) fn merge(mut self, other: Self) -> Self {
         self.router = self.router.merge(other.router);
         self.endpoints.extend(other.endpoints);
-        self.calls.extend(other.calls);
         self
     }
 }

@@ -17,11 +17,11 @@ use crate::http::error::ApiError;
 use crate::http::health::{self, Monitored};
 use crate::http::metrics::Metrics;
 use crate::http::operation::Operation;
-use crate::http::output::{Json, Output};
+use crate::http::output::Json;
 use crate::http::routes::{RouteState, Routes};
 use crate::openapi::pages;
 use crate::{Shared, dashboard};
-use xcron_cluster::admin::init::{Founded, Init, InitError};
+use xcron_cluster::admin::init::{Init, InitError};
 use xcron_core::access::Scope;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
@@ -118,15 +118,6 @@ async fn init(State(api): State<Arc<WaitingState>>) -> Result<Json<ClusterFounde
 async fn init_again(State(api): Shared) -> Result<Json<ClusterFounded>, ApiError> {
     Err(InitError::Member(api.cluster.id()).into())
 }
-
-//LEGACY-BEGIN
-pub(crate) fn answer(outcome: Result<Founded, InitError>) -> Response {
-    outcome.map_or_else(
-        |error| ApiError::from(error).into_problem(),
-        |_| Json(()).into_response(),
-    )
-}
-//LEGACY-END
 
 impl From<InitError> for ApiError {
     fn from(error: InitError) -> Self {

@@ -46,24 +46,7 @@ const REFUSALS: [(&str, &str); 8] = [
 ];
 
 /// The response of `/openapi.json`.
-pub(crate) static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
-    //LEGACY-BEGIN
-    let mut all = routes();
-    all.endpoints.retain(|endpoint| !endpoint.operation.summary.is_empty());
-    let (mut new, old) = (document(&all.endpoints), crate::openapi::legacy::document(&all.calls));
-    for (name, schema) in old["components"]["schemas"].as_object().into_iter().flatten() {
-        if new["components"]["schemas"][name].is_null() {
-            new["components"]["schemas"][name] = schema.clone();
-        }
-    }
-    for (path, methods) in old["paths"].as_object().into_iter().flatten() {
-        for (method, operation) in methods.as_object().into_iter().flatten() {
-            new["paths"][path][method] = operation.clone();
-        }
-    }
-    new
-    //LEGACY-END
-});
+pub(crate) static DOCUMENT: LazyLock<Value> = LazyLock::new(|| document(&routes().endpoints));
 
 /// The named schemas. A type has two, because a field that a request may omit can be one that a response always has.
 struct Schemas {

@@ -7,7 +7,7 @@ use hyper::header::ACCEPT;
 use serde_json::{Map, Value};
 
 use crate::http::routes::RouteState;
-use crate::http::{ApiError, Either, Operation, Path, PathParameter, RawJson, Routes};
+use crate::http::{ApiError, Either, JsonBytes, Operation, Path, PathParameter, Routes};
 use crate::openapi::document::DOCUMENT;
 use crate::openapi::html::{Html, escaped, prose};
 use crate::openapi::operations;
@@ -58,8 +58,8 @@ pub(crate) fn is_wanted(request: &Request) -> bool {
     accepted.any(|types| types.to_str().is_ok_and(|types| types.contains("text/html")))
 }
 
-async fn openapi<S>(_: State<Arc<S>>) -> Result<RawJson<Map<String, Value>>, ApiError> {
-    Ok(RawJson::new(DOCUMENT.to_string()))
+async fn openapi<S>(_: State<Arc<S>>) -> Result<JsonBytes<Map<String, Value>>, ApiError> {
+    Ok(JsonBytes::new(DOCUMENT.to_string()))
 }
 
 async fn docs<S>(_: State<Arc<S>>) -> Result<Html<200>, ApiError> {

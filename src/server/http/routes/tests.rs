@@ -12,7 +12,7 @@ use tower_service::Service;
 use super::*;
 use crate::auth::access::{Caller, Identified};
 use crate::http::bodies::Bodies;
-use crate::http::{Json, Page, Query, RawJson, Tagged, TaskInPath, Upserted, next_page};
+use crate::http::{Json, JsonBytes, Page, Query, Tagged, TaskInPath, Upserted, next_page};
 use xcron_runtime::clock::SystemClock;
 use xcron_runtime::entropy::SystemEntropy;
 use xcron_types::limits::REQUEST_BYTES_MAX;
@@ -61,10 +61,10 @@ async fn post<Inputs>(handler: impl Handler<Node, Inputs>, uri: &str, body: impl
 
 #[tokio::test]
 async fn the_error_of_the_leftmost_argument_is_the_response() {
-    async fn body_first(_: Shared, _: RawJson<Note>, _: TaskInPath) -> Result<Json<()>, ApiError> {
+    async fn body_first(_: Shared, _: JsonBytes<Note>, _: TaskInPath) -> Result<Json<()>, ApiError> {
         Ok(Json(()))
     }
-    async fn path_first(_: Shared, _: TaskInPath, _: RawJson<Note>) -> Result<Json<()>, ApiError> {
+    async fn path_first(_: Shared, _: TaskInPath, _: JsonBytes<Note>) -> Result<Json<()>, ApiError> {
         Ok(Json(()))
     }
     let (uri, large) = ("/v1/notes/a%20b", vec![b' '; REQUEST_BYTES_MAX + 1]);
@@ -74,7 +74,7 @@ async fn the_error_of_the_leftmost_argument_is_the_response() {
 
 #[tokio::test]
 async fn the_memory_of_a_body_stays_reserved_while_the_handler_runs() {
-    async fn has_room(_: Shared, context: Context, body: RawJson<Note>) -> Result<Json<bool>, ApiError> {
+    async fn has_room(_: Shared, context: Context, body: JsonBytes<Note>) -> Result<Json<bool>, ApiError> {
         drop(body);
         Ok(Json(context.bodies.begin().grow(BODIES_BYTES / 2).is_ok()))
     }
