@@ -12,7 +12,7 @@ use crate::compat::request::{CreateBody, CreateRequest, in_seconds};
 use crate::compat::schema::{CreateTask, TaskIdBody};
 use crate::http::call::{random_id, show, write};
 use crate::http::error::Words;
-use crate::http::{ApiError, Context, Incoming, Input, Operation, Output, QueryFirst, RawJson, Routes, Signature};
+use crate::http::{ApiError, Context, Incoming, Input, JsonBytes, Operation, Output, QueryFirst, Routes, Signature};
 use crate::openapi::ignored;
 use xcron_core::intent::{Condition, Intent};
 use xcron_types::id::{Namespace, TaskId};
@@ -86,7 +86,7 @@ async fn create(
     State(api): Shared,
     context: Context,
     namespace: Namespace,
-    json: RawJson<CreateTask>,
+    json: JsonBytes<CreateTask>,
 ) -> Result<CreateResponse, ApiError> {
     let (request, ignored) = CreateBody::parse(&json.bytes)?.check(api.clock.wall_ms());
     drop(json);
@@ -135,7 +135,7 @@ async fn delete(
     State(api): Shared,
     context: Context,
     namespace: Namespace,
-    json: RawJson<TaskIdBody>,
+    json: JsonBytes<TaskIdBody>,
 ) -> Result<Success, ApiError> {
     let id = request::id(&json.bytes)?.within(&namespace);
     let words = Words {

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest, Sha256};
 
 use super::*;
-use crate::http::problem::codes::ALL;
+use xcron_types::problem::Code;
 
 /// What stands between these two texts, each time.
 fn between<'t>(text: &'t str, start: &str, end: &str) -> Vec<&'t str> {
@@ -47,10 +47,10 @@ async fn every_link_of_the_pages_leads_somewhere() {
 #[tokio::test]
 async fn every_problem_has_its_page() {
     let (app, _readiness) = app_with(FakeTasks::default());
-    for code in ALL {
-        let page = get(&app, &code.path()).await;
+    for code in Code::ALL {
+        let page = get(&app, &format!("/problems/{code}")).await;
         assert!(
-            page.status == StatusCode::OK && page.text.contains(code.title),
+            page.status == StatusCode::OK && page.text.contains(code.title()),
             "{}",
             page.text
         );

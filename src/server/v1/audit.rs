@@ -3,7 +3,7 @@
 use axum::extract::State;
 
 use crate::Shared;
-use crate::http::{ApiError, Operation, RawJson, Routes};
+use crate::http::{ApiError, JsonBytes, Operation, Routes};
 use xcron_types::audit::AuditLog;
 use xcron_types::tokens::Scope;
 
@@ -21,6 +21,6 @@ static LIST: Operation = Operation {
     ..Operation::get("/v1/audit")
 };
 
-async fn list(State(api): Shared) -> Result<RawJson<AuditLog>, ApiError> {
-    Ok(RawJson::new(api.audit.newest()))
+async fn list(State(api): Shared) -> Result<JsonBytes<AuditLog>, ApiError> {
+    Ok(JsonBytes::new(api.audit.newest()))
 }

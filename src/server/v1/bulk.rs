@@ -17,7 +17,7 @@ use crate::auth::audit::trail::{self, Trail};
 use crate::http::context::new_id;
 use crate::http::headers::key_of;
 use crate::http::{
-    Accepted, ApiError, Context, Either, Json, NoConditions, Operation, Output, RawJson, Routes, Signature,
+    Accepted, ApiError, Context, Either, Json, JsonBytes, NoConditions, Operation, Output, Routes, Signature,
 };
 use crate::operations::Job;
 use crate::v1::actions::pause_intent;
@@ -75,7 +75,7 @@ async fn bulk(
     context: Context,
     _: NoConditions,
     namespace: Namespace,
-    body: RawJson<BulkRequest>,
+    body: JsonBytes<BulkRequest>,
 ) -> Result<Either<Json<BulkPreview>, StartedOperation>, ApiError> {
     let mut request: BulkRequest<json::RawJson> = json::parse(&body.bytes)?;
     drop(body);

@@ -8,7 +8,7 @@ use hyper::Uri;
 use crate::auth::url_visibility::Sight;
 use crate::http::call::{timed_out, within};
 use crate::http::error::read_error;
-use crate::http::{ApiError, Context, Operation, Page, Query, READS, RawJson, Routes, next_page};
+use crate::http::{ApiError, Context, JsonBytes, Operation, Page, Query, READS, Routes, next_page};
 use crate::v1::page_tokens::PageTokens;
 use crate::v1::paging::{due_text, incomplete, read_due, target};
 use crate::v1::tasks::view;
@@ -87,7 +87,7 @@ async fn list(
     namespace: Namespace,
     Query(filter): Query<tasks::Filter>,
     Query(page): Query<PageQuery>,
-) -> Result<Page<RawJson<TaskPage>>, ApiError> {
+) -> Result<Page<JsonBytes<TaskPage>>, ApiError> {
     let filter = Filter::new(namespace, filter)?;
     let tokens = PageTokens::new(&api, format!("{:x} {filter:?}", api.cluster.id()));
     let from = match page.token() {
@@ -97,7 +97,7 @@ async fn list(
     let page = within(limit, find(&api, &filter, from, page.size())).await;
     let page = page.ok_or_else(|| timed_out(limit, "could not read the tasks", "retry"))??;
     let (json, token) = encode(page, &tokens, sight)?;
-    Ok(Page(RawJson::new(json), token.map(|token| next_page(&uri, &token))))
+    Ok(Page(JsonBytes::new(json), token.map(|token| next_page(&uri, &token))))
 }
 
 async fn find(api: &ApiState, filter: &Filter, from: Position, page_size: usize) -> Result<StoredPage, ApiError> {

@@ -7,8 +7,8 @@ use axum::extract::State;
 use crate::auth::url_visibility::Sight;
 use crate::http::call::{self, random_id, write};
 use crate::http::{
-    ApiError, Conditions, Context, DEFINITIONS, IdempotencyKey, IfMatch, Incoming, Input, Json, Operation, Query,
-    QueryFirst, READS, RawJson, Routes, Signature, Tagged, TaskInPath, Upserted, WRITES,
+    ApiError, Conditions, Context, DEFINITIONS, IdempotencyKey, IfMatch, Incoming, Input, Json, JsonBytes, Operation,
+    Query, QueryFirst, READS, Routes, Signature, Tagged, TaskInPath, Upserted, WRITES,
 };
 use crate::v1::writes::{id_from_key, location, request_key, words, words_with};
 use crate::{ApiState, Shared};
@@ -57,7 +57,7 @@ async fn create(
     options: WriteOptions,
     sizes: SizeLimits,
     namespace: Namespace,
-    body: RawJson<NewTask>,
+    body: JsonBytes<NewTask>,
 ) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
     let WriteOptions { limit, key, is_dry_run } = options;
     let (id, definition) = read::new_task(&body.bytes, &namespace, api.clock.wall_ms())?;
@@ -114,7 +114,7 @@ async fn replace(
     Conditions(condition): Conditions,
     mut options: WriteOptions,
     sizes: SizeLimits,
-    body: RawJson<Definition>,
+    body: JsonBytes<Definition>,
     TaskInPath(id): TaskInPath,
 ) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
     options.key = request_key(options.key, "PUT", condition, &body.bytes);
@@ -140,7 +140,7 @@ async fn update(
     State(api): Shared,
     IfMatch(condition): IfMatch,
     mut options: WriteOptions,
-    body: RawJson<DefinitionPatch>,
+    body: JsonBytes<DefinitionPatch>,
     TaskInPath(id): TaskInPath,
 ) -> Result<Tagged<Json<WriteResponse>>, ApiError> {
     options.key = request_key(options.key, "PATCH", condition, &body.bytes);

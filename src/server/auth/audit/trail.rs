@@ -13,9 +13,10 @@ use parking_lot::Mutex;
 
 use crate::auth::audit::{Audit, Change, Deed, Note};
 use crate::http::error::ApiError;
-use crate::http::problem::{self, ProblemCode, codes};
+use crate::http::problem::ProblemCode;
 use xcron_runtime::clock::Clock;
 use xcron_types::id::TaskId;
+use xcron_types::problem::Code;
 
 pub(crate) const DONE: &str = "done";
 pub(crate) const BEGUN: &str = "begun";
@@ -125,7 +126,7 @@ impl Deed {
     pub(crate) fn unknown(task: Option<&TaskId>) -> Self {
         Self {
             task: task.map(|task| task.id().to_owned()),
-            result: codes::UNKNOWN.name.to_owned(),
+            result: Code::Unknown.to_string(),
             ..Self::default()
         }
     }
@@ -154,8 +155,6 @@ impl Begun {
 }
 
 /// The result of a write, as an entry has it.
-pub(crate) fn result<T>(written: &Result<T, ApiError>) -> &'static str {
-    written
-        .as_ref()
-        .map_or_else(|error| problem::code(error.kind).name, |_| DONE)
+pub(crate) fn result<T>(written: &Result<T, ApiError>) -> &str {
+    written.as_ref().map_or_else(|error| error.code.name(), |_| DONE)
 }
