@@ -10,7 +10,7 @@ pub(crate) use input::{BodyStream, Incoming, Input, Path, PathParameter, Query, 
 pub(crate) use operation::{DEFINITIONS, Operation, READS, WRITES};
 pub(crate) use output::{
     Accepted, Binary, Created, Either, EventStream, Extended, Json, JsonBytes, Ndjson, NoStore, Output, Page, Tagged,
-    Upserted, json_response, next_page,
+    Upserted, next_page,
 };
 pub(crate) use routes::{CountedByHandler, Routes};
 pub(crate) use signature::Signature;

@@ -13,7 +13,6 @@ use xcron_runtime::entropy::Entropy;
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::problem::Code;
 
-pub(crate) use crate::http::body::read_body;
 pub(crate) use crate::http::context::within;
 
 /// The error for a step that took longer than `limit`.
