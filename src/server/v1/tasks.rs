@@ -13,10 +13,8 @@ use crate::http::{
 use crate::v1::writes::{id_from_key, location, request_key, words, words_with};
 use crate::{ApiState, Shared};
 use sizes::SizeLimits;
-use xcron_cluster::router;
 use xcron_core::form::read;
 use xcron_core::intent::{Intent, Written};
-use xcron_types::common::Consistency;
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::problem::Code;
 use xcron_types::task::{Definition, DefinitionPatch, NewTask};
@@ -91,10 +89,7 @@ async fn get(
     TaskInPath(id): TaskInPath,
     QueryFirst(query): QueryFirst<ReadQuery>,
 ) -> Result<Tagged<Json<Task>>, ApiError> {
-    let consistency = match query.consistency.unwrap_or_default() {
-        Consistency::Linearizable => router::Consistency::Linearizable,
-        Consistency::Stale => router::Consistency::Stale,
-    };
+    let consistency = query.consistency.unwrap_or_default();
     let task = view::task(&call::show(&api, context.limit, id, consistency, "id").await?, sight)?;
     Ok(Tagged(task.revision, Json(task)))
 }
