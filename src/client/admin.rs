@@ -106,7 +106,7 @@ impl Client {
         self.request(Method::GET, "/v1/whoami")
     }
 
-    /// Reads the secrets that verify the signatures of callbacks. `name` is a task's `sign_with`, or `default`.
+    /// Reads the secrets that verify the signatures of callbacks. `name` is a task's `callback.sign_with`.
     pub fn get_secret(&self, name: &str) -> Request<SigningSecrets> {
         self.scoped(Method::GET, &format!("/v1/secrets/{}", segment(name)))
     }

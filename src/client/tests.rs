@@ -1,5 +1,6 @@
 //! The client against scripted nodes, in virtual time. `tests/http.rs` uses real sockets.
 
+mod coverage;
 mod http;
 mod requests;
 mod retries;

@@ -34,6 +34,7 @@ mod process;
 mod readme;
 mod receivers;
 mod releases;
+mod sdk;
 mod targets;
 mod teams;
 mod text;

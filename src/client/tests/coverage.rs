@@ -1,0 +1,62 @@
+//! The client has a method for each operation of the OpenAPI document.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use crate::Client;
+use crate::tests::{Script, ok};
+use xcron_types::json::Timestamp;
+use xcron_types::operations::{BulkAction, BulkRequest};
+use xcron_types::tasks::{BackfillRequest, Filter};
+use xcron_types::tokens::{NewToken, Scope};
+
+#[derive(Deserialize)]
+struct Document {
+    paths: BTreeMap<String, BTreeMap<String, IgnoredAny>>,
+}
+
+/// `X` stands for every id and name.
+async fn call_all(client: &Client) {
+    fn any<T: Default>() -> T {
+        T::default()
+    }
+    macro_rules! call {
+        ($($method:ident($($argument:expr),*))*) => { $(client.$method($($argument),*).raw().await.expect("sent");)* };
+    }
+    let (from, to) = (Timestamp::from_millis(0), Timestamp::from_millis(1));
+    let token = NewToken {
+        name: String::new(),
+        scope: Scope::Read,
+        namespace: None,
+        expires_in: None,
+    };
+    call! {
+        create_task(&any()) get_task("X") replace_task("X", &any()) update_task("X", &any()) delete_task("X")
+        pause_task("X", &any()) resume_task("X") run_task("X") skip_next("X") touch_task("X", &any())
+        backfill("X", &BackfillRequest { from, to }) explain_task("X", &any()) list_fires("X") preview_schedule(&any())
+        list_tasks(&any()) batch(&[]) bulk(&BulkRequest::new(Filter::default(), BulkAction::Run))
+        list_operations() get_operation("X") cancel_operation("X") list_failed(&any()) redrive(&any()) forecast()
+        list_flows() get_flow("X") put_flow("X", &any()) pause_flow("X", &any()) resume_flow("X")
+        list_namespaces() get_namespace("X") put_namespace("X", &any()) get_default_quota() put_default_quota(&any()) limits()
+        list_tokens() create_token(&token) revoke_token("X") whoami() get_secret("X") audit()
+        cluster() activity() init_cluster() drain_node("X") remove_node("X") set_replicas(&xcron_types::cluster::SetReplicas { replicas: None })
+        resume_firing() verify_cluster() accept_clock() export(false) export_limits() backup_group(0) complete_backup()
+    }
+    drop(client.events(&any()).await.expect("sent"));
+}
+
+#[tokio::test]
+async fn every_v1_operation_has_a_method() {
+    let document: Document = serde_json::from_str(include_str!("../../../doc/openapi.json")).expect("valid");
+    let mut operations = BTreeSet::new();
+    for (path, methods) in document.paths.iter().filter(|(path, _)| path.starts_with("/v1/")) {
+        let path = path.replace("{id}", "X").replace("{name}", "X");
+        operations.extend(methods.keys().map(|method| format!("{} {path}", method.to_uppercase())));
+    }
+    let script = Script::new(std::iter::repeat_with(|| ok("")).take(200));
+    Box::pin(call_all(&script.client())).await;
+    let called = script.each(|request| format!("{} {}", request.method(), request.uri().path()));
+    assert_eq!(BTreeSet::from_iter(called), operations);
+}
