@@ -13,7 +13,7 @@ const SIMILAR: f64 = 0.75;
 /// The path grows while the error travels outwards, so a valid request pays nothing for it.
 #[derive(Debug, thiserror::Error)]
 #[error("{path} {complaint}")]
-pub struct Error {
+pub(crate) struct Error {
     fault: Fault,
     /// Such as `.schedule.any[0]`.
     path: String,
