@@ -49,7 +49,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Inner<T> {
     }
 }
 
-pub struct Object<'de> {
+pub(crate) struct Object<'de> {
     members: std::vec::IntoIter<(Cow<'de, str>, &'de RawValue)>,
     /// The member whose name was read last.
     current: Option<(Cow<'de, str>, &'de RawValue)>,
