@@ -1,14 +1,14 @@
 //! `xcron bench`: measures nodes from outside, over the public API.
 //!
 //! Owns the order of the phases: probes, creates, queries, callbacks, probes, report. It depends on nothing but the API, so
-//! it measures any build and any number of nodes in the same way. Called by the command line.
+//! it measures any build and any number of nodes in the same way.
 
-mod answer;
 mod args;
 mod beside;
 mod client;
 mod compare;
 mod creates;
+mod envelope;
 mod figures;
 mod interrupt;
 mod ledger;

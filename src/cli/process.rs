@@ -1,5 +1,5 @@
-//! Settings of the process that a node needs first: the limit of open files, and the permissions of new files. Called by
-//! `cli/serve.rs`. `open_files.rs` divides the open files among the parts of the node.
+//! Settings of the process that a node needs first: the limit of open files, and the permissions of new files.
+//! `open_files.rs` divides the open files among the parts of the node.
 
 use rustix::fs::Mode;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};

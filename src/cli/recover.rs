@@ -1,5 +1,4 @@
-//! `xcron recover`: turns a surviving data directory into a new cluster, after the majority was lost for good. Called by
-//! `cli.rs`.
+//! `xcron recover`: turns a surviving data directory into a new cluster, after the majority was lost for good.
 //!
 //! It works on the directory only, under its lock. `node/recover.rs` does the work.
 

@@ -91,14 +91,23 @@ async fn paging_returns_every_task_once() {
     let (_node, client) = start(&place).await;
     let mut ids = paging::run(&client, URL).await.expect("it runs");
     ids.sort();
-    assert_eq!(ids, (0..120).map(|number| format!("invoice-{number:03}")).collect::<Vec<_>>());
+    assert_eq!(
+        ids,
+        (0..120)
+            .map(|number| format!("invoice-{number:03}"))
+            .collect::<Vec<_>>()
+    );
 }
 
 #[tokio::test]
 async fn errors_are_told_apart() {
     let place = Place::new();
     let (_node, client) = start(&place).await;
-    assert!(errors::run(&client, "0 25 * * *").await.starts_with("rejected as bad_schedule"));
+    assert!(
+        errors::run(&client, "0 25 * * *")
+            .await
+            .starts_with("rejected as bad_schedule")
+    );
     assert_eq!(errors::run(&client, "0 6 * * *").await, "created report");
     assert_eq!(errors::run(&client, "0 7 * * *").await, "another task has this id");
 
@@ -171,7 +180,7 @@ async fn a_failed_run_is_listed_and_redriven() {
     let (_node, client) = start(&place).await;
     let task = NewTask {
         retry: Some(RetryPreset::None.into()),
-        ..tomorrow("a", &sink.url("/status/500"))
+        ..tomorrow("a", &sink.url("/fail"))
     };
     client.create_task(&task).await.expect("created");
     client.run_task("a").await.expect("started");
@@ -190,19 +199,34 @@ async fn an_export_is_a_stream_of_lines() {
     let place = Place::new();
     let (_node, client) = start(&place).await;
     client.create_task(&tomorrow("a", URL)).await.expect("created");
-    let lines = client.export(false).lines::<Value>().map_ok(|line| line["task"]["id"].clone());
+    let lines = client
+        .export(false)
+        .lines::<Value>()
+        .map_ok(|line| line["task"]["id"].clone());
     assert_eq!(lines.try_collect::<Vec<_>>().await.expect("exported"), ["a"]);
 }
 
 #[tokio::test]
 async fn a_ca_file_makes_a_private_certificate_trusted() {
     let (place, files) = (Place::new(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/certificates"));
-    let node = place.node().set_text("tls.cert_file", &format!("{files}/node.pem"));
-    let node = node.set_text("tls.key_file", &format!("{files}/node.key")).start().await;
-    let builder = Client::builder().endpoint(&format!("https://{}", node.address())).retries(0);
-    let trusting = builder.clone().ca_file(format!("{files}/ca.pem")).build().expect("valid");
+    let node = place.node().set_text("tls_cert_file", &format!("{files}/node.pem"));
+    let node = node
+        .set_text("tls_key_file", &format!("{files}/node.key"))
+        .start()
+        .await;
+    let builder = Client::builder()
+        .endpoint(&format!("https://{}", node.address()))
+        .retries(0);
+    let trusting = builder
+        .clone()
+        .ca_file(format!("{files}/ca.pem"))
+        .build()
+        .expect("valid");
     trusting.limits().await.expect("trusted");
     // Without any system certificates, the client cannot even be built.
     let untrusted = async { builder.build()?.limits().await }.await;
-    assert!(matches!(untrusted, Err(Error::NotSent { .. } | Error::Invalid(_))), "{untrusted:?}");
+    assert!(
+        matches!(untrusted, Err(Error::NotSent { .. } | Error::Invalid(_))),
+        "{untrusted:?}"
+    );
 }

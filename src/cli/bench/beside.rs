@@ -6,7 +6,7 @@ use std::rc::Rc;
 use futures_util::future::{join, join_all};
 use hdrhistogram::Histogram;
 use hyper::{Method, Uri};
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
 use crate::cli::bench::args::Settings;
 use crate::cli::bench::client::Slot;
@@ -15,19 +15,32 @@ use crate::cli::bench::load::request;
 use crate::cli::bench::units::{micros, new_histogram};
 use crate::cli::bench::wall::wall_us;
 use xcron_runtime::clock::Clock;
+use xcron_types::tasks::{TaskDeleted, TaskPage, TaskRevision};
 
-/// Name, method and body of each call, and a field of its successful answer.
-const CALLS: [(&str, Method, &str, &str); 4] = [
+/// Whether a response is that of a successful request.
+type Check = fn(&[u8]) -> bool;
+
+/// The name, method and body of each request.
+const CALLS: [(&str, Method, &str, Check); 4] = [
     (
         "put",
         Method::PUT,
         r#"{"schedule":{"after":"300d"},"callback":{"url":"http://bench.invalid/"}}"#,
-        "revision",
+        is::<TaskRevision>,
     ),
-    ("update", Method::PATCH, r#"{"schedule":{"after":"301d"}}"#, "revision"),
-    ("list", Method::GET, "", "tasks"),
-    ("delete", Method::DELETE, "", "deleted"),
+    (
+        "update",
+        Method::PATCH,
+        r#"{"schedule":{"after":"301d"}}"#,
+        is::<TaskRevision>,
+    ),
+    ("list", Method::GET, "", is::<TaskPage>),
+    ("delete", Method::DELETE, "", is::<TaskDeleted>),
 ];
+
+fn is<T: DeserializeOwned>(response: &[u8]) -> bool {
+    serde_json::from_slice::<T>(response).is_ok()
+}
 
 /// Sums over the calls of one kind.
 #[derive(Debug)]
@@ -56,7 +69,7 @@ pub async fn run<T>(
         let mut slot = Slot::new(Rc::from(settings.nodes.clone()), number);
         while !is_over.get() {
             let task = format!("/v1/tasks/bench-{}-{number}", wall_us());
-            for (at, (_, method, body, field)) in CALLS.into_iter().enumerate() {
+            for (at, (_, method, body, succeeded)) in CALLS.into_iter().enumerate() {
                 let path =
                     Uri::try_from(if method == Method::GET { "/v1/tasks" } else { &task }).expect("a valid path");
                 let started = clock.monotonic();
@@ -64,11 +77,8 @@ pub async fn run<T>(
                     .call(|node| request(node, method.clone(), path.clone(), body.into()))
                     .await;
                 let took = clock.monotonic().saturating_sub(started);
-                let answer = answer
-                    .ok()
-                    .and_then(|answer| serde_json::from_slice::<Value>(&answer).ok());
                 let tally = &mut tallies.borrow_mut()[at];
-                if answer.is_some_and(|answer| answer.get(field).is_some()) {
+                if answer.is_ok_and(|response| succeeded(&response)) {
                     tally.latency_us.saturating_record(micros(took));
                 } else {
                     tally.failed += 1;

@@ -1,5 +1,4 @@
-//! A keep-alive connection to a node, which is opened again after an error. Used by the creates, the queries and the probe of
-//! the sink.
+//! A keep-alive connection to a node, which is opened again after an error.
 //!
 //! After an error it matters whether the node can have received the request. If not, the request is sent again. Otherwise its
 //! result is unknown, and it is not repeated.

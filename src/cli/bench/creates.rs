@@ -1,49 +1,22 @@
 //! The bodies of the requests that create tasks, one by one or many at once, and the results of a batch.
 
-use std::borrow::Cow;
 use std::io::Write;
-
-use serde::Deserialize;
 
 use crate::cli::bench::ledger::CreateAnswer;
 use xcron_types::instant::rfc3339_ms;
+use xcron_types::problem::{Certainty, Problem};
+use xcron_types::tasks::{BatchResponse, BatchResult, TaskRevision};
 
-#[derive(Deserialize)]
-struct Answer<'a> {
-    #[serde(borrow)]
-    results: Vec<ItemResult<'a>>,
-}
-
-/// The result of one task. Other fields are ignored.
-#[derive(Debug, Deserialize)]
-pub struct ItemResult<'a> {
-    pub status: u16,
-    #[serde(borrow, default)]
-    pub id: Option<Cow<'a, str>>,
-    #[serde(borrow, default)]
-    pub problem: Option<ItemProblem<'a>>,
-}
-
-#[derive(Debug, Deserialize)]
-pub struct ItemProblem<'a> {
-    #[serde(borrow)]
-    pub detail: Cow<'a, str>,
-    /// `not_done` or `unknown`.
-    #[serde(borrow)]
-    certainty: Cow<'a, str>,
-}
-
-impl ItemResult<'_> {
-    pub fn answer(&self) -> CreateAnswer {
-        match &self.problem {
-            None => CreateAnswer::Acked,
-            Some(problem) if problem.certainty == "unknown" => CreateAnswer::Unknown,
-            Some(_) => CreateAnswer::Refused,
-        }
+/// What became of a task.
+pub fn outcome(result: &BatchResult) -> CreateAnswer {
+    match &result.problem {
+        None => CreateAnswer::Acked,
+        Some(problem) if problem.certainty == Certainty::Unknown => CreateAnswer::Unknown,
+        Some(_) => CreateAnswer::Refused,
     }
 }
 
-/// What all tasks of a run have in common.
+/// What all tasks of a run have in common. The bodies are written as text, which leaves more of the machine to the nodes.
 pub struct CreateBodies {
     /// The callback URL without the number of the task.
     pub url: String,
@@ -101,34 +74,32 @@ impl CreateBodies {
     }
 }
 
-/// The answer of `/v1/tasks` as the result of one task.
-pub fn result(answer: &[u8]) -> Result<ItemResult<'_>, String> {
-    #[derive(Deserialize)]
-    struct Task<'a> {
-        #[serde(borrow)]
-        id: Cow<'a, str>,
-    }
-    let read = match serde_json::from_slice(answer) {
-        Ok(problem) => serde_json::from_slice(answer).map(|result| ItemResult {
-            problem: Some(problem),
-            ..result
-        }),
-        Err(_) => serde_json::from_slice(answer).map(|Task { id }| ItemResult {
-            status: 201,
-            id: Some(id),
-            problem: None,
-        }),
+/// The response of `/v1/tasks` as the result of one task.
+pub fn result(response: &[u8]) -> Result<BatchResult, String> {
+    let (status, id, problem) = if let Ok(TaskRevision { id, .. }) = serde_json::from_slice(response) {
+        (201, Some(id), None)
+    } else {
+        let problem = serde_json::from_slice::<Problem>(response);
+        let problem = problem.map_err(|error| format!("the response is neither a task nor a problem: {error}"))?;
+        (problem.status, None, Some(problem))
     };
-    read.map_err(|error| format!("the answer is neither a task nor a problem: {error}"))
+    Ok(BatchResult {
+        index: 0,
+        status,
+        id,
+        revision: None,
+        deleted: None,
+        problem,
+    })
 }
 
-/// The results of `count` tasks. The error shows the start of the answer.
-pub fn results(answer: &[u8], count: usize) -> Result<Vec<ItemResult<'_>>, String> {
-    let start = || String::from_utf8_lossy(&answer[..answer.len().min(200)]).into_owned();
-    match serde_json::from_slice::<Answer<'_>>(answer) {
-        Ok(Answer { results }) if results.len() == count => Ok(results),
-        Ok(Answer { results }) => Err(format!("{} results for {count} tasks", results.len())),
-        Err(error) => Err(format!("the answer has no results ({error}): {:?}", start())),
+/// The results of `count` tasks. The error shows the start of the response.
+pub fn results(response: &[u8], count: usize) -> Result<Vec<BatchResult>, String> {
+    let start = || String::from_utf8_lossy(&response[..response.len().min(200)]).into_owned();
+    match serde_json::from_slice(response) {
+        Ok(BatchResponse { results }) if results.len() == count => Ok(results),
+        Ok(BatchResponse { results }) => Err(format!("{} results for {count} tasks", results.len())),
+        Err(error) => Err(format!("the response has no results ({error}): {:?}", start())),
     }
 }
 
@@ -160,13 +131,9 @@ mod tests {
     #[test]
     fn each_result_says_what_became_of_its_task() {
         let answer = br#"{"results":[{"index":0,"status":201,"id":"a","revision":1},
-            {"index":1,"status":504,"id":"b","problem":{"detail":"lost","certainty":"unknown"}},
-            {"index":2,"status":422,"id":"c","problem":{"detail":"past","certainty":"not_done"}}]}"#;
-        let answers: Vec<_> = results(answer, 3)
-            .expect("results")
-            .iter()
-            .map(ItemResult::answer)
-            .collect();
+            {"index":1,"status":504,"id":"b","problem":{"status":504,"code":"unknown","detail":"lost","certainty":"unknown"}},
+            {"index":2,"status":422,"id":"c","problem":{"status":422,"code":"past","detail":"past","certainty":"not_done"}}]}"#;
+        let answers: Vec<_> = results(answer, 3).expect("results").iter().map(outcome).collect();
         assert_eq!(
             answers,
             [CreateAnswer::Acked, CreateAnswer::Unknown, CreateAnswer::Refused]

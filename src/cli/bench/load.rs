@@ -17,10 +17,10 @@ use hyper::{Method, Request, Uri, header};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::cli::bench::answer::Envelope;
 use crate::cli::bench::args::{Node, Settings};
 use crate::cli::bench::client::{HttpError, Slot, Turns};
 use crate::cli::bench::creates::{self, CreateBodies};
+use crate::cli::bench::envelope::Envelope;
 use crate::cli::bench::interrupt::Interrupt;
 use crate::cli::bench::ledger::{CreateAnswer, TaskLedger};
 use crate::cli::bench::progress::ProgressLine;
@@ -199,11 +199,11 @@ impl Load {
             .saturating_record_n(latency_us, u64::from(turns.end - turns.start));
         tally.took = now.saturating_sub(self.start);
         for (index, result) in turns.clone().zip(results) {
-            self.ledger.answered(index, result.answer());
+            self.ledger.answered(index, creates::outcome(&result));
             match result.problem {
                 None => {
                     tally.acked += 1;
-                    self.keep(&mut tally, index, result.id);
+                    self.keep(&mut tally, index, result.id.map(Into::into));
                 }
                 Some(problem) => RefusedCalls::count(&mut tally.refused, i64::from(result.status), &problem.detail),
             }

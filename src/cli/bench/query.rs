@@ -15,9 +15,9 @@ use hyper::{Request, Uri, header};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::cli::bench::answer::Envelope;
 use crate::cli::bench::args::{Node, Settings};
 use crate::cli::bench::client::{HttpError, Slot, Turns};
+use crate::cli::bench::envelope::Envelope;
 use crate::cli::bench::interrupt::Interrupt;
 use crate::cli::bench::progress::ProgressLine;
 use crate::cli::bench::units::{RefusedCalls, micros, new_histogram};

@@ -110,7 +110,8 @@ async fn answer(
         let creates: Vec<serde_json::Value> = serde_json::from_slice(&body).expect("JSON");
         let results = (0..creates.len()).map(|index| {
             let status = if index == 0 { 422 } else { 201 };
-            let problem = serde_json::json!({"detail": "as planned", "certainty": "not_done"});
+            let problem =
+                serde_json::json!({"status": 422, "code": "past", "detail": "as planned", "certainty": "not_done"});
             let problem = (index == 0).then_some(problem);
             serde_json::json!({"index": index, "status": status, "id": format!("task-{index}"), "problem": problem})
         });

@@ -12,7 +12,9 @@ use xcron_client::{BoxError, Client};
 pub async fn run(client: &Client, url: &str) -> Result<Task, BoxError> {
     let schedule = Schedule::at("2100-01-01T08:00:00+08:00".parse()?);
     let callback = Callback::new(url).with_body(json!({"sku": 4711, "price": 99, "sale": true}));
-    client.replace_task("price-4711", &Definition::new(schedule, callback)).await?;
+    client
+        .replace_task("price-4711", &Definition::new(schedule, callback))
+        .await?;
 
     // Read, change, write. If somebody else writes in between, `if_match` makes this fail as `outdated`.
     let mut task = client.get_task("price-4711").await?;
