@@ -31,7 +31,9 @@ use xcron_client::types::task::{Callback, NewTask, RetryPreset, Schedule, Verdic
 use xcron_client::types::tasks::{Filter, PauseRequest};
 use xcron_client::{Client, Error};
 
-use crate::harness::{Node, Place, Sink, eventually};
+use crate::harness::eventually;
+use crate::harness::node::{Node, Place};
+use crate::harness::sink::Sink;
 
 /// No task that uses it becomes due.
 const URL: &str = "http://127.0.0.1:9/";
