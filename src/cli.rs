@@ -6,7 +6,6 @@ mod backup;
 mod bench;
 mod callback;
 mod check;
-mod client;
 mod clock;
 mod cluster;
 mod config;
