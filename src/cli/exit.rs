@@ -172,9 +172,12 @@ fn is_tls(error: &(dyn std::error::Error + 'static)) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use anyhow::Context;
 
     use super::*;
+    use xcron_types::problem::Problem;
 
     #[test]
     fn each_status_has_its_exit_code() {
@@ -195,6 +198,47 @@ mod tests {
             let status = StatusCode::from_u16(status).expect("a status");
             assert_eq!(Exit::of(status) as u8, exit, "{status}");
         }
+    }
+
+    fn rejected(code: Code, retry_after: Option<Duration>) -> (String, ExitCode) {
+        let problem = Box::new(Problem::new(code, "why"));
+        explain(&anyhow::Error::new(Error::Rejected { problem, retry_after }).context("line 3"))
+    }
+
+    fn unexpected(status: StatusCode, body: &'static str) -> (String, ExitCode) {
+        let error = Error::UnexpectedResponse {
+            url: "http://a".to_owned(),
+            status,
+            body: body.into(),
+            source: None,
+        };
+        explain(&error.into())
+    }
+
+    #[test]
+    fn a_rejection_says_why_and_what_to_do_next() {
+        let text = "xcron: line 3: why\n  next: 'xcron task list' lists the tasks";
+        assert_eq!(rejected(Code::TaskNotFound, None), (text.to_owned(), ExitCode::from(3)));
+    }
+
+    #[test]
+    fn a_limit_says_how_long_to_wait() {
+        let (text, code) = rejected(Code::TooManyRequests, Some(Duration::from_secs(7)));
+        assert!(text.ends_with("next: wait 7 s, and try again"), "{text}");
+        assert_eq!(code, ExitCode::from(7));
+    }
+
+    #[test]
+    fn an_error_of_the_original_api_is_shown_by_its_message() {
+        let explained = unexpected(StatusCode::NOT_FOUND, r#"{"code":404,"message":"no such path"}"#);
+        assert_eq!(explained, ("xcron: no such path".to_owned(), ExitCode::from(3)));
+    }
+
+    #[test]
+    fn a_response_of_another_service_questions_the_address() {
+        let (text, code) = unexpected(StatusCode::BAD_GATEWAY, "<html>");
+        assert!(text.contains("the API of a node?"), "{text}");
+        assert_eq!(code, ExitCode::from(5));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use http::HeaderMap;
 
 use xcron_types::signature::SigningSecret;
+use xcron_types::webhook;
 
 /// How far a callback's timestamp may be from the receiver's clock.
 const TOLERANCE: Duration = Duration::from_mins(5);
@@ -34,9 +35,9 @@ pub fn verify_callback(
         let value = headers.get(name).and_then(|value| value.to_str().ok());
         value.ok_or(SignatureError::Header(name))
     };
-    let timestamp = header("webhook-timestamp")?;
-    let sent_secs: u64 = (timestamp.parse()).map_err(|_| SignatureError::Header("webhook-timestamp"))?;
-    if !secret.verify(header("webhook-id")?, timestamp, body, header("webhook-signature")?) {
+    let timestamp = header(webhook::TIMESTAMP)?;
+    let sent_secs: u64 = (timestamp.parse()).map_err(|_| SignatureError::Header(webhook::TIMESTAMP))?;
+    if !secret.verify(header(webhook::ID)?, timestamp, body, header(webhook::SIGNATURE)?) {
         return Err(SignatureError::Mismatch);
     }
     let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();

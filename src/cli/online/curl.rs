@@ -19,7 +19,7 @@ pub(super) struct Curl {
 /// The "error" of a request that was printed instead of sent.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the request was printed, not sent")]
-pub(in crate::cli) struct OnlyPrinted;
+struct OnlyPrinted;
 
 /// Whether a command ended only because `--curl` printed its request. Its exit code is then 0.
 pub(in crate::cli) fn is_only_printed(error: &anyhow::Error) -> bool {
