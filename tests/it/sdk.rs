@@ -69,7 +69,10 @@ async fn the_price_change_has_the_corrected_body() {
     let body = json!({"sku": 4711, "price": 89}).into();
     assert_eq!((task.revision, &task.definition.callback.body), (2, &Some(body)));
     assert_eq!(task.next_due_at, "2100-01-01T00:00:00Z".parse().ok());
-    let stale = client.replace_task(&task.id, &task.definition).if_match(1).await;
+    let stale = client
+        .replace_task(&task.id, &tomorrow("", URL).into())
+        .if_match(1)
+        .await;
     assert_eq!(stale.expect_err("outdated").code(), Some(&Code::Outdated));
 }
 

@@ -16,7 +16,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 use xcron_client::types::limits::BODY_BYTES_MAX;
 use xcron_client::types::signature::SigningSecret;
-use xcron_client::types::task::{Callback, NewTask, Schedule};
+use xcron_client::types::task::{Callback, NewTask, RetryPreset, Schedule};
 use xcron_client::{BoxError, Client, verify_callback};
 
 async fn receive(secret: &SigningSecret, request: Request<Incoming>) -> Result<Response<Empty<Bytes>>, BoxError> {
@@ -43,7 +43,11 @@ pub async fn run(client: &Client, sign_with: &str) -> Result<String, BoxError> {
         sign_with: Some(sign_with.to_owned()),
         ..Callback::new(format!("http://{}/", listener.local_addr()?))
     };
-    let task = NewTask::new(Schedule::after(Duration::from_secs(1)), callback);
+    let task = NewTask {
+        // This receiver is gone after one callback.
+        retry: Some(RetryPreset::None.into()),
+        ..NewTask::new(Schedule::after(Duration::from_secs(1)), callback)
+    };
     let created = client.create_task(&task).await?;
 
     let connection = TokioIo::new(listener.accept().await?.0);
