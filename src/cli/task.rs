@@ -210,12 +210,10 @@ async fn explain(api: &Api, show: Show, id: &str, due: Option<Timestamp>) -> any
     if !show.is_for_people() {
         return show.one(&response.body, "id");
     }
+    let times = show.times(schedule::look_up_zone(api, show, id).await.as_deref());
+    let line = |sentence: &String| escaped(&times.format_within(sentence)).into_owned() + "\n";
     let sentences = response.value.text.iter().chain(&response.value.notes);
-    Ok(print(
-        &sentences
-            .map(|line| escaped(line).into_owned() + "\n")
-            .collect::<String>(),
-    )?)
+    Ok(print(&sentences.map(line).collect::<String>())?)
 }
 
 impl Create {

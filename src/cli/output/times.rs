@@ -32,6 +32,16 @@ impl Times {
         let offset = if local.offset().is_zero() { "UTC" } else { "%:z" };
         local.strftime(&format!("%F %T{millis} {offset}")).to_string()
     }
+
+    /// Formats the timestamps in a sentence from the server. A part in parentheses may be the user's note, so formatting stops there.
+    pub(in crate::cli) fn format_within(&self, sentence: &str) -> String {
+        let (own, rest) = sentence.split_at(sentence.find(" (").unwrap_or(sentence.len()));
+        let word = |word: &str| {
+            let bare = word.trim_end_matches(['.', ',', ':']);
+            self.format(bare) + &word[bare.len()..]
+        };
+        own.split(' ').map(word).collect::<Vec<_>>().join(" ") + rest
+    }
 }
 
 #[cfg(test)]
@@ -51,6 +61,16 @@ mod tests {
     fn an_unknown_zone_falls_back_to_utc() {
         let times = Times::local(Some("Mars/Base"), true);
         assert_eq!(times.format(SUMMER), "2027-07-01 23:00:00.007 UTC");
+    }
+
+    #[test]
+    fn a_sentence_gets_local_times_except_in_its_note() {
+        let formatted =
+            Times::local(None, false).format_within(&format!("Paused since {SUMMER}, for now ({SUMMER} x)."));
+        assert_eq!(
+            formatted,
+            format!("Paused since 2027-07-01 23:00:00 UTC, for now ({SUMMER} x).")
+        );
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub(super) struct Update {
     id: String,
     #[command(flatten)]
     pub(super) definition: DefinitionFlags,
-    /// JSON that replaces the whole body; fails with exit code 4 if the task is updated concurrently
+    /// JSON that replaces the whole body; it cannot add null fields. Exits with 4 if the task is updated concurrently
     #[arg(long, value_name = "JSON|@FILE", conflicts_with = "body")]
     replace_body: Option<String>,
     /// Reset an option to its default; can be repeated

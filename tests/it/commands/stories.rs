@@ -60,7 +60,7 @@ async fn price(sink: &Sink, user: &User) {
         let create = ["task", "create", "--id", "price", "--at", &at.to_string(), "--to", &to];
         let (code, _, error) = user.gives(&create);
         // A slow machine may be too late.
-        assert!(code == 0 || error.contains("before now"), "{error}");
+        assert!(code == 0 || error.contains("is in the past"), "{error}");
         (code == 0).then_some(at_ms)
     })
     .await;

@@ -67,7 +67,12 @@ async fn times_are_in_the_zone_of_the_task_unless_utc_is_requested() {
     xcron.fail("broken").await;
     assert!(screen(&xcron, 200, "task list").contains("-01-01 00:00:00 +09:00"));
     assert!(screen(&xcron, 200, "task list --utc").contains("-12-31 15:00:00 UTC"));
-    for command in ["task show broken", "task history broken", "task failed"] {
+    for command in [
+        "task show broken",
+        "task explain broken",
+        "task history broken",
+        "task failed",
+    ] {
         let local = screen(&xcron, 200, command);
         assert!(local.contains(" +09:00") && !local.contains(" UTC"), "{local}");
         let utc = screen(&xcron, 200, &format!("{command} --utc"));
