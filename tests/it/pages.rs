@@ -196,7 +196,7 @@ async fn a_browser_has_the_rights_of_its_token() {
     assert_eq!(page(&mut reader, "/tasks/t").await.status, StatusCode::OK);
     let (refused, _) = submit(&mut reader, "/tasks/t", &[("do", "delete")]).await;
     assert_eq!(refused.status, StatusCode::FORBIDDEN);
-    assert!(refused.text().contains("this call needs"), "{}", refused.text());
+    assert!(refused.text().contains("this request needs"), "{}", refused.text());
     let mut old = cluster.client(0).with_cookies("xcron_token=xcron_old");
     assert_eq!(
         page(&mut old, "/").await.status,
