@@ -187,7 +187,10 @@ mod tests {
         let shares = Shares::new(160);
         let (first, refusal) = ask(&shares, &caller("a1", Some("a")), "POST /v1/tasks", 750);
         assert_eq!(first.len(), 75);
-        assert!(refusal.contains("`connections_max`) for namespace a"), "{refusal}");
+        assert!(
+            refusal.contains("for namespace a: its share of `connections_max`"),
+            "{refusal}"
+        );
         assert!(ask(&shares, &caller("a2", Some("a")), "GET /", 1).0.is_empty());
         let (second, _) = ask(&shares, &caller("b", Some("b")), "POST /v1/tasks", 750);
         let (unknown, _) = ask(&shares, &Identified(Err(Unidentified::NoToken)), "POST /login", 750);
@@ -230,7 +233,10 @@ mod tests {
         let (first, refusal) = listen("a1", Some("a"), STREAMS_PER_TOKEN_MAX);
         assert_eq!((first.len(), refusal.as_str()), (STREAMS_PER_TOKEN_MAX, ""));
         let (more, refusal) = listen("a1", Some("a"), 10 * STREAMS_PER_TOKEN_MAX);
-        assert!(more.is_empty() && refusal.contains("token \"a1\" has 128"), "{refusal}");
+        assert!(
+            more.is_empty() && refusal.contains("token \"a1\" already has 128"),
+            "{refusal}"
+        );
         let (second, _) = listen("a2", Some("a"), 10 * STREAMS_PER_NAMESPACE_MAX);
         assert_eq!(first.len() + second.len(), STREAMS_PER_NAMESPACE_MAX);
         let (more, refusal) = listen("a3", Some("a"), 1);

@@ -293,7 +293,7 @@ async fn a_slow_write_has_an_unknown_result() {
         .expect("sent");
     let answer = read_until(&mut stream, "}").await;
     assert!(
-        answer.contains(r#""code":1004"#) && answer.contains("not known"),
+        answer.contains(r#""code":1004"#) && answer.contains("may or may not"),
         "{answer}"
     );
     stream

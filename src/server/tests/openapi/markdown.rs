@@ -101,13 +101,17 @@ fn kind(document: &Value, schema: &Value) -> String {
                 format!("{name}, {} to {}", schema["minimum"], schema["maximum"])
             }
             (Some(name), _) if schema["maxLength"].is_number() => {
-                format!("{name}, up to {} bytes", schema["maxLength"])
+                format!("{name}, max. length {}", schema["maxLength"])
             }
             (Some(name), _) => name.to_owned(),
         }
     };
     let kinds: Vec<_> = alternatives(document, schema).into_iter().map(one).collect();
-    kinds.join(" or ")
+    if kinds.is_empty() {
+        "null".to_owned()
+    } else {
+        kinds.join(" or ")
+    }
 }
 
 /// The page with all problem codes.
