@@ -226,7 +226,7 @@ async fn code_1004() {
     assert_eq!(answer.code(), 1004);
     let message = answer.message();
     assert!(
-        message.contains("not known") && message.contains("t-1") && message.contains("safe"),
+        message.contains("may or may not") && message.contains("t-1") && message.contains("safe"),
         "{message}"
     );
 
