@@ -163,7 +163,9 @@ impl Builder {
         }
         let bearer = (self.token.as_ref()).map(|token| header_value("the token", &format!("Bearer {token}")));
         let mut authorization = bearer.transpose().map_err(Error::Invalid)?;
-        authorization.iter_mut().for_each(|value| value.set_sensitive(true));
+        if let Some(value) = &mut authorization {
+            value.set_sensitive(true);
+        }
         let transport = if let Some(transport) = self.transport {
             transport
         } else {

@@ -19,6 +19,7 @@ use xcron_client::types::signature::SigningSecret;
 use xcron_client::types::task::{Callback, NewTask, RetryPreset, Schedule};
 use xcron_client::{BoxError, Client, verify_callback};
 
+#[allow(clippy::disallowed_methods, reason = "a receiver uses its own clock")]
 async fn receive(secret: &SigningSecret, request: Request<Incoming>) -> Result<Response<Empty<Bytes>>, BoxError> {
     let (head, body) = request.into_parts();
     // Verify the bytes as they arrived, before parsing them.

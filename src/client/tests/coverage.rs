@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde_json::Value;
 
 use crate::Client;
 use crate::tests::{Script, ok};
@@ -14,7 +14,7 @@ use xcron_types::tokens::{NewToken, Scope};
 
 #[derive(Deserialize)]
 struct Document {
-    paths: BTreeMap<String, BTreeMap<String, IgnoredAny>>,
+    paths: BTreeMap<String, BTreeMap<String, Value>>,
 }
 
 /// `X` stands for every id and name.

@@ -131,6 +131,7 @@ async fn retries_end_after_each_endpoint_and_the_configured_number() {
 }
 
 #[tokio::test(start_paused = true)]
+#[expect(clippy::disallowed_methods, reason = "the time is virtual")]
 async fn retry_after_is_obeyed_on_the_same_node() {
     let script = Script::new([reject(Code::TooManyRequests, &[("retry-after", "7")]), ok(WRITTEN)]);
     let start = Instant::now();
