@@ -22,7 +22,7 @@ use xcron_types::query;
 use xcron_types::tasks::ReadQuery;
 
 pub(crate) mod envelope;
-pub(crate) mod request;
+mod request;
 mod schema;
 
 static CREATE: Operation = Operation {
@@ -177,7 +177,7 @@ impl Input for QueriedId {
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
         if let IdQuery { task_id: Some(id) } = query::parse_first(request.query())? {
-            return request::task_id(&id, "task_id").map(Self);
+            return request::task_id(&id).map(Self);
         }
         let bytes = request.read_body(REQUEST_BYTES_MAX).await?;
         if bytes.is_empty() {

@@ -17,10 +17,14 @@ mod strict;
 mod tests;
 
 use serde::Deserialize;
+use serde::de::{DeserializeOwned, Error as _};
+
+use crate::json::error::Error;
+use crate::query;
 
 pub use invalid::{Fault, Invalid, malformed, must_be};
 pub use named::one_of;
-pub use object::{JsonMembers, type_of};
+pub use object::{JsonMembers, wrong_type};
 pub use scalars::{Bounded, Duration, Patch, RawJson, Timestamp};
 pub(crate) use strict::{NAME_OR_OBJECT, last_key_wins, schedule_time};
 
@@ -38,14 +42,25 @@ pub fn parse_optional<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Inva
     parse(if bytes.is_empty() { b"{}" } else { bytes })
 }
 
-/// Like [`parse`], but ignores unknown fields of the outermost object.
-pub fn parse_lenient<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Invalid> {
-    Ok(T::deserialize(strict::Object::lenient(JsonMembers::parse(bytes)?))?)
-}
-
 /// Like [`parse`], for a body that is already split.
 pub fn from_members<'a, T: Deserialize<'a>>(members: JsonMembers<'a>) -> Result<T, Invalid> {
     Ok(T::deserialize(strict::Object::new(members))?)
+}
+
+/// Rejects unknown and duplicate fields of a `T`, without looking at their values. `parent` is the field that holds the object.
+pub fn check_fields<T: DeserializeOwned>(members: &JsonMembers<'_>, parent: Option<&str>) -> Result<(), Invalid> {
+    let known = query::names::<T>();
+    for (at, (name, _)) in members.0.iter().enumerate() {
+        let error = if !known.contains(&&**name) {
+            Error::unknown_field(name, known)
+        } else if members.0[..at].iter().any(|(other, _)| other == name) {
+            Error::duplicate(name)
+        } else {
+            continue;
+        };
+        return Err(parent.into_iter().fold(error, Error::in_member).into());
+    }
+    Ok(())
 }
 
 /// For `skip_serializing_if`.

@@ -4,25 +4,10 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use serde::Deserialize;
 use serde_json::value::RawValue;
 
 pub use xcron_types::json::JsonMembers;
-use xcron_types::json::{Invalid, malformed, type_of};
-
-/// The fields of a whole request.
-pub fn request<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Invalid> {
-    JsonMembers::parse(bytes)?;
-    serde_json::from_slice(bytes).map_err(|error| malformed(format!("the request body is invalid: {error}")))
-}
-
-/// The fields of an object inside of a request.
-pub fn object<'a, T: Deserialize<'a>>(raw: &'a RawValue, field: impl Display) -> Result<T, Invalid> {
-    if !is_object(raw) {
-        return Err(wrong_type(field, "an object", raw));
-    }
-    serde_json::from_str(raw.get()).map_err(|error| malformed(format!("`{field}`, counted from its start: {error}")))
-}
+use xcron_types::json::{Invalid, malformed, wrong_type};
 
 /// The fields of a JSON object by name. Empty if `bytes` is not an object.
 pub fn fields(bytes: &[u8]) -> BTreeMap<Cow<'_, str>, &RawValue> {
@@ -56,9 +41,4 @@ pub fn integer<'a>(raw: &'a RawValue, field: &str, wanted: &str) -> Result<&'a s
         return Err(wrong_type(field, wanted, raw));
     }
     Ok(text)
-}
-
-/// The error for a field of the wrong JSON type.
-pub fn wrong_type(field: impl Display, wanted: &str, raw: &RawValue) -> Invalid {
-    malformed(format!("`{field}` must be {wanted}, not {}", type_of(raw.get())))
 }

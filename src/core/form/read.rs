@@ -10,7 +10,7 @@ use crate::retry::{AGE_MS_MAX, ATTEMPTS_MAX, DELAY_MS_MAX, RetryPolicy};
 use crate::task::{BodyForm, Callback, Definition, HistoryLimit, Misfire, MisfirePolicy, Overlap, secret};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::merge::merge;
-use xcron_types::json::{Fault, Invalid, JsonMembers, from_members, malformed, must_be, parse};
+use xcron_types::json::{Fault, Invalid, JsonMembers, check_fields, from_members, malformed, must_be, parse};
 use xcron_types::limits::{HISTORY_FIRES_MAX, LABEL_CHARS_MAX, LABELS_MAX, NAME_CHARS_MAX, RETENTION_MS_MAX};
 use xcron_types::task::{self as api, DefinitionPatch, DeleteTask, NewTask, RetryRule};
 
@@ -98,10 +98,22 @@ pub fn whole(bytes: &[u8], namespace: &str, now_ms: u64) -> Result<Definition, I
     definition(task.into(), now_ms)
 }
 
-/// Checks the names and types in a merge patch, and returns its text. The result of the patch is checked when it is applied.
+/// Checks the names of the fields in a merge patch, and returns its text. The result of the patch is checked when it is applied.
 pub fn check_patch(bytes: &[u8], namespace: &str) -> Result<String, Invalid> {
-    let patch: DefinitionPatch = parse(bytes)?;
-    check_namespace(patch.namespace.as_deref(), namespace)?;
+    let patch = JsonMembers::parse(bytes)?;
+    check_fields::<DefinitionPatch>(&patch, None)?;
+    let in_body = patch.get("namespace").filter(|raw| raw.get() != "null");
+    check_namespace(
+        in_body
+            .map(|raw| json::string(raw, "namespace"))
+            .transpose()?
+            .as_deref(),
+        namespace,
+    )?;
+    check_fields::<api::Callback>(&patch.object("callback")?, Some("callback"))?;
+    if patch.get("retry").is_some_and(json::is_object) {
+        check_fields::<api::Retry>(&patch.object("retry")?, Some("retry"))?;
+    }
     Ok(String::from_utf8_lossy(bytes).into_owned())
 }
 

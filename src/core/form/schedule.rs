@@ -1,6 +1,5 @@
 //! Checks the schedule of a task in a request, and converts it.
 
-use crate::form::fields::Fields;
 use crate::form::range::{duration_within, integer_within};
 use crate::schedule::{Cron, CronError, Timetable};
 use crate::task::{Bounds, Exclusion, Schedule};
@@ -15,18 +14,6 @@ use xcron_types::task as api;
 pub const TIMEZONE_DEFAULT: &str = "UTC";
 /// Longest `after` and `every`, in milliseconds: about 80 years.
 pub const INTERVAL_MS_MAX: u64 = INSTANT_MS_MAX / 100;
-
-/// Reads `schedule` of a task.
-pub fn read_schedule(task: &Fields<'_>, now_ms: u64) -> Result<(Schedule, Bounds), Invalid> {
-    let text = format!(
-        r#"{{"schedule":{}}}"#,
-        task.raw("schedule").map_or("null", |raw| raw.get())
-    );
-    read(
-        xcron_types::json::parse::<api::Definition>(text.as_bytes())?.schedule,
-        now_ms,
-    )
-}
 
 /// Checks the field `schedule` of a request.
 pub fn read(given: api::Schedule, now_ms: u64) -> Result<(Schedule, Bounds), Invalid> {

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use crate::retry::RetryPolicy;
 use crate::task::{
     BodyForm, Bounds, Callback, Definition, Exclusion, HIDDEN, HistoryLimit, Method, Misfire, OnResult, Outcome,
-    Overlap, Schedule, Trigger, Verdicts,
+    Overlap, Schedule, Verdicts,
 };
 use xcron_types::id::{TaskId, TaskKey};
 use xcron_types::json::{Duration, RawJson, Timestamp};
@@ -192,7 +192,7 @@ pub fn outcome(outcome: &Outcome, task: TaskKey) -> api::Outcome {
     api::Outcome {
         fire_id: (outcome.attempts > 0).then(|| outcome.fire.id(task, outcome.revision).to_string()),
         due_at: Timestamp::from_millis(outcome.fire.due_ms),
-        trigger: trigger(outcome.fire.trigger),
+        trigger: outcome.fire.trigger.into(),
         dues: outcome.count,
         verdict: outcome.verdict,
         reason: outcome.reason.name().into_owned(),
@@ -203,11 +203,6 @@ pub fn outcome(outcome: &Outcome, task: TaskKey) -> api::Outcome {
         at: Timestamp::from_millis(outcome.at_ms),
         revision: outcome.revision,
     }
-}
-
-/// What started a run, without the origin of a redrive.
-pub fn trigger(trigger: Trigger) -> api::Trigger {
-    trigger.into()
 }
 
 /// The body of the request that notifies `on_result` of an outcome.

@@ -160,6 +160,7 @@ fn a_patch_changes_what_it_names() {
         r#"{"retry":{"max_attempt":1}}"#,
         r#"{"callback":{"uri":null}}"#,
         r#"{"id":"b"}"#,
+        r#"{"name":"a","name":"b"}"#,
         "[]",
     ] {
         assert!(apply(wrong).is_err(), "{wrong}");
@@ -398,4 +399,14 @@ fn the_names_of_the_api_select_their_stored_values() {
     assert_eq!(presets, RetryPolicy::PRESETS.map(|(name, _)| name));
     let notified = xcron_types::task::NotifyOn::ALL.map(|(name, _)| name);
     assert_eq!(notified, crate::task::Verdicts::TOLD.map(|(_, verdict)| verdict.name()));
+}
+
+#[test]
+fn the_values_of_a_patch_are_checked_only_when_it_is_applied() {
+    let patch = r#"{"history":{"for":1}}"#;
+    assert_eq!(check_patch(patch.as_bytes(), "default").as_deref(), Ok(patch));
+    assert_eq!(
+        patched(&full(), patch, NOW).expect_err("a number").field(),
+        Some("history.for")
+    );
 }

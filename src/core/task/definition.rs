@@ -2,12 +2,12 @@
 //!
 //! `core/stored/task.rs` stores a definition, `core/form/` reads it from JSON and shows it as JSON.
 
-use crate::form::merge::canonical;
 use crate::retry::RetryPolicy;
 use crate::schedule::{Cron, CronError, Excluded, Mixed, Rhythm, Seed, Series, Timetable};
 use crate::task::callback::{BodyForm, Callback};
 use crate::task::history::HistoryLimit;
 use crate::task::policy::Misfire;
+use xcron_types::json::merge::canonical;
 use xcron_types::task::{Delivery, Overlap};
 
 /// Everything that a client sets for a task, except its id. A replacement replaces all of it.

@@ -207,8 +207,3 @@ fn encode(request_id: Uuid, code: u16, message: Option<&str>, data: Option<Data<
     .expect("strings, numbers and checked JSON always encode");
     bytes
 }
-
-/// A response with a JSON body.
-pub(crate) fn respond(status: StatusCode, json: Vec<u8>) -> Response {
-    media_response(status, JSON, json)
-}

@@ -10,13 +10,13 @@ use serde_json::value::RawValue;
 
 use crate::http::ApiError;
 use xcron_core::form::callback::{check_body_size, check_url};
-use xcron_core::form::json::{integer, is_object, string, wrong_type};
+use xcron_core::form::json::{integer, is_object, string};
 use xcron_core::form::read::OPTIONS;
 use xcron_core::form::schedule::{ScheduleNames, crontab};
 use xcron_core::intent::is_past;
 use xcron_core::task::{Bounds, Callback, Definition, Delivery, HistoryLimit, Misfire, Overlap, Schedule};
 use xcron_types::id::TaskId;
-use xcron_types::json::{Invalid, JsonMembers, malformed};
+use xcron_types::json::{Invalid, JsonMembers, malformed, wrong_type};
 use xcron_types::problem::Code;
 
 mod options;
@@ -62,13 +62,7 @@ struct CreateFields<'a> {
 impl<'a> CreateBody<'a> {
     pub(super) fn parse(bytes: &'a [u8]) -> Result<Self, Invalid> {
         let fields = JsonMembers::parse(bytes)?;
-        let callback = match fields.get("callback").filter(|raw| raw.get() != "null") {
-            None => Ok(JsonMembers::default()),
-            Some(raw) if !is_object(raw) => Err(wrong_type("callback", "an object", raw)),
-            Some(raw) => {
-                serde_json::from_str(raw.get()).map_err(|_| malformed("`callback` contains an invalid Unicode escape"))
-            }
-        };
+        let callback = fields.object("callback");
         Ok(Self { fields, callback })
     }
 
@@ -200,7 +194,7 @@ impl CreateFields<'_> {
     /// The fields that are checked after the schedule, in this order.
     fn check_rest(&self) -> Result<(Option<TaskId>, Delivery), ApiError> {
         check_url(&self.url)?;
-        let id = self.task_id.as_deref().map(|id| task_id(id, "task_id")).transpose()?;
+        let id = self.task_id.as_deref().map(task_id).transpose()?;
         let delivery = self.delivery.as_deref().map(str::parse).transpose();
         let delivery = delivery.map_err(|error| malformed(format!("`delivery` {error}")))?;
         Ok((id, delivery.unwrap_or_default()))
@@ -241,12 +235,11 @@ fn recurring(expression: &str, timezone: Option<&str>, now_ms: u64) -> Result<Sc
 pub(super) fn id(bytes: &[u8]) -> Result<TaskId, ApiError> {
     let [id] = known(&JsonMembers::parse(bytes)?, "", ["task_id"])?;
     let id = id.ok_or_else(|| malformed("`task_id` is required"))?;
-    task_id(&string(id, "task_id")?, "task_id")
+    task_id(&string(id, "task_id")?)
 }
 
-/// Checks the form of a task id. `field` is its name in the message.
-pub(crate) fn task_id(text: &str, field: &str) -> Result<TaskId, ApiError> {
-    TaskId::parse(text).map_err(|error| ApiError::malformed(format!("{field} {error}")))
+pub(super) fn task_id(text: &str) -> Result<TaskId, ApiError> {
+    TaskId::parse(text).map_err(|error| ApiError::malformed(format!("task_id {error}")))
 }
 
 /// A time in Unix seconds, as `/xcron/` writes it.

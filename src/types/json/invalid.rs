@@ -41,7 +41,11 @@ impl Invalid {
     /// The path of the field in question, such as `callback.url`.
     pub fn field(&self) -> Option<&str> {
         let (path, _) = self.message.strip_prefix('`')?.split_once('`')?;
-        Some(path)
+        let is_inside = |whole: &&str| {
+            path.strip_prefix(whole)
+                .is_some_and(|rest| rest.starts_with(['.', '[']))
+        };
+        Some(COLLECTIONS.into_iter().find(is_inside).unwrap_or(path))
     }
 
     /// The path that was probably meant, if the field is unknown.
@@ -52,6 +56,15 @@ impl Invalid {
         })
     }
 }
+
+/// An error in an entry of these fields points at the whole field, as it does in release 0.1.0.
+const COLLECTIONS: [&str; 5] = [
+    "labels",
+    "callback.headers",
+    "callback.secret_headers",
+    "callback.success",
+    "callback.on_result.when",
+];
 
 /// What stands around the path that was probably meant.
 const HINT: (&str, &str) = ("` is an unknown field; did you mean `", "`?");

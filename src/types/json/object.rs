@@ -71,6 +71,21 @@ impl<'a> JsonMembers<'a> {
     pub fn get(&self, name: &str) -> Option<&'a RawValue> {
         self.0.iter().find(|(other, _)| other == name).map(|(_, value)| *value)
     }
+
+    /// The members of the object in this member. Empty if it is absent or `null`.
+    pub fn object(&self, name: &str) -> Result<Self, Invalid> {
+        match self.get(name).filter(|value| value.get() != "null") {
+            None => Ok(Self::default()),
+            Some(value) if !value.get().starts_with('{') => Err(wrong_type(name, "an object", value)),
+            Some(value) => serde_json::from_str(value.get())
+                .map_err(|_| malformed(format!("`{name}` contains an invalid Unicode escape"))),
+        }
+    }
+}
+
+/// The error for a field of the wrong JSON type.
+pub fn wrong_type(field: impl fmt::Display, wanted: &str, value: &RawValue) -> Invalid {
+    malformed(format!("`{field}` must be {wanted}, not {}", type_of(value.get())))
 }
 
 /// The type of a JSON value, for messages: "an object", "a string".

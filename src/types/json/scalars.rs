@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 use serde_json::value::RawValue;
 
 use crate::instant;
-use crate::json::strict::{RAW_JSON, last_key_wins};
+use crate::json::strict::RAW_JSON;
 
 /// The methods of a `JsonSchema` that is written in place, without a name of its own.
 macro_rules! inline_schema {
@@ -282,8 +282,7 @@ impl<T: Serialize> Serialize for Patch<T> {
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Patch<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let value: Option<T> = last_key_wins(deserializer)?;
-        Ok(value.map_or(Self::Reset, Self::Set))
+        Ok(Option::deserialize(deserializer)?.map_or(Self::Reset, Self::Set))
     }
 }
 

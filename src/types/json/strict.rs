@@ -54,7 +54,6 @@ pub(crate) struct Object<'de> {
     /// The member whose name was read last.
     current: Option<(Cow<'de, str>, &'de RawValue)>,
     is_struct: bool,
-    is_lenient: bool,
 }
 
 impl<'de> Object<'de> {
@@ -63,14 +62,6 @@ impl<'de> Object<'de> {
             members: members.0.into_iter(),
             current: None,
             is_struct: false,
-            is_lenient: false,
-        }
-    }
-
-    pub fn lenient(members: JsonMembers<'de>) -> Self {
-        Self {
-            is_lenient: true,
-            ..Self::new(members)
         }
     }
 }
@@ -96,7 +87,7 @@ impl<'de> Deserializer<'de> for Object<'de> {
     ) -> Result<V::Value, Error> {
         // The visitor rejects duplicate fields itself.
         let mut names = self.members.as_slice().iter().map(|(name, _)| &**name);
-        if let Some(name) = names.find(|name| !self.is_lenient && !fields.contains(name)) {
+        if let Some(name) = names.find(|name| !fields.contains(name)) {
             return Err(Error::unknown_field(name, fields));
         }
         self.is_struct = true;
@@ -234,7 +225,7 @@ impl<'de> Deserializer<'de> for Value<'de> {
         match name {
             RAW_JSON => visitor.visit_str(self.json),
             NAME_OR_OBJECT if self.json.starts_with('{') => visitor.visit_some(self),
-            SCHEDULE_TIME if self.json.starts_with('"') => {
+            SCHEDULE_TIME if self.string().is_ok() => {
                 let time = visitor.visit_newtype_struct(self);
                 time.map_err(|error| error.with_fault(Fault::BadSchedule))
             }

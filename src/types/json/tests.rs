@@ -131,9 +131,18 @@ fn only_an_optional_body_may_be_empty() {
 }
 
 #[test]
-fn a_lenient_request_ignores_only_its_outermost_unknown_fields() {
-    assert_eq!(parse_lenient(br#"{"x":1,"x":2}"#), Ok(Request::default()));
-    parse_lenient::<Request>(br#"{"items":[{"id":"a","x":1}]}"#).expect_err("it is nested");
+fn an_entry_of_a_tasks_collection_is_reported_as_the_whole_field() {
+    for (request, field) in [
+        (r#"{"labels":{"n":1}}"#, "labels"),
+        (r#"{"callback":{"success":[true]}}"#, "callback.success"),
+        (r#"{"labels_":1}"#, "labels_"),
+        (r#"{"schedule":{"any":[1]}}"#, "schedule.any[0]"),
+    ] {
+        assert_eq!(
+            parse::<NewTask>(request.as_bytes()).expect_err(request).field(),
+            Some(field)
+        );
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
