@@ -50,7 +50,7 @@ pub(crate) fn task(TaskView { task, state }: &TaskView, sight: Sight) -> Result<
 fn queued(live: &LiveFire) -> Option<QueuedRun> {
     matches!(live.phase, Phase::Queued { .. }).then(|| QueuedRun {
         due_at: Timestamp::from_millis(live.fire.due_ms),
-        trigger: show::trigger(live.fire.trigger),
+        trigger: live.fire.trigger.into(),
     })
 }
 
