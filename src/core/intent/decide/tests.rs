@@ -527,7 +527,7 @@ fn exclusions_that_leave_nothing_are_refused() {
     never.bounds.exclude = vec![Exclusion::Cron { expression, timezone }];
     let refused = decided(&Stored::default(), Intent::Create(never.clone()));
     assert!(
-        matches!(&refused, Err(Rejection::BadSchedule(why)) if why.contains("not found within 500000 steps")),
+        matches!(&refused, Err(Rejection::BadSchedule(why)) if why.contains("cannot be found within 500000 steps")),
         "{refused:?}"
     );
     never.bounds.end_ms = Some(NOW + 10_000 * HOUR);
