@@ -110,11 +110,11 @@ async fn bulk(
         ),
     };
     if let Some(trail) = Trail::current() {
-        deed.result = response
-            .as_ref()
-            .map_or_else(|error| error.code.name(), |_| success)
-            .to_owned();
-        trail.note(deed);
+        let result = response.as_ref().map_or_else(|error| error.code.name(), |_| success);
+        trail.note(Deed {
+            result: result.to_owned(),
+            ..deed
+        });
     }
     response
 }
