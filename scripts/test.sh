@@ -58,8 +58,11 @@ if [ "$mode" = quick ]; then
     lint
     step 'unit tests' cargo test --locked --workspace --lib --test tidy
     # For a few seeds, a build without optimisation is done much sooner.
-    step 'simulation: a few seeds' in_sim cargo run --locked --quiet --config profile.dev.package.xcron.opt-level=0 \
-        --config profile.dev.package.xcron.incremental=true --config profile.dev.package.xcron.codegen-units=256 -- --seeds 1..4
+    unoptimised=()
+    for crate in xcron-{cluster,core,fire,runtime,server,storage,types}; do
+        unoptimised+=(--config "profile.dev.package.$crate.opt-level=0" --config "profile.dev.package.$crate.incremental=true")
+    done
+    step 'simulation: a few seeds' in_sim cargo run --locked --quiet "${unoptimised[@]}" -- --seeds 1..4
     printf 'OK: the quick checks are passed (%d s)\n' "$SECONDS"
     exit
 fi
@@ -75,6 +78,8 @@ compiling=$!
 step 'test' cargo test --locked --workspace -- --test-threads=$(($(nproc) * 2))
 wait $compiling || { cat "$log" && exit 1; }
 cat "$log"
+
+step 'generated clients' scripts/clients.sh "$CARGO_TARGET_DIR/debug/xcron"
 
 sim=$CARGO_TARGET_DIR/debug/xcron-sim
 # This check comes first: without reproducible runs, a seed is useless.
