@@ -45,5 +45,5 @@ find src -name '*.rs' ! -path '*tests*' ! -name 'testing.rs' -print0 | sort -z |
     }'
 
 # What one more of its kind costs: the files that name a field of a task, and those that name an operation. Uses do not count.
-naming() { grep -rlE "\b$1\b" src/core src/api src/router --include='*.rs' | grep -cvE 'tests|testing' || true; }
+naming() { grep -rlE "\b$1\b" src --include='*.rs' | grep -cvE 'tests|testing' || true; }
 printf 'files that name the field content_type: %d, the operation Touch: %d\n' "$(naming content_type)" "$(naming Touch)"
