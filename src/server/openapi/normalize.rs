@@ -17,6 +17,7 @@ impl Transform for Normalize {
         if let Some(object) = schema.as_object_mut() {
             join_constants(object);
             mark_timestamps(object);
+            split_nullable_map(object);
             // Rust's integer types are no OpenAPI formats. `minimum` and `maximum` remain.
             if object
                 .get("format")
@@ -70,6 +71,17 @@ fn join_constants(schema: &mut Map<String, Value>) {
     schema.insert("type".to_owned(), "string".into());
     schema.insert("enum".to_owned(), names.into());
     schema.insert("description".to_owned(), description.trim().into());
+}
+
+/// Writes a map that may be null as `anyOf`, like an object with a name that may be null, so that both have one form.
+fn split_nullable_map(schema: &mut Map<String, Value>) {
+    if schema.get("type") != Some(&json!(["object", "null"])) {
+        return;
+    }
+    let mut map = std::mem::take(schema);
+    schema.extend(map.remove_entry("description"));
+    map.insert("type".to_owned(), "object".into());
+    schema.insert("anyOf".to_owned(), json!([map, {"type": "null"}]));
 }
 
 /// Marks the string fields that are timestamps: their names are `at` or `until`, or end in `_at`.
