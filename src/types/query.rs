@@ -349,12 +349,16 @@ mod tests {
     #[test]
     fn an_error_of_a_check_after_reading_names_the_parameter() {
         #[derive(Debug, Deserialize)]
-        struct Paging {
-            #[serde(rename = "page_size")]
-            _size: crate::common::PageSize,
+        struct Checked {
+            #[serde(rename = "even", deserialize_with = "even")]
+            _even: u8,
         }
-        let error = parse::<Paging>("page_size=0").expect_err("too small").to_string();
-        assert!(error.starts_with(r#"invalid `page_size` "0": must be"#), "{error}");
+        fn even<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
+            let number = Some(u8::deserialize(deserializer)?).filter(|number| number.is_multiple_of(2));
+            number.ok_or_else(|| de::Error::custom("must be even"))
+        }
+        let error = parse::<Checked>("even=3").expect_err("odd");
+        assert_eq!(error.to_string(), r#"invalid `even` "3": must be even"#);
     }
 
     #[test]

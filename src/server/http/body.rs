@@ -24,7 +24,7 @@ pub(crate) const RETRY_AFTER_MS: u64 = 1_000;
 /// Why a body could not be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BodyError {
-    /// The body has more bytes than this call takes.
+    /// The body has more bytes than this endpoint accepts.
     #[error("the request body must be at most {0} bytes")]
     TooLarge(usize),
     /// The bodies of all requests use all the memory that they may use.

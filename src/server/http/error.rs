@@ -9,7 +9,7 @@ use xcron_core::quota::Exceeded;
 use xcron_types::problem::Code;
 use xcron_types::query::QueryError;
 
-/// After this time some of the fires that a task waits for have usually ended, in milliseconds.
+/// After this time some of the runs that a task waits for have usually ended, in milliseconds.
 const BUSY_MS: u64 = 1_000;
 
 /// The field of the request that an error is about.

@@ -43,8 +43,8 @@ const BUFFER_BYTES_MAX: usize = 64 << 10;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Time for an idle connection to close when the server stops.
 const LEAVE_TIMEOUT: Duration = Duration::from_millis(500);
-/// After its last answer, a connection is read for this long, and up to this many bytes, while its client still sends. If it
-/// were closed immediately, it would be reset, and the client could lose the answer.
+/// After its last response, a connection is read for this long, and up to this many bytes, while its client still sends. If it
+/// were closed immediately, it would be reset, and the client could lose the response.
 const LINGER: Duration = Duration::from_secs(2);
 const LINGER_BYTES_MAX: usize = 64 << 20;
 
@@ -62,7 +62,7 @@ impl Listen for TcpListener {
 
     async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr)> {
         let (stream, peer) = Self::accept(self).await?;
-        // Answers are small: a wait for a full packet would only delay them. If the client has closed already, the next read
+        // Responses are small: a wait for a full packet would only delay them. If the client has closed already, the next read
         // reports it.
         drop(stream.set_nodelay(true));
         Ok((stream, peer))
@@ -76,10 +76,10 @@ pub struct ServeLimits {
     pub connections_max: u32,
     /// Time for the header of a request to arrive, and for a new connection to send its first byte.
     pub header_timeout: Duration,
-    /// Time that a connection may be idle after an answer.
+    /// Time that a connection may be idle after a response.
     pub keep_alive: Duration,
     /// Time for a request's body to arrive, and then the same time for its work. Also the longest pause of a client that
-    /// reads an answer, and the time for open requests to end after a shutdown.
+    /// reads a response, and the time for open requests to end after a shutdown.
     pub request_timeout: Duration,
 }
 
@@ -253,8 +253,8 @@ where
         result
     } else {
         Pin::new(&mut http).graceful_shutdown();
-        // Without a whole request there is no answer to wait for. Its client may never send the rest. And new connections must not
-        // wait for clients that do not read their answers.
+        // Without a whole request there is no response to wait for. Its client may never send the rest. And new connections must not
+        // wait for clients that do not read their responses.
         let mut leave = if slot.requests() == 0 || slot.is_closing() {
             Duration::ZERO
         } else {
@@ -264,7 +264,7 @@ where
             let answered = poll_fn(|context| http.poll_without_shutdown(context));
             match timeout(leave, answered).await {
                 Ok(result) => break result,
-                // The client still waits for an answer on this connection.
+                // The client still waits for a response on this connection.
                 Err(_) if slot.is_busy() && !slot.is_stalled() => {
                     slot.pass_on();
                     leave = LEAVE_TIMEOUT;
@@ -290,8 +290,8 @@ where
     }
 }
 
-/// After the last answer, reads and drops what the client still sends. Otherwise the connection would be reset, and the
-/// client could lose the answer.
+/// After the last response, reads and drops what the client still sends. Otherwise the connection would be reset, and the
+/// client could lose the response.
 async fn linger<Io: AsyncRead + AsyncWrite + Unpin>(mut io: Io) {
     let rest = async {
         // If the client has closed the connection, the loop below ends too.

@@ -1,5 +1,5 @@
 //! The API of a node that is not in a cluster yet, or that still reads its disk. It has the routes of health and metrics, the
-//! description of the API, and `POST /v1/cluster/init`. All other calls get 503 with the reason that `/readyz` gives.
+//! description of the API, and `POST /v1/cluster/init`. All other requests get 503 with the reason that `/readyz` gives.
 //!
 //! It also switches to the whole API on connections that stay open.
 
@@ -53,7 +53,7 @@ pub struct WaitingState {
     pub metrics_text: Arc<dyn Fn() -> String + Send + Sync>,
     /// Passes the operator's request to found a cluster to the node.
     pub init: Init,
-    /// Source of the request ids in the answers.
+    /// Source of the request ids in the responses.
     pub entropy: Arc<dyn Entropy>,
 }
 

@@ -1,4 +1,4 @@
-//! The headers that name what a request had and its call has ignored.
+//! The headers that name what a request had and its endpoint has ignored.
 
 use axum::response::Response;
 use hyper::header::{HeaderName, HeaderValue};

@@ -80,6 +80,13 @@ fn split_nullable_map(schema: &mut Map<String, Value>) {
     }
     let mut map = std::mem::take(schema);
     schema.extend(map.remove_entry("description"));
+    // In a merge patch a null removes an entry, so the patch may have more entries than its result.
+    if map
+        .get("additionalProperties")
+        .is_some_and(|values| values["type"][1] == "null")
+    {
+        map.remove("maxProperties");
+    }
     map.insert("type".to_owned(), "object".into());
     schema.insert("anyOf".to_owned(), json!([map, {"type": "null"}]));
 }

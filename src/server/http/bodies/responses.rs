@@ -1,7 +1,7 @@
 //! The memory that all responses may use together, with a share for each namespace (`shares.rs`).
 //!
 //! A response counts until the last of its bytes is written to the connection. A call that collects many tasks reserves the most that it
-//! may need before it begins, so such calls take turns. They have a share of their own: a namespace's lists hold up none of its other calls.
+//! may need before it begins, so such calls take turns. They have a share of their own: a namespace's lists hold up none of its other requests.
 
 use std::collections::BTreeMap;
 use std::pin::pin;

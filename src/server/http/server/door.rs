@@ -63,7 +63,7 @@ impl Door {
             client: Some(source.client),
             is_secure: source.is_secure,
             is_forwarded: source.is_forwarded,
-            // Each handler applies the limit itself, because the meaning of a timeout depends on the call.
+            // Each handler applies the limit itself, because the meaning of a timeout depends on the operation.
             limit: Some(parts.limits.request_timeout),
             bodies: parts.bodies.clone(),
             stopping: Some(stopping.clone()),

@@ -34,7 +34,7 @@ struct Pools {
     token_streams: Arc<Pool<Arc<str>>>,
 }
 
-/// What a request holds until its answer has ended.
+/// What a request holds until its response has ended.
 #[derive(Debug, Default)]
 pub(super) struct Places {
     _request: Option<Place<Party>>,

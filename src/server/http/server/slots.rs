@@ -192,7 +192,7 @@ impl Slot {
         self.is_stalled.load(Ordering::SeqCst)
     }
 
-    /// A request has come just as it was asked to close for a new one. Its answer may never end, so another one closes in its place.
+    /// A request has come just as it was asked to close for a new one. Its response may never end, so another one closes in its place.
     pub(super) fn pass_on(&self) {
         let mut inner = self.inner.lock();
         if self.is_closing() && inner.close_next() {

@@ -1,5 +1,5 @@
 //! Closes a connection when its client is too slow: to send a request's header, to send the next request, or to read an
-//! answer. Without this, such connections would stay open and use up the limit. The handlers limit
+//! response. Without this, such connections would stay open and use up the limit. The handlers limit
 //! the time for a body.
 
 use std::io::{self, IoSlice};
@@ -26,7 +26,7 @@ pub(super) struct Limits {
     pub(super) head: Duration,
     /// For the next request on an idle connection.
     pub(super) idle: Duration,
-    /// Between two parts of an answer that the client reads.
+    /// Between two parts of a response that the client reads.
     pub(super) write: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! The bodies of answers that are made while they are sent: they keep their connection busy, and end with the caller's token.
+//! The bodies of responses that are made while they are sent: they keep their connection busy, and end with the caller's token.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -14,7 +14,7 @@ use hyper::header::{HeaderName, HeaderValue};
 use crate::http::server::shares::Places;
 use crate::http::server::slots::Slot;
 
-/// With `no`, nginx passes each part of an answer on at once. Otherwise it waits until its buffer is full.
+/// With `no`, nginx passes each part of a response on at once. Otherwise it waits until its buffer is full.
 const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// A connection with a request. Dropping it makes the connection idle.
@@ -35,7 +35,7 @@ struct Streamed {
     _busy: Busy,
 }
 
-/// The answer, with its connection busy until its end. If the token is revoked before, the connection breaks: the end of an answer would
+/// The response, with its connection busy until its end. If the token is revoked before, the connection breaks: the end of a response would
 /// claim that it is whole.
 pub(super) fn until_end(
     mut answer: Response,

@@ -72,6 +72,16 @@ fn a_patch_may_be_null_wherever_the_node_accepts_that() {
 }
 
 #[test]
+fn a_patch_may_name_more_labels_than_a_task_can_have() {
+    let is_limited = |name| {
+        all(&schema(name)["properties"]["labels"])
+            .iter()
+            .any(|part| part["maxProperties"].is_u64())
+    };
+    assert!(is_limited("Definition") && !is_limited("DefinitionPatch"));
+}
+
+#[test]
 fn all_successes_of_an_operation_on_one_task_have_one_type() {
     for (path, method, operation) in operations().filter(|(path, ..)| ["/v1/tasks", "/v1/tasks/{id}"].contains(path)) {
         let responses = operation["responses"].as_object().expect("an object").iter();
