@@ -10,6 +10,7 @@ use super::*;
 use crate::http::Operation;
 use crate::openapi::document::DOCUMENT;
 use crate::routes;
+use xcron_types::tokens::Scope;
 
 mod generators;
 mod markdown;
@@ -197,7 +198,7 @@ fn every_operation_documents_its_scope() {
             path, method, scope, ..
         } = endpoint.operation;
         let documented = &DOCUMENT["paths"][path][method.to_ascii_lowercase()]["security"][0]["token"][0];
-        assert_eq!(documented.as_str(), scope.map(|scope| scope.name()), "{method} {path}");
+        assert_eq!(documented.as_str(), scope.map(Scope::name), "{method} {path}");
     }
 }
 
