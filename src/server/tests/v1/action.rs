@@ -98,3 +98,19 @@ async fn a_backfill_names_how_far_it_came() {
         (422, json!("bad_schedule"))
     );
 }
+
+/// A retry may reach a node of another release, which must derive the same key.
+#[tokio::test]
+async fn the_stored_idempotency_key_of_an_action_is_frozen() {
+    for (action, body, key) in [
+        ("pause", r#"{"note":"n"}"#, "1ae16f230c9fba83c5524e730ce89d13"),
+        ("run", "{}", "b5cea2d98fe4084f0e3f534537c4488d"),
+        ("touch", r#"{"after":"1h"}"#, "219b2d8699871f461d1a0d5d48a1cbaa"),
+        ("skip-next", "{}", "ce7285f4d4d03995182a27539fb53dbb"),
+    ] {
+        let (tasks, path) = (has(stored()), format!("/t-1/{action}"));
+        let seen = tasks.seen.clone();
+        call(tasks, Method::POST, &path, Some(("idempotency-key", "k")), body).await;
+        assert_eq!(format!("{:032x}", seen.written.lock()[0].key), key, "{action}");
+    }
+}
