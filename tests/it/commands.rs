@@ -194,7 +194,8 @@ fn paused_import(user: &User, place: &Place) {
         let shown: serde_json::Value = serde_json::from_str(&user.types("task show held -o json").1).expect(&error);
         (code, shown)
     };
-    let (code, broken_off) = import("true");
+    // The node refuses this note, after the task has been created.
+    let (code, broken_off) = import(&format!(r#"{{"note":"{}"}}"#, "x".repeat(1_000)));
     assert!(
         code == 1 && broken_off["next_due_at"].as_str() > Some("2999"),
         "{broken_off}"

@@ -1,5 +1,7 @@
 //! Formats the timestamps of a response: as the server sent them for a pipe, and in a time zone for a terminal.
 
+use std::fmt::Display;
+
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
@@ -21,7 +23,7 @@ impl Times {
     }
 
     /// Formats an RFC 3339 timestamp. Any other string, such as "never", is returned unchanged.
-    pub(in crate::cli) fn format(&self, timestamp: impl ToString) -> String {
+    pub(in crate::cli) fn format(&self, timestamp: impl Display) -> String {
         let timestamp = timestamp.to_string();
         let (Some(zone), Ok(instant)) = (&self.zone, timestamp.parse::<Timestamp>()) else {
             return timestamp;
