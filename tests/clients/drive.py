@@ -7,7 +7,15 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import generated
 from generated import Client, models
-from generated.api.tasks import bulk, drop_task, get_task, list_tasks, patch_task, post_task, run_task
+from generated.api.tasks import (
+    bulk,
+    drop_task,
+    get_task,
+    list_tasks,
+    patch_task,
+    post_task,
+    run_task,
+)
 
 for module in pkgutil.walk_packages(generated.__path__, "generated."):
     importlib.import_module(module.name)
