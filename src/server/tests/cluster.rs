@@ -103,7 +103,9 @@ async fn replicas_must_be_odd_or_null() {
         r#"{"replicas":9}"#,
         r#"{"copies":3}"#,
     ] {
-        assert_eq!(set_replicas(body).await.status, StatusCode::BAD_REQUEST, "{body}");
+        let response = set_replicas(body).await;
+        assert_eq!(response.status, StatusCode::BAD_REQUEST, "{body}");
+        assert_eq!(response.json()["errors"][0]["pointer"], "/replicas", "{body}");
     }
     let refused = set_replicas(r#"{"replicas":7}"#).await;
     assert_eq!(refused.status, StatusCode::SERVICE_UNAVAILABLE);

@@ -3,7 +3,7 @@
 use axum::extract::State;
 
 use crate::Shared;
-use crate::http::{Accepted, ApiError, Context, Json, Operation, Path, PathParameter, QueryFirst, Routes};
+use crate::http::{Accepted, ApiError, Context, Json, JsonBytes, Operation, Path, PathParameter, QueryFirst, Routes};
 use crate::v1::directory::edit;
 use xcron_cluster::admin::status::fewer_replicas;
 use xcron_cluster::admin::{DrainError, Removable, RemoveError};
@@ -12,7 +12,7 @@ use xcron_types::cluster::{
     Activity, ClockAccepted, ClusterStatus, FiringResumed, NodeDraining, NodeRemoved, Replicas, SetReplicas,
     StatusQuery, Verification, VerifyQuery,
 };
-use xcron_types::json::must_be;
+use xcron_types::json::{self, must_be};
 use xcron_types::limits::REPLICAS_MAX;
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
@@ -108,12 +108,15 @@ static REPLICAS: Operation = Operation {
 async fn set_replicas(
     State(api): Shared,
     context: Context,
-    Json(SetReplicas { replicas }): Json<SetReplicas>,
+    body: JsonBytes<SetReplicas>,
 ) -> Result<Json<Replicas>, ApiError> {
-    if replicas.is_some_and(|count| count.is_multiple_of(2) || count > REPLICAS_MAX) {
+    // Every invalid body gets the same error, which points to the only field.
+    let is_valid = |count: u8| !count.is_multiple_of(2) && count <= REPLICAS_MAX;
+    let wanted = json::parse::<SetReplicas>(&body.bytes).ok();
+    let Some(SetReplicas { replicas }) = wanted.filter(|wanted| wanted.replicas.is_none_or(is_valid)) else {
         let valid = format!("an odd number from 1 to {REPLICAS_MAX}, or null to use the nodes' settings");
         return Err(must_be("replicas", valid).into());
-    }
+    };
     let before = api.cluster.wanted_replicas();
     edit(&api, context.limit, Edit::Replicas(replicas)).await?;
     let after = replicas.map_or_else(|| api.cluster.wanted_replicas(), usize::from);

@@ -8,7 +8,7 @@ use axum::extract::State;
 use crate::auth::access::Caller;
 use crate::auth::audit::Change;
 use crate::http::{
-    ApiError, Extended, Incoming, Input, Json, Operation, Path, PathParameter, QueryFirst, Routes, Signature,
+    ApiError, Extended, Incoming, Input, Json, JsonBytes, Operation, Path, PathParameter, QueryFirst, Routes, Signature,
 };
 use crate::v1::directory::{edit_for, known};
 use crate::{ApiState, Shared};
@@ -23,6 +23,7 @@ use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::{Timestamp, must_be};
 use xcron_types::limits::{FLOW_NAME_BYTES_MAX, NOTE_CHARS_MAX};
 use xcron_types::problem::Code;
+use xcron_types::tasks::EmptyRequest;
 use xcron_types::tokens::Scope;
 
 const EDITS: &[Code] = &[Code::NameTaken, Code::Unknown];
@@ -156,7 +157,12 @@ static RESUME: Operation = Operation {
     ..Operation::post("/v1/flows/{name}/resume")
 };
 
-async fn resume(State(api): Shared, flow: FlowInPath) -> Result<Json<Flow>, ApiError> {
+/// The body is read, so that its limits apply, and ignored.
+async fn resume(
+    State(api): Shared,
+    flow: FlowInPath,
+    _: Option<JsonBytes<EmptyRequest>>,
+) -> Result<Json<Flow>, ApiError> {
     let query = FlowWriteQuery::default();
     flow.edit(&api, query, |key| Edit::PauseFlow(key, None)).await
 }
