@@ -138,7 +138,8 @@ async fn create(client: &Client, mut task: PlannedTask) -> anyhow::Result<Result
 /// paused, gets the definition and the touches, and last its own pause or none. The next import goes on where one was interrupted.
 async fn create_staged(client: &Client, task: &PlannedTask) -> anyhow::Result<Result<(), Problem>> {
     let id = &task.id;
-    let own_pause: Option<PauseRequest> = task.pause.as_deref().map(serde_json::from_str).transpose()?;
+    // The node validates the exported pause.
+    let own_pause = (task.pause.clone()).map(|json| client.pause_task(id, &PauseRequest::default()).json(json));
     match send(within(task, client.create_task(&stand_in(task)))).await? {
         Ok(_) => {
             let unfinished = PauseRequest {
@@ -146,7 +147,8 @@ async fn create_staged(client: &Client, task: &PlannedTask) -> anyhow::Result<Re
                 until: None,
             };
             let own = own_pause.as_ref().filter(|_| task.touches.is_empty());
-            act(task, "pause", client.pause_task(id, own.unwrap_or(&unfinished))).await?;
+            let pause = own.cloned().unwrap_or_else(|| client.pause_task(id, &unfinished));
+            act(task, "pause", pause).await?;
             let replace = client.replace_task(id, &Definition::default());
             if let Err(refused) = send(within(task, replace.json(merge(&task.definition, r#"{"id":null}"#)))).await? {
                 return Ok(Err(refused));
@@ -173,7 +175,7 @@ async fn create_staged(client: &Client, task: &PlannedTask) -> anyhow::Result<Re
         act(task, "touch", client.touch_task(id, &TouchRequest { at, after: None })).await?;
     }
     match &own_pause {
-        Some(pause) if act(task, "pause", client.pause_task(id, pause)).await? => {}
+        Some(pause) if act(task, "pause", pause.clone()).await? => {}
         _ => drop(act(task, "resume", client.resume_task(id)).await?),
     }
     Ok(Ok(()))
