@@ -279,7 +279,7 @@ impl Node {
         match tokio::time::timeout(left().max(CLOSE_TIMEOUT), close).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::warn!(%error, "the store did not close cleanly; all acknowledged writes are in the log")
+                tracing::warn!(%error, "the store did not close cleanly; all acknowledged writes are in the log");
             }
             Err(_) => {
                 tracing::warn!("timed out closing the groups; all acknowledged writes are on disk");

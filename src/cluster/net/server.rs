@@ -69,7 +69,7 @@ pub async fn serve<L: ListenPeers>(
                 connections.spawn(connection(io, address, shared.clone(), admissions.admit()));
             }
             Err(error) if is_of_one_connection(&error) => {
-                debug!(%error, "peer connection closed before it was accepted")
+                debug!(%error, "peer connection closed before it was accepted");
             }
             Err(error) => {
                 let now = shared.local.clock.monotonic();

@@ -183,17 +183,30 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
             flow,
             history,
         } = definition;
+        let Callback {
+            url,
+            method,
+            headers,
+            secret_headers,
+            body,
+            form,
+            content_type,
+            timeout_ms,
+            success,
+            on_result,
+            sign_with,
+        } = callback;
         let mut sections = Sections::default();
-        let is_once = *delivery != Delivery::default();
-        sections.put(DELIVERY, is_once.then(|| DeliveryV1::from(*delivery)));
-        sections.put(TIMEOUT, (callback.timeout_ms != 0).then_some(callback.timeout_ms));
-        let method = callback.method as u8;
+        let at_most_once = *delivery != Delivery::default();
+        sections.put(DELIVERY, at_most_once.then(|| DeliveryV1::from(*delivery)));
+        sections.put(TIMEOUT, (*timeout_ms != 0).then_some(*timeout_ms));
+        let method = *method as u8;
         sections.put(METHOD, (method != 0).then_some(method));
-        sections.put(HEADERS, (!callback.headers.is_empty()).then_some(&callback.headers));
-        let form = callback.form as u8;
+        sections.put(HEADERS, (!headers.is_empty()).then_some(headers));
+        let form = *form as u8;
         sections.put(BODY_FORM, (form != 0).then_some(form));
-        sections.put(CONTENT_TYPE, callback.content_type.as_ref());
-        sections.put(SUCCESS, (!callback.success.0.is_empty()).then_some(&callback.success.0));
+        sections.put(CONTENT_TYPE, content_type.as_ref());
+        sections.put(SUCCESS, (!success.0.is_empty()).then_some(&success.0));
         sections.put(RETRY, retry.as_ref().map(RetryV1::from));
         sections.put(NAME, (!name.is_empty()).then_some(name));
         sections.put(LABELS, (!labels.is_empty()).then_some(labels));
@@ -210,15 +223,14 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
         sections.put(JITTER, (bounds.jitter_ms != 0).then_some(bounds.jitter_ms));
         sections.put(FLOW, flow.as_ref());
         sections.put(HISTORY, (*history != HistoryLimit::default()).then_some(history));
-        let on_result = callback.on_result.as_ref();
+        let on_result = on_result.as_ref();
         sections.put(ON_RESULT, on_result.map(|told| (&told.url, told.when)));
-        sections.put(SIGN_WITH, callback.sign_with.as_ref());
-        let marked = &callback.secret_headers;
-        sections.put(SECRET_HEADERS, (!marked.is_empty()).then_some(marked));
+        sections.put(SIGN_WITH, sign_with.as_ref());
+        sections.put(SECRET_HEADERS, (!secret_headers.is_empty()).then_some(secret_headers));
         Self {
             schedule: schedule.into(),
-            url: &callback.url,
-            body: &callback.body,
+            url,
+            body,
             sections,
         }
     }
