@@ -43,9 +43,9 @@ pub struct NextArgs {
     /// Namespace of that task [default: default]
     #[arg(long, value_name = "NAME", value_parser = Namespace::parse, requires = "id")]
     namespace: Option<Namespace>,
-    /// Start after this time [default: now]
-    #[arg(long, value_name = "UNIX_SECONDS")]
-    from: Option<u64>,
+    /// Start after this time, in Unix seconds or such as 2027-01-01T00:00:00Z [default: now]
+    #[arg(long = "from", value_name = "TIME", value_parser = time_ms)]
+    from_ms: Option<u64>,
     /// Number of run times to print
     #[arg(short = 'n', long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=i64::from(COUNT_MAX)))]
     count: u32,
@@ -91,9 +91,7 @@ fn text(args: &NextArgs, clock: &dyn Clock) -> Result<String, String> {
     let namespace = args.namespace.clone().unwrap_or_default();
     let seed = id.map(|id| Seed::of(id.within(&namespace).key())).unwrap_or_default();
     let cron = Cron::of_task(&args.expression, &args.timezone, seed).map_err(|error| error.to_string())?;
-    let after_ms = args
-        .from
-        .map_or_else(|| clock.wall_ms(), |seconds| seconds.saturating_mul(1_000));
+    let after_ms = args.from_ms.unwrap_or_else(|| clock.wall_ms());
     let dues = std::iter::successors(cron.next_after(after_ms), |due_ms| cron.next_after(*due_ms));
     let lines: Vec<String> = dues
         .take(args.count as usize)
@@ -120,6 +118,13 @@ fn cannot_write(err: &mut dyn Write, error: &io::Error) -> ExitCode {
     // If stderr is closed too, only the exit code can report the error.
     drop(writeln!(err, "xcron: cannot write the output: {error}"));
     ExitCode::FAILURE
+}
+
+fn time_ms(text: &str) -> Result<u64, &'static str> {
+    match text.parse::<u64>() {
+        Ok(seconds) => Ok(seconds.saturating_mul(1_000)),
+        Err(_) => text.parse().map(xcron_types::json::Timestamp::as_millis),
+    }
 }
 
 #[cfg(test)]
@@ -166,6 +171,12 @@ mod tests {
         let (code, out, err) = cron(&["next", "3-7 1-17 * * *"]);
         assert_eq!(out, "1772326980\n1772327040\n1772327100\n1772327160\n1772327220\n");
         assert_eq!((code, err.as_str()), (0, ""));
+    }
+
+    #[test]
+    fn the_start_may_be_a_timestamp() {
+        let (_, out, _) = cron(&["next", "@daily", "--from", "2026-02-28T23:00:00Z", "-n", "1"]);
+        assert_eq!(out, "1772323200\n");
     }
 
     #[test]

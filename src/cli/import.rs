@@ -237,11 +237,10 @@ fn summary(tally: &Tally) -> String {
     } = tally;
     let limits = match limits + limits_refused {
         0 => String::new(),
-        all => format!("{limits} of {all} flows and quotas are as exported\n"),
+        all => format!("flows and quotas imported or already present: {limits} of {all}\n"),
     };
     format!(
-        "{created} tasks exist, {taken} were skipped because another task has their id, {past} because their instant is past, \
-         {refused} were refused\n{limits}"
+        "tasks: {created} imported or already present, {taken} with an id in use, {past} overdue, {refused} rejected\n{limits}"
     )
 }
 

@@ -157,7 +157,9 @@ impl Command {
             Self::Show(tasks) => tasks.print(api, show, async |id| details(api, show, id).await).await,
             Self::Explain { tasks, due } => {
                 tasks
-                    .print(api, show, async |id| explain(api, show, id, due).await)
+                    .print(api, show, async |id| {
+                        explain(api, show, id, due, tasks.ids.len() > 1).await
+                    })
                     .await
             }
             Self::History(history) => history.run(api, show).await,
@@ -204,11 +206,14 @@ async fn details(api: &Api, show: Show, id: &str) -> anyhow::Result<()> {
     history::print_latest(show, &response.body, zone)
 }
 
-async fn explain(api: &Api, show: Show, id: &str, due: Option<Timestamp>) -> anyhow::Result<()> {
+async fn explain(api: &Api, show: Show, id: &str, due: Option<Timestamp>, has_heading: bool) -> anyhow::Result<()> {
     let query = ExplainQuery { due, language: None };
     let response = api.sdk().explain_task(id, &query).send().await?;
     if !show.is_for_people() {
         return show.one(&response.body, "id");
+    }
+    if has_heading {
+        print(&format!("{id}:\n"))?;
     }
     let times = show.times(schedule::look_up_zone(api, show, id).await.as_deref());
     let line = |sentence: &String| escaped(&times.format_within(sentence)).into_owned() + "\n";

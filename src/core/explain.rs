@@ -196,11 +196,18 @@ fn next(state: &TaskState, now_ms: u64, language: Language) -> String {
         None => return language.t("Finished: no more runs are scheduled.").into(),
     };
     let due = rfc3339_ms(due_ms);
-    let told = if due_ms > now_ms {
+    let is_held = (state.pause.as_ref()).is_some_and(|pause| pause.until_ms.is_none_or(|until_ms| until_ms > due_ms));
+    let told = if due_ms > now_ms && is_held {
+        language
+            .t("If the task is resumed in time, the next run is at {}.")
+            .with(due)
+    } else if due_ms > now_ms {
         let left = duration((due_ms - now_ms).next_multiple_of(1_000));
         language.t("The next run is at {}, in {}.").with(due).with(left)
     } else if state.pause.is_some() {
-        language.t("The next run was due at {}.").with(due)
+        language
+            .t("The run scheduled for {} has not started because of the pause.")
+            .with(due)
     } else if let Some(start_ms) = state.next_start_ms().filter(|start_ms| *start_ms > now_ms) {
         language
             .t("The next run was due at {} and starts at {}.")
@@ -373,7 +380,7 @@ mod tests {
             "Runs daily at 01:00 (UTC).",
             "Limits: at most 5 times.",
             "Paused since 1970-01-01T01:00:00.000Z until further notice (audit).",
-            "The next run is at 1970-01-02T01:00:00.000Z, in 1h.",
+            "If the task is resumed in time, the next run is at 1970-01-02T01:00:00.000Z.",
             "has had 2 attempts; the last ended with http_503. It will be retried when the task is resumed.",
             "2 runs starting at 1970-01-01T00:00:00.000Z: skipped because no node was available.",
         ] {

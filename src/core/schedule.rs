@@ -27,6 +27,7 @@ mod words;
 mod zone;
 
 pub use error::{CronError, Field, Problem};
+pub use line::split_timezone;
 pub use missed::Missed;
 pub use mixed::{Excluded, Mixed};
 pub use seed::Seed;

@@ -35,6 +35,9 @@ const filter: Schemas["Filter"] = { label: "sdk=ts", id_prefix: "t" };
 const preview = await client.POST("/v1/tasks:bulk", { body: { action: "pause", dry_run: true, filter } });
 assert.equal(preview.response.status, 200);
 
+const batch = await client.POST("/v1/tasks:batch", { body: [{ delete: "never" }] });
+assert.equal(batch.data?.results.length, 1);
+
 const called = once(receiver, "request", { signal: AbortSignal.timeout(120_000) });
 await client.POST("/v1/tasks/{id}/run", { params });
 const [request, response] = (await called) as [IncomingMessage, ServerResponse];

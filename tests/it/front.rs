@@ -96,7 +96,7 @@ async fn a_forwarded_request_at_an_open_loopback_node_is_warned_of_in_the_log_an
     );
     assert_eq!(warning("--require-token"), None);
     let log = node.terminate().await.stderr;
-    let is_warning = |line: &&str| line.contains("WARN") && line.contains("a proxy has forwarded");
+    let is_warning = |line: &&str| line.contains("WARN") && line.contains("a proxy forwarded");
     assert_eq!(log.lines().filter(is_warning).count(), 1, "{log}");
 }
 

@@ -173,7 +173,7 @@ async fn an_import_restores_control_characters_marks_and_what_exceeds_a_limit() 
     ends(
         &format!("import {} --api {}", file.display(), new.address()),
         0,
-        "5 tasks exist",
+        "tasks: 5 imported",
     );
     for id in ["body", "large", "marked"] {
         assert_eq!(definition(&mut to, id).await, definition(&mut from, id).await);

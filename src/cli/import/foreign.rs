@@ -215,7 +215,7 @@ async fn create(api: &Api, jobs: &[Job]) -> anyhow::Result<ExitCode> {
     }
     if created > 0 {
         print(&format!(
-            "{created} tasks imported; 'xcron task list --due' shows their next runs\n"
+            "tasks imported: {created}; 'xcron task list --due' shows their next runs\n"
         ))?;
     }
     Ok(exit)

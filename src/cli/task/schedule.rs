@@ -3,6 +3,7 @@
 use crate::cli::online::Api;
 use crate::cli::output::Show;
 use crate::cli::output::times::Times;
+use xcron_core::schedule::split_timezone;
 use xcron_types::json::{Duration, Timestamp};
 use xcron_types::task::{Exclusion, Schedule, ScheduleEntry};
 
@@ -74,13 +75,24 @@ fn exclusion(text: &str) -> Result<Exclusion, &'static str> {
 }
 
 /// Fills in what the flags of an update leave out, because the API replaces a schedule as a whole.
-pub(super) fn completed(mut new: Schedule, stored: Schedule) -> Schedule {
+pub(super) fn completed(mut new: Schedule, stored: Schedule, next_due_at: Option<Timestamp>) -> Schedule {
     let stored_zone = zone(&stored).unwrap_or("UTC").to_owned();
     let was_recurring = stored.is_recurring();
     let has_kind = new.cron.is_some() || new.any.is_some() || new.every.is_some() || !new.is_recurring();
     if !has_kind {
         (new.cron, new.any, new.every) = (stored.cron, stored.any, stored.every);
         (new.at, new.after, new.anchor) = (stored.at, stored.after, stored.anchor);
+        // Sending `after` again would restart its countdown.
+        if new.after.is_some() && next_due_at.is_some() {
+            (new.at, new.after) = (next_due_at, None);
+        }
+        // A zone in the expression would override the new one.
+        if new.timezone.is_some() {
+            let entries = new.any.iter_mut().flatten().map(|entry| &mut entry.cron);
+            for cron in entries.chain([&mut new.cron]).flatten() {
+                *cron = split_timezone(cron).1.to_owned();
+            }
+        }
     }
     if let Some(entries) = &mut new.any {
         let zone = new.timezone.take();
@@ -103,10 +115,18 @@ pub(super) fn completed(mut new: Schedule, stored: Schedule) -> Schedule {
 
 /// The time zone of the schedule's first cron expression.
 pub(super) fn zone(schedule: &Schedule) -> Option<&str> {
-    let entries = schedule.any.iter().flatten().map(|entry| &entry.timezone);
-    std::iter::once(&schedule.timezone)
+    let entries = schedule
+        .any
+        .iter()
+        .flatten()
+        .map(|entry| (&entry.cron, &entry.timezone));
+    std::iter::once((&schedule.cron, &schedule.timezone))
         .chain(entries)
-        .find_map(Option::as_deref)
+        .find_map(|(cron, zone)| {
+            cron.as_deref()
+                .and_then(|cron| split_timezone(cron).0)
+                .or(zone.as_deref())
+        })
 }
 
 /// The time zone of a task, if the output needs it. If the task cannot be read, its times are shown in UTC.
@@ -165,7 +185,11 @@ mod tests {
                     "max_runs": 9, "jitter": "5m"}),
             ),
         ] {
-            assert_eq!(completed(schedule(&new), schedule(&stored)), schedule(&whole), "{new}");
+            assert_eq!(
+                completed(schedule(&new), schedule(&stored), None),
+                schedule(&whole),
+                "{new}"
+            );
         }
     }
 
@@ -174,7 +198,30 @@ mod tests {
         let any =
             |zone| json!({"any": [{"cron": "@daily", "timezone": zone}, {"cron": "0 9 * * *", "timezone": zone}]});
         let new = schedule(&json!({"timezone": "Asia/Tokyo"}));
-        assert_eq!(completed(new, schedule(&any("UTC"))), schedule(&any("Asia/Tokyo")));
+        assert_eq!(
+            completed(new, schedule(&any("UTC")), None),
+            schedule(&any("Asia/Tokyo"))
+        );
+    }
+
+    #[test]
+    fn an_update_does_not_restart_a_countdown() {
+        let (new, stored) = (json!({"jitter": "1s"}), json!({"after": "30m"}));
+        let due = "2200-01-01T00:00:00Z";
+        let whole = completed(schedule(&new), schedule(&stored), due.parse().ok());
+        assert_eq!(whole, schedule(&json!({"at": due, "jitter": "1s"})));
+    }
+
+    #[test]
+    fn a_zone_in_the_expression_is_kept_or_replaced_like_any_other() {
+        let stored = json!({"cron": "TZ=Asia/Shanghai 0 1 * * *", "timezone": "UTC"});
+        for (new, cron, zone) in [
+            (json!({"cron": "0 2 * * *"}), "0 2 * * *", "Asia/Shanghai"),
+            (json!({"timezone": "Europe/Berlin"}), "0 1 * * *", "Europe/Berlin"),
+        ] {
+            let whole = completed(schedule(&new), schedule(&stored), None);
+            assert_eq!(whole, schedule(&json!({"cron": cron, "timezone": zone})));
+        }
     }
 
     #[test]

@@ -8,7 +8,8 @@ use crate::cli::task::definition::{DefinitionFlags, Reset};
 use crate::cli::task::ids::checked;
 use crate::cli::task::{body, schedule};
 use xcron_types::json::{Patch, RawJson, is_default};
-use xcron_types::task::{Definition, DefinitionPatch};
+use xcron_types::task::DefinitionPatch;
+use xcron_types::tasks::Task;
 use xcron_types::text::escaped;
 
 /// The help of `--body`, which means something else here than in `create`.
@@ -45,7 +46,7 @@ impl Update {
             let stored = api.lookup().get_task(id).await?;
             // A replacement removes the fields that were read, so it must not apply to a later revision.
             revision = new_body.is_some().then_some(stored.revision);
-            complete(&mut patch, stored.definition, new_body.as_ref())?;
+            complete(&mut patch, stored, new_body.as_ref())?;
         }
         let mut request = api.sdk().update_task(id, &patch);
         if let Some(revision) = revision {
@@ -60,9 +61,10 @@ impl Update {
 }
 
 /// Adds what depends on the stored task. The API replaces a schedule and the list of secret headers as a whole, but merges a body.
-fn complete(patch: &mut DefinitionPatch, stored: Definition, new_body: Option<&RawJson>) -> anyhow::Result<()> {
+fn complete(patch: &mut DefinitionPatch, task: Task, new_body: Option<&RawJson>) -> anyhow::Result<()> {
+    let stored = task.definition;
     if let Patch::Set(new) = &mut patch.schedule {
-        *new = schedule::completed(std::mem::take(new), stored.schedule);
+        *new = schedule::completed(std::mem::take(new), stored.schedule, task.next_due_at);
     }
     let mut callback = patch.callback.value().cloned().unwrap_or_default();
     if let Patch::Set(names) = &mut callback.secret_headers {

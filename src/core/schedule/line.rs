@@ -93,7 +93,7 @@ pub(super) fn parse(expression: &str, seed: Seed) -> Result<Line<'_>, CronError>
 }
 
 /// Removes `TZ=zone` or `CRON_TZ=zone` from the front of the line.
-fn split_timezone(line: &str) -> (Option<&str>, &str) {
+pub fn split_timezone(line: &str) -> (Option<&str>, &str) {
     let Some(rest) = line.strip_prefix("CRON_TZ=").or_else(|| line.strip_prefix("TZ=")) else {
         return (None, line);
     };

@@ -69,7 +69,7 @@ async fn flows_and_quotas_are_exported_or_named() {
     assert!(named.contains("tokens (1)") && !named.contains("flows"), "{named}");
     old.kill();
     for _ in 0..2 {
-        assert!(ends(&import, 0, "3 of 3 flows and quotas").starts_with("2 tasks exist"));
+        assert!(ends(&import, 0, "already present: 3 of 3").starts_with("tasks: 2 imported"));
     }
     let [held, paced] = flows.map(|path| format!("{path}?namespace=shop"));
     assert_eq!(get(&mut to, &held).await["paused"]["note"], "why");
@@ -106,9 +106,9 @@ async fn an_overdue_one_shot_fires_once_on_request_with_its_exact_body() {
     let past_ms = wall_ms() + 1_000;
     let (import, _) = export(&old, "", &places[0], &new);
     eventually("both are past", async || (wall_ms() > past_ms).then_some(())).await;
-    assert!(ends(&import, 1, "--overdue fire").starts_with("1 tasks exist"));
+    assert!(ends(&import, 1, "--overdue fire").starts_with("tasks: 1 imported"));
     for _ in 0..2 {
-        ends(&format!("{import} --overdue fire"), 0, "2 tasks exist");
+        ends(&format!("{import} --overdue fire"), 0, "tasks: 2 imported");
         assert_eq!(sink.wait_for("due", 1).await[0].body, body);
     }
     assert_eq!(sink.count(), 1);
@@ -143,11 +143,11 @@ async fn moved_and_large_tasks_are_imported_as_they_were() {
     )
     .await;
     let (import, _) = export(&old, "", &places[0], &new);
-    ends(&import, 0, "2 tasks exist");
+    ends(&import, 0, "tasks: 2 imported");
     // As an import leaves it that breaks off before its last request.
     let unfinished = json!({"note": "not wholly imported: run xcron import again"});
     call(&mut to, Method::POST, "/v1/tasks/moved/pause", unfinished).await;
-    ends(&import, 0, "2 tasks exist");
+    ends(&import, 0, "tasks: 2 imported");
     let future = |node: &Node| {
         let lines = ends(&format!("export --api {}", node.address()), 0, "moved_from");
         let line = |text| serde_json::from_str::<Value>(text).expect("JSON");

@@ -94,7 +94,7 @@ async fn recover_names_what_its_node_lacks_and_its_advice_brings_it_back() {
         ends(
             &format!("{import} {} --api {api}", file.display()),
             0,
-            "2 of 2 flows and quotas",
+            "already present: 2 of 2",
         );
     }
     assert_eq!(

@@ -158,9 +158,9 @@ async fn carried_elsewhere(mut cluster: Cluster) {
             .arg(&file)
             .output()
             .expect("the program is built and can be run");
-        let wanted = format!("{} tasks exist, 1 were skipped", TASKS - 1);
+        let wanted = format!("{} imported or already present, 1 with an id in use", TASKS - 1);
         let is_named = String::from_utf8_lossy(&imported.stderr)
-            .contains("not imported: kept-3: id exists with a different content");
+            .contains("not imported: kept-3: a different task with this id exists");
         assert!(
             imported.status.code() == Some(1) && is_named && said(&imported).contains(&wanted),
             "{}",
