@@ -1,4 +1,4 @@
-//! The queue of log lines, and the thread that writes them. Used by `logging.rs` only.
+//! The queue of log lines, and the thread that writes them.
 //!
 //! Logging never blocks. A line is lost and counted if the queue is full or the write fails.
 

@@ -114,7 +114,7 @@ fn a_wrong_file_is_refused_and_no_credential_is_shown() {
         ),
         (
             "[[target]]\nurl = 'https://a'\nheaders = { x = \"s3cret\\n\" }",
-            "not valid in HTTP",
+            "that HTTP does not allow",
         ),
         (
             "[[target]]\nurl = 'http://a'\nca_file = 'credentials.toml'",
