@@ -6,31 +6,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::directory::Directory;
 use crate::quota::FullQuota;
-use crate::stored::sections::Sections;
+use crate::stored::sections::{Sections, sections};
 use crate::stored::{RecordError, decode, versioned};
 
 const DIRECTORY_V1: u8 = 1;
 const WHAT: &str = "directory";
 
-/// The sections of the directory. Append-only.
-const REPLICAS: u8 = 1;
-const TOKENS: u8 = 2;
-const FLOWS: u8 = 3;
-const QUOTAS: u8 = 4;
-const FIRING_HELD: u8 = 5;
-const REMOVED_NODES: u8 = 6;
-const FIRE_QUOTAS: u8 = 7;
-const DEFAULT_QUOTA: u8 = 8;
-const SECTIONS: [u8; 8] = [
-    REPLICAS,
-    TOKENS,
-    FLOWS,
-    QUOTAS,
-    FIRING_HELD,
-    REMOVED_NODES,
-    FIRE_QUOTAS,
-    DEFAULT_QUOTA,
-];
+// The sections of the directory. Append-only.
+sections! {
+    REPLICAS = 1,
+    TOKENS = 2,
+    FLOWS = 3,
+    QUOTAS = 4,
+    FIRING_HELD = 5,
+    REMOVED_NODES = 6,
+    FIRE_QUOTAS = 7,
+    DEFAULT_QUOTA = 8,
+}
 
 #[derive(Serialize, Deserialize)]
 struct DirectoryV1<'a> {
@@ -70,7 +62,7 @@ pub fn directory_revision(bytes: &[u8]) -> Result<u64, RecordError> {
 
 pub fn decode_directory(bytes: &[u8]) -> Result<Directory, RecordError> {
     let record: DirectoryV1<'_> = decode(WHAT, DIRECTORY_V1, bytes)?;
-    record.sections.check(WHAT, &SECTIONS)?;
+    record.sections.check(WHAT, SECTIONS)?;
     let (tasks, fires) = record.sections.get(WHAT, DEFAULT_QUOTA)?.unwrap_or_default();
     Ok(Directory {
         revision: record.revision,

@@ -9,6 +9,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::stored::{RecordError, raw_cow, whole};
 
+/// Declares a constant for each section of a record, and `SECTIONS`, the list of all that a reader accepts.
+macro_rules! sections {
+    ($($(#[$about:meta])* $name:ident = $number:literal $(since $release:ident)?,)+) => {
+        $($(#[$about])* const $name: u8 = $number;)+
+        sections!(@list $(($name $(, $release)?))+);
+    };
+    (@list $(($name:ident))+) => { const SECTIONS: &[u8] = &[$($name),+]; };
+    (@list $(($name:ident, $release:ident))+) => {
+        const SECTIONS: &[u8] = &[$($name),+];
+        /// Each section with the first release that can read it.
+        const RELEASES: &[(u8, u16)] = &[$(($name, $release)),+];
+    };
+}
+pub(super) use sections;
+
 #[derive(Serialize, Deserialize)]
 struct Section<'a> {
     number: u8,

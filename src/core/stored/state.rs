@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::stored::sections::Sections;
+use crate::stored::sections::{Sections, sections};
 use crate::stored::{RecordError, decode, versioned};
 use crate::target::Target;
 use crate::task::{
@@ -16,47 +16,28 @@ const PAGE_V1: u8 = 1;
 /// Like version 1, followed by the log indexes of the attempts.
 const PAGE_V2: u8 = 2;
 
-/// The sections of a state. Append-only.
-const REPEATED: u8 = 1;
-const MANUAL_FIRES: u8 = 2;
-const TOUCHED: u8 = 3;
-const PAUSE: u8 = 4;
-const ANSWERED: u8 = 5;
-const PAGES: u8 = 6;
-const BEGUN: u8 = 7;
-const LABELS: u8 = 8;
-const FAILED: u8 = 9;
-const DELAY: u8 = 10;
-const FLOW: u8 = 11;
-const HISTORY: u8 = 12;
-const ON_RESULT: u8 = 13;
-const RESULTS: u8 = 14;
-const QUEUED: u8 = 15;
-const ID: u8 = 16;
-const CARRIED: u8 = 17;
-const MOVED_FROM: u8 = 18;
-const LOG_INDEXES: u8 = 19;
-const SECTIONS: [u8; 19] = [
-    REPEATED,
-    MANUAL_FIRES,
-    TOUCHED,
-    PAUSE,
-    ANSWERED,
-    PAGES,
-    BEGUN,
-    LABELS,
-    FAILED,
-    DELAY,
-    FLOW,
-    HISTORY,
-    ON_RESULT,
-    RESULTS,
-    QUEUED,
-    ID,
-    CARRIED,
-    MOVED_FROM,
-    LOG_INDEXES,
-];
+// The sections of a state. Append-only.
+sections! {
+    REPEATED = 1,
+    MANUAL_FIRES = 2,
+    TOUCHED = 3,
+    PAUSE = 4,
+    ANSWERED = 5,
+    PAGES = 6,
+    BEGUN = 7,
+    LABELS = 8,
+    FAILED = 9,
+    DELAY = 10,
+    FLOW = 11,
+    HISTORY = 12,
+    ON_RESULT = 13,
+    RESULTS = 14,
+    QUEUED = 15,
+    ID = 16,
+    CARRIED = 17,
+    MOVED_FROM = 18,
+    LOG_INDEXES = 19,
+}
 
 #[derive(Serialize, Deserialize)]
 struct StateV1<'a> {
@@ -118,7 +99,7 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
 pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
     let record: StateV1<'_> = decode(WHAT, STATE_V1, bytes)?;
     let sections = &record.sections;
-    sections.check(WHAT, &SECTIONS)?;
+    sections.check(WHAT, SECTIONS)?;
     Ok(TaskState {
         repeated: sections.get(WHAT, REPEATED)?.unwrap_or(0),
         manual_fires: sections.get(WHAT, MANUAL_FIRES)?.unwrap_or(0),

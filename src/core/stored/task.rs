@@ -9,7 +9,7 @@ use crate::release::{FIRST, SECOND};
 use crate::retry::RetryPolicy;
 use crate::secondary_index;
 use crate::stored::schedule::{ExclusionV1, ScheduleV1, joined, others};
-use crate::stored::sections::Sections;
+use crate::stored::sections::{Sections, sections};
 use crate::stored::{RecordError, decode, raw_bytes, versioned};
 use crate::target::{flow_of, target_in};
 use crate::task::{
@@ -21,54 +21,32 @@ use xcron_types::id::TaskId;
 const TASK_V1: u8 = 1;
 const WHAT: &str = "task";
 
-/// The sections of a definition, each with the first release that can read it. Append-only.
-const DELIVERY: u8 = 1;
-const TIMEOUT: u8 = 2;
-const METHOD: u8 = 3;
-const HEADERS: u8 = 4;
-const BODY_FORM: u8 = 5;
-const CONTENT_TYPE: u8 = 6;
-const SUCCESS: u8 = 7;
-const RETRY: u8 = 8;
-const NAME: u8 = 9;
-const LABELS: u8 = 10;
-const BOUNDS: u8 = 11;
-const MISFIRE: u8 = 12;
-const OVERLAP: u8 = 13;
-const RETENTION: u8 = 14;
-/// The schedules of a list after the first.
-const ALSO: u8 = 15;
-const EXCLUDE: u8 = 16;
-const JITTER: u8 = 17;
-const FLOW: u8 = 18;
-const HISTORY: u8 = 19;
-const ON_RESULT: u8 = 20;
-const SIGN_WITH: u8 = 21;
-const SECRET_HEADERS: u8 = 22;
-const SECTIONS: [(u8, u16); 22] = [
-    (DELIVERY, FIRST),
-    (TIMEOUT, FIRST),
-    (METHOD, FIRST),
-    (HEADERS, FIRST),
-    (BODY_FORM, FIRST),
-    (CONTENT_TYPE, FIRST),
-    (SUCCESS, FIRST),
-    (RETRY, FIRST),
-    (NAME, FIRST),
-    (LABELS, FIRST),
-    (BOUNDS, FIRST),
-    (MISFIRE, FIRST),
-    (OVERLAP, FIRST),
-    (RETENTION, FIRST),
-    (ALSO, FIRST),
-    (EXCLUDE, FIRST),
-    (JITTER, FIRST),
-    (FLOW, FIRST),
-    (HISTORY, FIRST),
-    (ON_RESULT, FIRST),
-    (SIGN_WITH, FIRST),
-    (SECRET_HEADERS, SECOND),
-];
+// The sections of a definition, each with the first release that can read it. Append-only.
+sections! {
+    DELIVERY = 1 since FIRST,
+    TIMEOUT = 2 since FIRST,
+    METHOD = 3 since FIRST,
+    HEADERS = 4 since FIRST,
+    BODY_FORM = 5 since FIRST,
+    CONTENT_TYPE = 6 since FIRST,
+    SUCCESS = 7 since FIRST,
+    RETRY = 8 since FIRST,
+    NAME = 9 since FIRST,
+    LABELS = 10 since FIRST,
+    BOUNDS = 11 since FIRST,
+    MISFIRE = 12 since FIRST,
+    OVERLAP = 13 since FIRST,
+    RETENTION = 14 since FIRST,
+    /// The schedules of a list after the first.
+    ALSO = 15 since FIRST,
+    EXCLUDE = 16 since FIRST,
+    JITTER = 17 since FIRST,
+    FLOW = 18 since FIRST,
+    HISTORY = 19 since FIRST,
+    ON_RESULT = 20 since FIRST,
+    SIGN_WITH = 21 since FIRST,
+    SECRET_HEADERS = 22 since SECOND,
+}
 
 #[derive(Serialize, Deserialize)]
 enum DeliveryV1 {
@@ -241,7 +219,7 @@ impl TryFrom<DefinitionRecord<'_>> for Definition {
 
     fn try_from(record: DefinitionRecord<'_>) -> Result<Self, RecordError> {
         let sections = &record.sections;
-        sections.check(WHAT, &SECTIONS.map(|(number, _)| number))?;
+        sections.check(WHAT, SECTIONS)?;
         let delivery = sections.get::<DeliveryV1>(WHAT, DELIVERY)?;
         let method: Option<u8> = sections.get(WHAT, METHOD)?;
         let form: Option<u8> = sections.get(WHAT, BODY_FORM)?;
@@ -377,7 +355,7 @@ pub fn task_since(bytes: &[u8]) -> u16 {
     };
     let sections = record.definition.sections;
     let since = |number| {
-        SECTIONS
+        RELEASES
             .iter()
             .find(|(known, _)| *known == number)
             .map(|(_, since)| *since)
