@@ -137,6 +137,8 @@ impl Placement {
                 biased;
                 Some(taken) = self.steps.join_next() => match taken {
                     Ok(taken) => self.taken(taken),
+                    // The runtime is shutting down.
+                    Err(error) if error.is_cancelled() => {}
                     Err(error) => tracing::error!(%error, "placement step panicked"),
                 },
                 _ = passes.tick() => self.pass(),

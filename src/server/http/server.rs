@@ -308,11 +308,16 @@ async fn linger<Io: AsyncRead + AsyncWrite + Unpin>(mut io: Io) {
     drop(timeout(LINGER, rest).await);
 }
 
-/// A panic in a handler ends only its own connection. The panic hook has logged where.
+/// A panic in a handler ends only its own connection. The panic hook has logged where. A runtime that shuts down cancels
+/// its tasks, which is not worth a line.
 fn report(ended: Result<(), JoinError>) {
-    if let Err(error) = ended {
+    if let Some(error) = panic_of(ended) {
         warn!(%error, "a handler panicked; its connection was closed");
     }
+}
+
+fn panic_of(ended: Result<(), JoinError>) -> Option<JoinError> {
+    ended.err().filter(JoinError::is_panic)
 }
 
 #[cfg(test)]

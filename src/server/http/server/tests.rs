@@ -522,3 +522,11 @@ async fn a_shutdown_is_bounded_in_time() {
     let connections = &server.seen.metrics.connections;
     assert_eq!((connections.held(), connections.get()), (1, 0));
 }
+
+#[tokio::test]
+async fn a_cancelled_connection_is_not_reported_as_a_panic() {
+    let cancelled = tokio::spawn(std::future::pending::<()>());
+    cancelled.abort();
+    assert!(panic_of(cancelled.await).is_none());
+    assert!(panic_of(tokio::spawn(async { panic!("in a handler") }).await).is_some());
+}
