@@ -198,6 +198,7 @@ impl BatchBody {
 impl Output for Batch {
     fn describe(signature: &mut Signature) {
         signature.json::<BatchResponse>(200);
+        signature.media(200, NDJSON);
     }
 
     fn into_response(self) -> Response {
