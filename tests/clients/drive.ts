@@ -10,7 +10,7 @@ import type { components, paths, webhooks } from "./api.js";
 type Schemas = components["schemas"];
 export type Callback = webhooks["callback"]["post"];
 
-const client = createClient<paths, "application/json">({ baseUrl: process.argv[2] });
+const client = createClient<paths, "application/json" | "application/problem+json">({ baseUrl: process.argv[2] });
 const receiver = createServer().listen(0, "127.0.0.1");
 await once(receiver, "listening");
 const url = `http://127.0.0.1:${(receiver.address() as AddressInfo).port}/`;
