@@ -1,14 +1,14 @@
 //! `xcron bench`: measures nodes from outside, over the public API.
 //!
 //! Owns the order of the phases: probes, creates, queries, callbacks, probes, report. It depends on nothing but the API, so
-//! it measures any build and any number of nodes in the same way. Called by the command line.
+//! it measures any build and any number of nodes in the same way.
 
-mod answer;
 mod args;
 mod beside;
 mod client;
 mod compare;
 mod creates;
+mod envelope;
 mod figures;
 mod interrupt;
 mod ledger;
@@ -43,7 +43,7 @@ pub(super) use self::units::{counted, thousands};
 use self::wall::wall_us;
 use crate::cli::exit::usage;
 use crate::cli::print;
-use crate::clock::Clock;
+use xcron_runtime::clock::Clock;
 
 /// Time to wait after the last expected callback, to notice repeated ones.
 const LINGER: Duration = Duration::from_secs(1);
@@ -114,7 +114,7 @@ async fn reach_all(settings: &Settings) -> anyhow::Result<()> {
         let reached = client::reach(node).await.map_err(anyhow::Error::msg);
         reached.with_context(|| {
             let authority = &node.authority;
-            format!("no node takes connections at {authority}; start one, or name another with --api")
+            format!("cannot reach a node at {authority}; start one, or choose another with --api")
         })?;
     }
     Ok(())

@@ -4,7 +4,8 @@
 
 use hyper::header::{HeaderMap, HeaderValue};
 
-use crate::core::text::JSON_BLANKS;
+use xcron_types::text::JSON_BLANKS;
+use xcron_types::webhook;
 
 /// Bytes of a body that are printed.
 const SHOWN_BYTES_MAX: usize = 200;
@@ -31,10 +32,10 @@ impl<'a> ReceivedCallback<'a> {
                 .filter(|value| !value.is_empty())
         };
         Self {
-            task_id: text("xcron-task-id"),
-            fire_id: text("webhook-id"),
-            due_ms: text("xcron-due").and_then(instant_ms),
-            attempt: text("xcron-attempt")
+            task_id: text(webhook::TASK_ID),
+            fire_id: text(webhook::ID),
+            due_ms: text(webhook::DUE).and_then(instant_ms),
+            attempt: text(webhook::ATTEMPT)
                 .and_then(number)
                 .and_then(|n| u32::try_from(n).ok()),
         }
@@ -111,7 +112,7 @@ mod tests {
             ("2000-02-29T23:59:59.999Z", 951_868_799_999),
             ("2001-09-09T01:46:40.000Z", 1_000_000_000_000),
             ("2024-12-31T00:00:00.007Z", 1_735_603_200_007),
-            ("9999-12-31T23:59:59.999Z", crate::limits::INSTANT_MS_MAX),
+            ("9999-12-31T23:59:59.999Z", xcron_types::limits::INSTANT_MS_MAX),
         ] {
             assert_eq!(instant_ms(text.as_bytes()), Some(ms), "{text}");
         }

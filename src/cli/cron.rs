@@ -1,6 +1,4 @@
-//! `xcron cron`: shows when a crontab line fires. Needs no node.
-//!
-//! Owns the flags and the output. `core/schedule/` interprets the line.
+//! `xcron cron`: previews the run times of a cron expression. It needs no node.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -8,10 +6,10 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use crate::cli::{EXIT_USAGE, unless_closed};
-use crate::clock::Clock;
-use crate::core::instant::rfc3339_ms;
-use crate::core::schedule::{Cron, Seed};
-use crate::id::{Namespace, TaskId};
+use xcron_core::schedule::{Cron, Seed};
+use xcron_runtime::clock::Clock;
+use xcron_types::id::{Namespace, TaskId};
+use xcron_types::instant::rfc3339_ms;
 
 /// Most instants that one call prints.
 const COUNT_MAX: u32 = 10_000;
@@ -25,7 +23,7 @@ pub struct CronArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Print the next instants at which a crontab line fires; exit code 2 when it is wrong or never fires
+    /// Print the next run times of a cron expression; exits with 2 if it is invalid or never runs
     #[command(after_help = EXAMPLES)]
     Next(NextArgs),
 }
@@ -33,26 +31,25 @@ enum Command {
 /// Arguments of `xcron cron next`.
 #[derive(Debug, clap::Args)]
 pub struct NextArgs {
-    /// The crontab line, in quotes: minute, hour, day of month, month, day of week, with the seconds before them if there are
-    /// six fields; or a macro such as @daily
+    /// Cron expression, in quotes: [second] minute hour day-of-month month day-of-week, or a macro such as @daily
     #[arg(value_name = "EXPR")]
     expression: String,
-    /// Time zone that the line is read in, by its IANA name; a TZ= in front of the line goes before it
+    /// IANA time zone of the expression; a TZ= prefix in the expression overrides it
     #[arg(long = "tz", value_name = "ZONE", default_value = "UTC")]
     timezone: String,
-    /// The id of the task, which decides what ~ stands for
+    /// Task id, which determines the value of ~
     #[arg(long, value_name = "ID")]
     id: Option<String>,
-    /// The namespace of that task [default: default]
+    /// Namespace of that task [default: default]
     #[arg(long, value_name = "NAME", value_parser = Namespace::parse, requires = "id")]
     namespace: Option<Namespace>,
-    /// Print what comes after this instant [default: now]
-    #[arg(long, value_name = "UNIX_SECONDS")]
-    from: Option<u64>,
-    /// How many instants to print
+    /// Start after this time, in Unix seconds or such as 2027-01-01T00:00:00Z [default: now]
+    #[arg(long = "from", value_name = "TIME", value_parser = time_ms)]
+    from_ms: Option<u64>,
+    /// Number of run times to print
     #[arg(short = 'n', long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=i64::from(COUNT_MAX)))]
     count: u32,
-    /// Print the line in words, then local times with their offsets, instead of unix seconds
+    /// Describe the expression, and print local times instead of Unix timestamps
     #[arg(long)]
     human: bool,
 }
@@ -62,14 +59,14 @@ Examples:
   xcron cron next '30 2 * * MON-FRI'
   xcron cron next '*/20 8-18 * * 1-5' --tz Europe/Berlin --human
   xcron cron next @monthly -n 12 --from 1772323200
-  xcron cron next 'TZ=Asia/Tokyo 0 9 L * *'      the last day of each month, 9 o'clock in Tokyo
+  xcron cron next 'TZ=Asia/Tokyo 0 9 L * *'      09:00 in Tokyo on the last day of each month
   xcron cron next '*/10 * * * * *'               six fields: every 10 seconds
-  xcron cron next '~ 3 * * *' --id clearing      a minute that the id of the task decides
+  xcron cron next '~ 3 * * *' --id clearing      at a minute derived from the task id
 
-A line is read as Linux cron reads it: a day matches either day field when both are set,
-and both when one begins with *. When clocks go forward, a time left out fires once, right
-after; when they go back, a time shown twice fires once. Lines whose minute or hour begins
-with * follow the clock instead.";
+Expressions follow Linux cron: if both day fields are set, either may match; if one starts
+with *, both must. When clocks go forward, a skipped time runs once, right after the change;
+when they go back, a repeated time runs once. Expressions whose minute or hour starts with *
+follow the wall clock instead.";
 
 /// Runs the command. Instants go to `out`, errors to `err`.
 pub fn run(args: CronArgs, clock: &dyn Clock, out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
@@ -94,9 +91,7 @@ fn text(args: &NextArgs, clock: &dyn Clock) -> Result<String, String> {
     let namespace = args.namespace.clone().unwrap_or_default();
     let seed = id.map(|id| Seed::of(id.within(&namespace).key())).unwrap_or_default();
     let cron = Cron::of_task(&args.expression, &args.timezone, seed).map_err(|error| error.to_string())?;
-    let after_ms = args
-        .from
-        .map_or_else(|| clock.wall_ms(), |seconds| seconds.saturating_mul(1_000));
+    let after_ms = args.from_ms.unwrap_or_else(|| clock.wall_ms());
     let dues = std::iter::successors(cron.next_after(after_ms), |due_ms| cron.next_after(*due_ms));
     let lines: Vec<String> = dues
         .take(args.count as usize)
@@ -111,7 +106,7 @@ fn text(args: &NextArgs, clock: &dyn Clock) -> Result<String, String> {
     if lines.is_empty() {
         let after = rfc3339_ms(after_ms);
         return Err(format!(
-            "{:?} never fires: nothing after {after}, up to the year 9999, matches it",
+            "{:?} never runs: no time between {after} and the year 9999 matches",
             args.expression
         ));
     }
@@ -121,8 +116,15 @@ fn text(args: &NextArgs, clock: &dyn Clock) -> Result<String, String> {
 
 fn cannot_write(err: &mut dyn Write, error: &io::Error) -> ExitCode {
     // If stderr is closed too, only the exit code can report the error.
-    drop(writeln!(err, "xcron: cannot write the answer: {error}"));
+    drop(writeln!(err, "xcron: cannot write the output: {error}"));
     ExitCode::FAILURE
+}
+
+fn time_ms(text: &str) -> Result<u64, &'static str> {
+    match text.parse::<u64>() {
+        Ok(seconds) => Ok(seconds.saturating_mul(1_000)),
+        Err(_) => text.parse().map(xcron_types::json::Timestamp::as_millis),
+    }
 }
 
 #[cfg(test)]
@@ -172,6 +174,12 @@ mod tests {
     }
 
     #[test]
+    fn the_start_may_be_a_timestamp() {
+        let (_, out, _) = cron(&["next", "@daily", "--from", "2026-02-28T23:00:00Z", "-n", "1"]);
+        assert_eq!(out, "1772323200\n");
+    }
+
+    #[test]
     fn flags_move_start_count_and_zone() {
         let (_, out, _) = cron(&[
             "next",
@@ -213,7 +221,7 @@ mod tests {
         assert_eq!(of("a"), of("a"));
         assert_ne!(of("a"), of("b"));
         let (code, _, err) = cron(&["next", "@daily", "--id", "a b"]);
-        assert!(code == 2 && err.contains("--id may hold only"), "{err}");
+        assert!(code == 2 && err.contains("--id must contain only"), "{err}");
     }
 
     #[test]
@@ -221,7 +229,7 @@ mod tests {
         let (code, out, err) = cron(&["next", "0 22-2 * * *"]);
         assert_eq!((code, out.as_str()), (2, ""));
         assert!(
-            err.starts_with("xcron: hour: \"22-2\" runs backwards; allowed: "),
+            err.starts_with("xcron: hour: \"22-2\" is a reversed range; allowed: "),
             "{err}"
         );
         let (code, _, err) = cron(&["next", "@daily", "--tz", "Mars/Base"]);
@@ -243,7 +251,7 @@ mod tests {
         ] {
             let (code, out, err) = cron(&arguments);
             assert_eq!((code, out.as_str()), (2, ""));
-            let told = format!("never fires: nothing after {after}, up to the year 9999");
+            let told = format!("never runs: no time between {after} and the year 9999");
             assert!(err.contains(&told), "{err}");
         }
     }

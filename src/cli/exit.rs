@@ -1,12 +1,14 @@
 //! How a command ends: the exit codes, and errors that have one.
 //!
-//! The codes are a promise to scripts (doc/command-line.md). An error without a code of its own ends with 1. Used by all commands
-//! that call a node.
+//! The codes are a promise to scripts (doc/command-line.md). An error without a code of its own exits with 1.
 
-use std::fmt;
 use std::process::ExitCode;
+use std::{fmt, io};
 
 use hyper::StatusCode;
+
+use xcron_client::Error;
+use xcron_types::problem::Code;
 
 /// The exit codes besides 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +27,7 @@ pub(super) enum Exit {
 }
 
 impl Exit {
-    /// The code for an answer that is no success.
+    /// The exit code for an error status.
     pub(super) fn of(status: StatusCode) -> Self {
         match status.as_u16() {
             400 | 413 | 415 | 422 => Self::Usage,
@@ -39,9 +41,14 @@ impl Exit {
     }
 
     pub(super) fn of_error(error: &anyhow::Error) -> Self {
-        error
-            .downcast_ref::<Complaint>()
-            .map_or(Self::Failed, |complaint| complaint.exit)
+        if let Some(error) = cli_error(error) {
+            return error.exit;
+        }
+        match error.downcast_ref::<Error>() {
+            None => Self::Failed,
+            Some(Error::Invalid(_)) => Self::Usage,
+            Some(error) => error.status().map_or(Self::Unavailable, Self::of),
+        }
     }
 }
 
@@ -53,13 +60,13 @@ impl From<Exit> for ExitCode {
 
 /// An error with an exit code, and what the user can do next.
 #[derive(Clone, Debug)]
-pub(super) struct Complaint {
+pub(super) struct CliError {
     pub(super) exit: Exit,
     pub(super) text: String,
     pub(super) next: Option<String>,
 }
 
-impl Complaint {
+impl CliError {
     pub(super) fn new(exit: Exit, text: impl Into<String>) -> Self {
         Self {
             exit,
@@ -74,32 +81,103 @@ impl Complaint {
     }
 }
 
-impl fmt::Display for Complaint {
+impl fmt::Display for CliError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
 }
 
-impl std::error::Error for Complaint {}
+impl std::error::Error for CliError {}
 
 /// An error for flags that do not go together, or a value that cannot be right.
 pub(super) fn usage(text: impl Into<String>) -> anyhow::Error {
-    Complaint::new(Exit::Usage, text).into()
+    CliError::new(Exit::Usage, text).into()
 }
 
 /// What is printed of an error, and its exit code.
 pub(super) fn explain(error: &anyhow::Error) -> (String, ExitCode) {
-    let complaint = error.downcast_ref::<Complaint>();
-    let next = complaint.and_then(|complaint| complaint.next.as_ref());
+    let next = match cli_error(error) {
+        Some(error) => error.next.clone(),
+        None => error.downcast_ref().and_then(advice),
+    };
     let next = next.map_or(String::new(), |next| format!("\n  next: {next}"));
     (format!("xcron: {error:#}{next}"), Exit::of_error(error).into())
 }
 
+/// The outermost [`CliError`], whether it is a context or a cause.
+fn cli_error(error: &anyhow::Error) -> Option<&CliError> {
+    let cause = || error.chain().find_map(|cause| cause.downcast_ref());
+    error.downcast_ref().or_else(cause)
+}
+
+/// What to do after a failed request, in terms of the command line.
+fn advice(error: &Error) -> Option<String> {
+    let advice = match error {
+        Error::Rejected {
+            retry_after: Some(wait),
+            ..
+        } => return Some(format!("wait {} s, and try again", wait.as_secs())),
+        Error::Unknown {
+            idempotency_key: Some(key),
+            ..
+        } => {
+            return Some(format!(
+                "repeat the command with --idempotency-key {key} to apply it exactly once"
+            ));
+        }
+        Error::Unknown { source, .. } => return advice(source),
+        Error::Rejected { problem, .. } => problem_advice(&problem.code)?,
+        Error::NotSent { source, .. } if is_tls(source.as_ref()) => {
+            "check that the node serves https with a certificate for this name; to trust its CA, pass --ca-file"
+        }
+        Error::NotSent { .. } => "is a node running there? Start one with 'xcron', or choose another with --api",
+        Error::NoResponse { .. } => "run 'xcron cluster status' with the --api of another node",
+        _ if error.is_foreign() => "is that the API of a node? Choose another with --api",
+        _ => return None,
+    };
+    Some(advice.to_owned())
+}
+
+fn problem_advice(code: &Code) -> Option<&'static str> {
+    Some(match code {
+        Code::Unauthorised => {
+            "set XCRON_TOKEN or pass --token-file; on a node's machine, 'xcron token operator' prints a token"
+        }
+        Code::NotAllowed => "'xcron token whoami' shows what your token allows",
+        Code::TokenNotFound => "'xcron token list' lists the tokens",
+        Code::TaskNotFound => "'xcron task list' lists the tasks",
+        Code::IdTaken => {
+            "see that task with 'xcron task show ID', change it with 'xcron task update ID', or choose another --id"
+        }
+        Code::Deleted => "choose another --id: this one is reserved until the deleted task's retention ends",
+        Code::Finished => "'xcron task run ID' runs it once more; 'xcron task update ID' gives it a new schedule",
+        Code::Firing => "try again when the run has finished; 'xcron task explain ID' shows its progress",
+        Code::Past => "--after 5s is relative to now; a timestamp needs an offset, or Z for UTC",
+        Code::BadSchedule => "'xcron cron next EXPRESSION --human' checks a cron expression without a node",
+        Code::NodeNotFound => "'xcron cluster status' lists the nodes",
+        Code::Unavailable => "'xcron cluster status' shows what is wrong",
+        _ => return None,
+    })
+}
+
+/// Whether the server was reached, and its certificate or its TLS is the problem.
+fn is_tls(error: &(dyn std::error::Error + 'static)) -> bool {
+    // The source of an I/O error leaves out the error that it wraps.
+    let wrapped = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+    match wrapped {
+        Some(wrapped) => is_tls(wrapped),
+        None => error.is::<rustls::Error>() || error.source().is_some_and(is_tls),
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use anyhow::Context;
 
     use super::*;
+    use xcron_types::problem::Problem;
 
     #[test]
     fn each_status_has_its_exit_code() {
@@ -122,10 +200,51 @@ mod tests {
         }
     }
 
+    fn rejected(code: Code, retry_after: Option<Duration>) -> (String, ExitCode) {
+        let problem = Box::new(Problem::new(code, "why"));
+        explain(&anyhow::Error::new(Error::Rejected { problem, retry_after }).context("line 3"))
+    }
+
+    fn unexpected(status: StatusCode, body: &'static str) -> (String, ExitCode) {
+        let error = Error::UnexpectedResponse {
+            url: "http://a".to_owned(),
+            status,
+            body: body.into(),
+            source: None,
+        };
+        explain(&error.into())
+    }
+
     #[test]
-    fn a_complaint_keeps_its_code_and_advice_under_a_context() {
-        let complaint = Complaint::new(Exit::NotFound, "no such task").next("look at the list");
-        let error = Err::<(), _>(complaint).context("line 3").expect_err("an error");
+    fn a_rejection_says_why_and_what_to_do_next() {
+        let text = "xcron: line 3: why\n  next: 'xcron task list' lists the tasks";
+        assert_eq!(rejected(Code::TaskNotFound, None), (text.to_owned(), ExitCode::from(3)));
+    }
+
+    #[test]
+    fn a_limit_says_how_long_to_wait() {
+        let (text, code) = rejected(Code::TooManyRequests, Some(Duration::from_secs(7)));
+        assert!(text.ends_with("next: wait 7 s, and try again"), "{text}");
+        assert_eq!(code, ExitCode::from(7));
+    }
+
+    #[test]
+    fn an_error_of_the_original_api_is_shown_by_its_message() {
+        let explained = unexpected(StatusCode::NOT_FOUND, r#"{"code":404,"message":"no such path"}"#);
+        assert_eq!(explained, ("xcron: no such path".to_owned(), ExitCode::from(3)));
+    }
+
+    #[test]
+    fn a_response_of_another_service_questions_the_address() {
+        let (text, code) = unexpected(StatusCode::BAD_GATEWAY, "<html>");
+        assert!(text.contains("the API of a node?"), "{text}");
+        assert_eq!(code, ExitCode::from(5));
+    }
+
+    #[test]
+    fn an_error_keeps_its_code_and_advice_under_a_context() {
+        let cause = CliError::new(Exit::NotFound, "no such task").next("look at the list");
+        let error = Err::<(), _>(cause).context("line 3").expect_err("an error");
         let (text, code) = explain(&error);
         assert_eq!(text, "xcron: line 3: no such task\n  next: look at the list");
         assert_eq!(code, ExitCode::from(3));

@@ -1,12 +1,12 @@
-//! Settings of the process that a node needs first: the limit of open files, and the permissions of new files. Called by
-//! `cli/serve.rs`. `open_files.rs` divides the open files among the parts of the node.
+//! Settings of the process that a node needs first: the limit of open files, and the permissions of new files.
+//! `open_files.rs` divides the open files among the parts of the node.
 
 use rustix::fs::Mode;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
 use tracing::warn;
 
-use crate::config::Config;
-use crate::open_files::{self, TooFew, Wanted};
+use xcron_runtime::open_files::{self, TooFew, Wanted};
+use xcron_server::config::Config;
 
 /// More than the default settings need. Each takes eight bytes.
 const FILES_RESERVED: u64 = 16_384;
@@ -70,7 +70,7 @@ pub(super) fn fit(config: &mut Config, limit: u64) -> Result<(), TooFew> {
                 from = *value,
                 to = share,
                 open_files = limit,
-                "lowered: the process may not have so many files open; raise the hard limit of open files \
+                "setting lowered to fit the open file limit; raise the hard limit \
                  (LimitNOFILE= in a systemd unit, ulimit -Hn in a shell), or lower the setting"
             );
             *value = share;

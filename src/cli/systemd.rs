@@ -1,36 +1,36 @@
-//! Tells systemd how the node is, and feeds its watchdog as long as the loops run that look for due tasks.
+//! Notifies systemd of the node's state, and feeds its watchdog while the firing loops run.
 //!
-//! Without systemd it does nothing. Called by `serve.rs`.
+//! Without systemd it does nothing.
 
 use std::time::Duration;
 
 use sd_notify::NotifyState;
 
-use crate::metrics::Counter;
+use xcron_runtime::metrics::Counter;
 
 /// After this time the start counts as done although the node is not ready: it may wait for nodes that are started after it.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn ready() {
-    tell(&[NotifyState::Ready, NotifyState::Status("in its cluster")]);
+    notify(&[NotifyState::Ready, NotifyState::Status("running")]);
 }
 
 pub(super) fn stopping() {
-    tell(&[NotifyState::Stopping, NotifyState::Status("handing its tasks over")]);
+    notify(&[NotifyState::Stopping, NotifyState::Status("handing over its tasks")]);
 }
 
 /// `rounds` rises while all firing loops run. It is 0 while the node waits for a cluster.
 pub(super) async fn report(rounds: Counter) {
-    tell(&[NotifyState::Status(
-        "starting, or waiting for its cluster: 'xcron check' says why",
+    notify(&[NotifyState::Status(
+        "starting, or waiting for its cluster: see 'xcron check'",
     )]);
     let started = async {
         tokio::time::sleep(START_TIMEOUT).await;
-        tell(&[NotifyState::Ready]);
+        notify(&[NotifyState::Ready]);
     };
     let fed = async {
         if let Some(timeout) = sd_notify::watchdog_enabled() {
-            feed(&rounds, timeout / 4, || tell(&[NotifyState::Watchdog])).await;
+            feed(&rounds, timeout / 4, || notify(&[NotifyState::Watchdog])).await;
         }
     };
     tokio::join!(started, fed);
@@ -46,16 +46,16 @@ async fn feed(rounds: &Counter, interval: Duration, mut ping: impl FnMut()) {
     }
 }
 
-fn tell(states: &[NotifyState<'_>]) {
+fn notify(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
-        tracing::warn!(%error, "cannot tell systemd how this node is");
+        tracing::warn!(%error, "sd_notify failed");
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::Registry;
+    use xcron_runtime::metrics::Registry;
 
     #[tokio::test(start_paused = true)]
     async fn the_watchdog_is_not_fed_once_the_loops_hang() {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::{GroupId, NodeId};
+use xcron_types::id::{GroupId, NodeId};
 
 /// A digest of all replicated rows of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,7 +72,7 @@ pub fn judge(checks: &BTreeMap<NodeId, Checked>, voters: &BTreeSet<NodeId>) -> B
             }
             Some(majority) if is_comparable(check, majority) && !differs(majority) => Some(Integrity::Intact),
             _ if consistent().any(|(_, other)| differs(other)) => Some(Integrity::Disputed(format!(
-                "the replicas differ at log index {}, and no majority of its release decides",
+                "the replicas differ at log index {}, and there is no majority among those of the same release",
                 check.index
             ))),
             // The replica that it has differed from may be the one that is missing now.

@@ -249,7 +249,7 @@ async fn commands_speak_tls_with_a_token() {
         &[trusting, operator],
     );
     assert!(
-        code == 0 && token.starts_with("xcron_") && told.contains("keep it"),
+        code == 0 && token.starts_with("xcron_") && told.contains("save this token"),
         "{code} {token} {told}"
     );
     let (_, listed, _) = types(&node, "token list", &[trusting, operator]);
@@ -286,7 +286,7 @@ async fn commands_speak_tls_with_a_token() {
     })
     .await;
     eventually("the node warns of it", async || {
-        node.stderr().contains("it has expired at 20").then_some(())
+        node.stderr().contains("it expired at 20").then_some(())
     })
     .await;
     node.terminate().await;

@@ -1,6 +1,9 @@
 //! The commands that talk to a cluster, as a user types them: what they print, how they end, and which node they ask.
 
+mod fixture;
 mod stories;
+mod tasks;
+mod terminal;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -125,10 +128,10 @@ fn endings(user: &User) {
     let bad = ["task", "create", "--cron", "61 * * * *", "--to", TARGET];
     for (arguments, code, next) in [
         (&["task", "show", "nothing"][..], 3, "next: 'xcron task list'"),
-        (&["task", "show", "a/b"], 2, "an id has letters"),
+        (&["task", "show", "a/b"], 2, "ids contain only letters"),
         (&["cluster", "drain", "zz"], 3, "next: 'xcron cluster status'"),
         (&taken, 4, "choose another --id"),
-        (&bad, 2, "next: 'xcron cron next LINE"),
+        (&bad, 2, "next: 'xcron cron next EXPRESSION"),
         (&["task", "update", "clearing"], 2, "nothing to change"),
     ] {
         let (ended, _, error) = user.gives(arguments);
@@ -164,7 +167,7 @@ fn crontab(user: &User, place: &Place) {
     ];
     let (code, told, error) = user.gives(&import);
     assert!(
-        code == 1 && error.ends_with("nothing is created\n"),
+        code == 1 && error.ends_with("nothing was created\n"),
         "nobody has agreed: {error}"
     );
     assert!(
@@ -173,7 +176,7 @@ fn crontab(user: &User, place: &Place) {
     );
     for _ in 0..2 {
         let (code, told, error) = user.gives(&[&import[..], &["--yes"]].concat());
-        assert!(code == 0 && told.contains("1 tasks are there"), "{told} {error}");
+        assert!(code == 0 && told.contains("tasks imported: 1;"), "{told} {error}");
     }
     let (_, listed, _) = user.types("task list --prefix backup- -o json");
     assert_eq!(listed.lines().count(), 1, "{listed}");
@@ -191,7 +194,8 @@ fn paused_import(user: &User, place: &Place) {
         let shown: serde_json::Value = serde_json::from_str(&user.types("task show held -o json").1).expect(&error);
         (code, shown)
     };
-    let (code, broken_off) = import("true");
+    // The node refuses this note, after the task has been created.
+    let (code, broken_off) = import(&format!(r#"{{"note":"{}"}}"#, "x".repeat(1_000)));
     assert!(
         code == 1 && broken_off["next_due_at"].as_str() > Some("2999"),
         "{broken_off}"

@@ -1,4 +1,4 @@
-//! The pages for people, as a browser without script uses them on three nodes.
+//! The dashboard, as a browser without script uses them on three nodes.
 
 use hyper::header::{CONTENT_SECURITY_POLICY, LOCATION, SET_COOKIE};
 use hyper::{Method, StatusCode};
@@ -62,14 +62,14 @@ async fn a_task_is_made_watched_and_deleted_on_the_pages() {
     ]);
     let (preview, _) = submit(&mut browsers[0], "/new", &fields).await;
     assert!(
-        preview.text().contains("At 01:00, every day (Europe/Berlin)"),
+        preview.text().contains("Runs daily at 01:00 (Europe/Berlin)"),
         "{}",
         preview.text()
     );
     fields[0].1 = "create";
     let (_, made) = submit(&mut browsers[0], "/new", &fields).await;
     assert_eq!(made, "/tasks/clearing");
-    let shown = shows(&mut browsers[1], &made, "every day (Europe/Berlin)").await;
+    let shown = shows(&mut browsers[1], &made, "daily at 01:00 (Europe/Berlin)").await;
     assert!(!shown.contains("<b>bold") && shown.contains("bold"), "{shown}");
 
     let (_, run) = submit(&mut browsers[1], &made, &[("do", "run")]).await;
@@ -130,10 +130,15 @@ async fn failed_fires_are_sent_again_and_each_page_keeps_to_its_policy() {
         .expect("it answers");
     shows(&mut browser, "/failed?namespace=other", "name=\"fire\"").await;
     shows(&mut browser, "/", "/tasks/soon").await;
-    shows(&mut browser, "/", "the task fails (http_500)").await;
+    shows(
+        &mut browser,
+        "/",
+        "1 run failed in the last hour: task fails (http_500)",
+    )
+    .await;
     let shown = shows(&mut browser, "/failed", "name=\"fire\"").await;
     let (_, done) = submit(&mut browser, "/failed", &[("fire", value_of(&shown, "fire"))]).await;
-    assert!(page(&mut browser, &done).await.text().contains("1 sent again"));
+    assert!(page(&mut browser, &done).await.text().contains("1 redriven"));
     sink.wait_for("fails", 2).await;
 
     for path in [
@@ -191,7 +196,7 @@ async fn a_browser_has_the_rights_of_its_token() {
     assert_eq!(page(&mut reader, "/tasks/t").await.status, StatusCode::OK);
     let (refused, _) = submit(&mut reader, "/tasks/t", &[("do", "delete")]).await;
     assert_eq!(refused.status, StatusCode::FORBIDDEN);
-    assert!(refused.text().contains("this call needs"), "{}", refused.text());
+    assert!(refused.text().contains("this request needs"), "{}", refused.text());
     let mut old = cluster.client(0).with_cookies("xcron_token=xcron_old");
     assert_eq!(
         page(&mut old, "/").await.status,

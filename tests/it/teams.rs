@@ -132,7 +132,7 @@ async fn the_tokens_of_others_look_like_those_that_do_not_exist() {
     for name in ["ci", "b:ci", "b-admin", "ops", "nobody", "b:nobody"] {
         let (status, text) = ask(&mut a, Method::DELETE, &format!("/v1/tokens/{name}"), Value::Null).await;
         assert!(
-            status == 404 && text.contains("this node knows no token"),
+            status == 404 && text.contains(&format!(r#"token \"{name}\" not found"#)),
             "{name}: {text}"
         );
     }
@@ -274,10 +274,7 @@ async fn a_team_that_has_its_share_of_flows_leaves_others_able_to_pause_one() {
         .await;
     }
     let (status, text) = ask(&mut a, Method::POST, "/v1/flows/more/pause", Value::Null).await;
-    assert!(
-        status == 409 && text.contains("250 flows, which is its share"),
-        "{text}"
-    );
+    assert!(status == 409 && text.contains("its limit of 250 flows"), "{text}");
     call(&mut a, Method::POST, "/v1/flows/f0/pause", json!({})).await;
     call(&mut b, Method::POST, "/v1/flows/billing/pause", json!({})).await;
     call(
@@ -304,7 +301,7 @@ async fn a_name_of_a_flow_is_limited_unless_it_is_stored_or_imported() {
         path(most + 1, "?imported=true"),
     ] {
         let (status, text) = ask(&mut a, Method::PUT, &path, rate.clone()).await;
-        assert!(status == 400 && text.contains("may have 2048 bytes"), "{text}");
+        assert!(status == 400 && text.contains("at most 2048 bytes"), "{text}");
     }
     let name = format!("http://{}", host(10 * most));
     let line = json!({"v": 1, "flow": {"namespace": "a", "name": name, "rate": "1/s", "paused": {"note": "old"}}});
@@ -389,14 +386,14 @@ async fn a_node_whose_directory_is_out_of_date_says_so() {
     let is_reported = async |client: &mut Client| {
         get(client, "/v1/cluster").await["problems"]
             .to_string()
-            .contains("may be out of date")
+            .contains("may be stale")
     };
     assert!(!is_reported(&mut client).await);
     cluster.kill(1);
     cluster.kill(2);
     eventually("the status, the metric and the log have it", async || {
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-        let is_logged = cluster.log_of(0).contains("copy of the directory may be out of date");
+        let is_logged = cluster.log_of(0).contains("cached directory may be stale");
         (is_logged && is_reported(&mut client).await && client.count("xcron_directory_age_seconds").await >= 30)
             .then_some(())
     })

@@ -22,7 +22,7 @@ use crate::cli::bench::client::Slot;
 use crate::cli::bench::figures::Probe;
 use crate::cli::bench::load::body_of;
 use crate::cli::bench::sink::Sink;
-use crate::clock::Clock;
+use xcron_runtime::clock::Clock;
 
 const APPEND_BYTES: usize = 256;
 const PROBE_TIME: Duration = Duration::from_secs(1);
@@ -102,7 +102,7 @@ async fn posts_per_s(settings: &Settings, sink: &Sink, clock: &Arc<dyn Clock>) -
     }
     while let Some(slot) = slots.join_next().await {
         slot.context("the sink probe stopped")?
-            .context("the sink does not answer")?;
+            .context("the sink does not respond")?;
     }
     Ok(f64::from(posts.get()) / clock.monotonic().saturating_sub(start).as_secs_f64())
 }

@@ -15,13 +15,13 @@ use hyper::{Request, Uri, header};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::cli::bench::answer::Envelope;
 use crate::cli::bench::args::{Node, Settings};
 use crate::cli::bench::client::{HttpError, Slot, Turns};
+use crate::cli::bench::envelope::Envelope;
 use crate::cli::bench::interrupt::Interrupt;
 use crate::cli::bench::progress::ProgressLine;
 use crate::cli::bench::units::{RefusedCalls, micros, new_histogram};
-use crate::clock::Clock;
+use xcron_runtime::clock::Clock;
 
 /// Sums over all queries.
 #[derive(Debug)]
@@ -119,7 +119,7 @@ impl QueryTally {
         }
         match envelope.data.and_then(|data| data.task_id) {
             Some(found) if found == id => self.found += 1,
-            other => self.fail(format!("asked for task {id}, answered with {other:?}")),
+            other => self.fail(format!("requested task {id}, but got {other:?}")),
         }
     }
 

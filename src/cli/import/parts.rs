@@ -4,8 +4,8 @@ use std::io::{BufRead, Read};
 
 use anyhow::{Context, bail};
 
-use crate::clock::Clock;
-use crate::core::export::{FlowLine, LINE_V1, LimitLine, Loss, Overdue, PlannedTask, QuotaLine, ReadLine, plan};
+use xcron_core::export::{FlowLine, LINE_V1, LimitLine, Loss, Overdue, PlannedTask, QuotaLine, ReadLine, plan};
+use xcron_runtime::clock::Clock;
 
 /// Longest line in bytes: a task whose body has the largest size and is all escapes.
 const LINE_BYTES_MAX: usize = 1 << 20;
@@ -80,7 +80,7 @@ impl<'a, R: BufRead> Parts<'a, R> {
             }
         }
         let number = self.line;
-        let is_line = || format!("line {number} is no line of xcron export; those before it are imported");
+        let is_line = || format!("line {number} is not valid xcron export output; the lines before it were imported");
         let head = self.complete(&mut text)?.with_context(is_line)?;
         if head.v != LINE_V1 {
             bail!("line {number} has version {}: this release reads {LINE_V1}", head.v);
@@ -137,7 +137,7 @@ impl<R: BufRead> Iterator for Parts<'_, R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::SystemClock;
+    use xcron_runtime::clock::SystemClock;
 
     fn line(id: &str, state: &str) -> String {
         format!("{{\"v\":1,\"task\":{{\"id\":\"{id}\"}},\"state\":{{\"life\":{state}}}}}\n")
@@ -169,7 +169,7 @@ mod tests {
         );
         let error = parts.next().expect("an error").expect_err("no line").to_string();
         assert!(
-            error.starts_with(&format!("line {} is no line", LINES_MAX + 5)),
+            error.starts_with(&format!("line {} is not valid", LINES_MAX + 5)),
             "{error}"
         );
         assert!(parts.next().is_none());

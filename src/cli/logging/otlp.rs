@@ -18,8 +18,8 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context, Layer};
 use tracing_subscriber::registry::LookupSpan;
 
-use crate::cli::client;
-use crate::clock::{Clock, SystemClock};
+use crate::cli::tls;
+use xcron_runtime::clock::{Clock, SystemClock};
 
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -28,7 +28,7 @@ static PROCESSOR: OnceLock<BatchSpanProcessor> = OnceLock::new();
 struct Spans(&'static BatchSpanProcessor, SystemClock);
 
 pub(super) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>() -> anyhow::Result<impl Layer<S>> {
-    client::choose_ciphers();
+    tls::install_provider();
     let mut processor = BatchSpanProcessor::builder(SpanExporter::builder().with_http().build()?).build();
     let name = std::env::var("OTEL_SERVICE_NAME").unwrap_or_else(|_| "xcron".to_owned());
     processor.set_resource(&Resource::builder().with_service_name(name).build());

@@ -3,26 +3,26 @@
 //! This is checked before an edit is logged, because applying it must give the same result in every release. Only new entries count
 //! against a share, so whatever is stored can be changed and removed.
 
-use crate::core::access::Token;
-use crate::core::directory::{Directory, Edit};
-use crate::core::flow::{Pace, parts_of};
-use crate::core::share::has_room;
-use crate::limits::{FLOW_NAMES_BYTES_MAX, FLOWS_MAX, TOKENS_MAX};
+use crate::access::Token;
+use crate::directory::{Directory, Edit};
+use crate::flow::{Pace, parts_of};
+use crate::share::has_room;
+use xcron_types::limits::{FLOW_NAMES_BYTES_MAX, FLOWS_MAX, TOKENS_MAX};
 
 /// Why a namespace may not make an edit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
-    #[error("the namespace has limits or a pause on {0} flows, which is its share: remove those of one")]
+    #[error("the namespace has reached its limit of {0} flows with limits or a pause: remove one first")]
     Flows(usize),
     #[error(
-        "the names of the namespace's flows with limits would take more than {FLOW_NAMES_BYTES_MAX} bytes, which is its share: \
-         remove the limits of one"
+        "the names of the namespace's flows with limits would exceed {FLOW_NAMES_BYTES_MAX} bytes in total: remove the limits \
+         of a flow first"
     )]
     FlowNames,
-    #[error("the namespace has {0} tokens, which is its share: revoke one")]
+    #[error("the namespace has reached its limit of {0} tokens: revoke one first")]
     Tokens(usize),
     /// It is about something of another namespace or of the cluster, or about a token that does not exist.
-    #[error("the namespace has nothing with this name")]
+    #[error("not found in this namespace")]
     NotOwn,
 }
 
@@ -72,10 +72,10 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::access::{Scope, TokenDigest};
-    use crate::core::flow::{FlowLimits, FlowPause};
-    use crate::core::quota::FullQuota;
-    use crate::limits::FLOW_NAME_BYTES_MAX;
+    use crate::access::{Scope, TokenDigest};
+    use crate::flow::{FlowLimits, FlowPause};
+    use crate::quota::FullQuota;
+    use xcron_types::limits::FLOW_NAME_BYTES_MAX;
 
     fn pause(key: &str) -> Edit {
         let (at_ms, note) = (1, String::new());

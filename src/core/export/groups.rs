@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::id::GroupId;
+use xcron_types::id::GroupId;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupSet(BTreeSet<u16>);
@@ -46,7 +46,7 @@ impl FromStr for GroupSet {
                 (Ok(first), Ok(last)) if first <= last => groups.extend(first..=last),
                 _ => {
                     return Err(format!(
-                        "{range:?} is not a group or a range of groups: write 0-3,7 or {NONE}"
+                        "{range:?} is not a group or a range of groups: expected a list such as 0-3,7, or {NONE}"
                     ));
                 }
             }

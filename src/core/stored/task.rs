@@ -5,70 +5,48 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::facet;
-use crate::core::release::{FIRST, SECOND};
-use crate::core::retry::RetryPolicy;
-use crate::core::stored::schedule::{ExclusionV1, ScheduleV1, joined, others};
-use crate::core::stored::sections::Sections;
-use crate::core::stored::{RecordError, decode, raw_bytes, versioned};
-use crate::core::target::{flow_of, target_in};
-use crate::core::task::{
+use crate::release::{FIRST, SECOND};
+use crate::retry::RetryPolicy;
+use crate::secondary_index;
+use crate::stored::schedule::{ExclusionV1, ScheduleV1, joined, others};
+use crate::stored::sections::{Sections, sections};
+use crate::stored::{RecordError, decode, raw_bytes, versioned};
+use crate::target::{flow_of, target_in};
+use crate::task::{
     BodyForm, Bounds, Callback, Definition, Delivery, Extract, HistoryLimit, Method, Misfire, MisfirePolicy, OnResult,
     Overlap, ResultCall, Success, Task, Verdicts,
 };
-use crate::id::TaskId;
+use xcron_types::id::TaskId;
 
 const TASK_V1: u8 = 1;
 const WHAT: &str = "task";
 
-/// The sections of a definition, each with the first release that can read it. Append-only.
-const DELIVERY: u8 = 1;
-const TIMEOUT: u8 = 2;
-const METHOD: u8 = 3;
-const HEADERS: u8 = 4;
-const BODY_FORM: u8 = 5;
-const CONTENT_TYPE: u8 = 6;
-const SUCCESS: u8 = 7;
-const RETRY: u8 = 8;
-const NAME: u8 = 9;
-const LABELS: u8 = 10;
-const BOUNDS: u8 = 11;
-const MISFIRE: u8 = 12;
-const OVERLAP: u8 = 13;
-const RETENTION: u8 = 14;
-/// The schedules of a list after the first.
-const ALSO: u8 = 15;
-const EXCLUDE: u8 = 16;
-const JITTER: u8 = 17;
-const FLOW: u8 = 18;
-const HISTORY: u8 = 19;
-const ON_RESULT: u8 = 20;
-const SIGN_WITH: u8 = 21;
-const SECRET_HEADERS: u8 = 22;
-const SECTIONS: [(u8, u16); 22] = [
-    (DELIVERY, FIRST),
-    (TIMEOUT, FIRST),
-    (METHOD, FIRST),
-    (HEADERS, FIRST),
-    (BODY_FORM, FIRST),
-    (CONTENT_TYPE, FIRST),
-    (SUCCESS, FIRST),
-    (RETRY, FIRST),
-    (NAME, FIRST),
-    (LABELS, FIRST),
-    (BOUNDS, FIRST),
-    (MISFIRE, FIRST),
-    (OVERLAP, FIRST),
-    (RETENTION, FIRST),
-    (ALSO, FIRST),
-    (EXCLUDE, FIRST),
-    (JITTER, FIRST),
-    (FLOW, FIRST),
-    (HISTORY, FIRST),
-    (ON_RESULT, FIRST),
-    (SIGN_WITH, FIRST),
-    (SECRET_HEADERS, SECOND),
-];
+// The sections of a definition, each with the first release that can read it. Append-only.
+sections! {
+    DELIVERY = 1 since FIRST,
+    TIMEOUT = 2 since FIRST,
+    METHOD = 3 since FIRST,
+    HEADERS = 4 since FIRST,
+    BODY_FORM = 5 since FIRST,
+    CONTENT_TYPE = 6 since FIRST,
+    SUCCESS = 7 since FIRST,
+    RETRY = 8 since FIRST,
+    NAME = 9 since FIRST,
+    LABELS = 10 since FIRST,
+    BOUNDS = 11 since FIRST,
+    MISFIRE = 12 since FIRST,
+    OVERLAP = 13 since FIRST,
+    RETENTION = 14 since FIRST,
+    /// The schedules of a list after the first.
+    ALSO = 15 since FIRST,
+    EXCLUDE = 16 since FIRST,
+    JITTER = 17 since FIRST,
+    FLOW = 18 since FIRST,
+    HISTORY = 19 since FIRST,
+    ON_RESULT = 20 since FIRST,
+    SIGN_WITH = 21 since FIRST,
+    SECRET_HEADERS = 22 since SECOND,
+}
 
 #[derive(Serialize, Deserialize)]
 enum DeliveryV1 {
@@ -183,17 +161,30 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
             flow,
             history,
         } = definition;
+        let Callback {
+            url,
+            method,
+            headers,
+            secret_headers,
+            body,
+            form,
+            content_type,
+            timeout_ms,
+            success,
+            on_result,
+            sign_with,
+        } = callback;
         let mut sections = Sections::default();
-        let is_once = *delivery != Delivery::default();
-        sections.put(DELIVERY, is_once.then(|| DeliveryV1::from(*delivery)));
-        sections.put(TIMEOUT, (callback.timeout_ms != 0).then_some(callback.timeout_ms));
-        let method = callback.method as u8;
+        let at_most_once = *delivery != Delivery::default();
+        sections.put(DELIVERY, at_most_once.then(|| DeliveryV1::from(*delivery)));
+        sections.put(TIMEOUT, (*timeout_ms != 0).then_some(*timeout_ms));
+        let method = *method as u8;
         sections.put(METHOD, (method != 0).then_some(method));
-        sections.put(HEADERS, (!callback.headers.is_empty()).then_some(&callback.headers));
-        let form = callback.form as u8;
+        sections.put(HEADERS, (!headers.is_empty()).then_some(headers));
+        let form = *form as u8;
         sections.put(BODY_FORM, (form != 0).then_some(form));
-        sections.put(CONTENT_TYPE, callback.content_type.as_ref());
-        sections.put(SUCCESS, (!callback.success.0.is_empty()).then_some(&callback.success.0));
+        sections.put(CONTENT_TYPE, content_type.as_ref());
+        sections.put(SUCCESS, (!success.0.is_empty()).then_some(&success.0));
         sections.put(RETRY, retry.as_ref().map(RetryV1::from));
         sections.put(NAME, (!name.is_empty()).then_some(name));
         sections.put(LABELS, (!labels.is_empty()).then_some(labels));
@@ -210,15 +201,14 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
         sections.put(JITTER, (bounds.jitter_ms != 0).then_some(bounds.jitter_ms));
         sections.put(FLOW, flow.as_ref());
         sections.put(HISTORY, (*history != HistoryLimit::default()).then_some(history));
-        let on_result = callback.on_result.as_ref();
+        let on_result = on_result.as_ref();
         sections.put(ON_RESULT, on_result.map(|told| (&told.url, told.when)));
-        sections.put(SIGN_WITH, callback.sign_with.as_ref());
-        let marked = &callback.secret_headers;
-        sections.put(SECRET_HEADERS, (!marked.is_empty()).then_some(marked));
+        sections.put(SIGN_WITH, sign_with.as_ref());
+        sections.put(SECRET_HEADERS, (!secret_headers.is_empty()).then_some(secret_headers));
         Self {
             schedule: schedule.into(),
-            url: &callback.url,
-            body: &callback.body,
+            url,
+            body,
             sections,
         }
     }
@@ -229,7 +219,7 @@ impl TryFrom<DefinitionRecord<'_>> for Definition {
 
     fn try_from(record: DefinitionRecord<'_>) -> Result<Self, RecordError> {
         let sections = &record.sections;
-        sections.check(WHAT, &SECTIONS.map(|(number, _)| number))?;
+        sections.check(WHAT, SECTIONS)?;
         let delivery = sections.get::<DeliveryV1>(WHAT, DELIVERY)?;
         let method: Option<u8> = sections.get(WHAT, METHOD)?;
         let form: Option<u8> = sections.get(WHAT, BODY_FORM)?;
@@ -338,14 +328,14 @@ pub fn extract_of(bytes: &[u8]) -> Extract {
     let flow: Option<String> = sections.get(WHAT, FLOW).unwrap_or_default();
     let labels: Option<Vec<(String, String)>> = sections.get(WHAT, LABELS).unwrap_or_default();
     let labels = labels.unwrap_or_default();
-    let labels = labels.iter().map(|(name, value)| facet::label(name, value));
+    let labels = labels.iter().map(|(name, value)| secondary_index::label(name, value));
     let on_result: Option<(String, Verdicts)> = sections.get(WHAT, ON_RESULT).unwrap_or_default();
     let overlap: Option<u8> = sections.get(WHAT, OVERLAP).unwrap_or_default();
     Extract {
         is_queued: overlap == Some(Overlap::QueueOne as u8),
-        labels: (namespace.map(facet::namespace).into_iter())
-            .chain(flow.as_deref().map(facet::flow))
-            .chain(is_periodic.then(facet::periodic))
+        labels: (namespace.map(secondary_index::namespace).into_iter())
+            .chain(flow.as_deref().map(secondary_index::flow))
+            .chain(is_periodic.then(secondary_index::periodic))
             .chain(labels)
             .collect(),
         flow: flow.map(|flow| flow_of(namespace.unwrap_or_default(), &flow)),
@@ -365,7 +355,7 @@ pub fn task_since(bytes: &[u8]) -> u16 {
     };
     let sections = record.definition.sections;
     let since = |number| {
-        SECTIONS
+        RELEASES
             .iter()
             .find(|(known, _)| *known == number)
             .map(|(_, since)| *since)

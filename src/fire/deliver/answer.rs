@@ -3,9 +3,9 @@
 use reqwest::Response;
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 
-use crate::core::instant::http_date_ms;
-use crate::core::retry::{TargetAnswer, Wish};
-use crate::limits::ANSWER_BYTES_MAX;
+use xcron_core::retry::{TargetAnswer, Wish};
+use xcron_types::instant::http_date_ms;
+use xcron_types::limits::ANSWER_BYTES_MAX;
 
 /// The parts of a response that matter for the decision.
 pub(super) fn summary(response: &Response, now_ms: u64) -> TargetAnswer {
@@ -22,9 +22,9 @@ fn wish(headers: &HeaderMap) -> Wish {
         let mut values = headers.get_all(name).into_iter();
         values.any(|value| value.as_bytes().trim_ascii().eq_ignore_ascii_case(wanted.as_bytes()))
     };
-    if says("xcron-stop", "true") {
+    if says(xcron_types::webhook::STOP, "true") {
         Wish::EndTask
-    } else if says("webhook-delivery", "abort-message") {
+    } else if says(xcron_types::webhook::DELIVERY, "abort-message") {
         Wish::EndFire
     } else {
         Wish::Nothing

@@ -9,9 +9,9 @@ use tokio::net::TcpSocket;
 use super::hostile_target::HostileTarget;
 use super::tests::{attempt, deliver, delivered, made, patient, resolving, run_in_shell, secret, sent, status, unsent};
 use super::*;
-use crate::clock::SystemClock;
-use crate::entropy::SystemEntropy;
-use crate::limits::{KEPT_CONNECTION_IDLE_MS, KEPT_CONNECTION_MS_MAX};
+use xcron_runtime::clock::SystemClock;
+use xcron_runtime::entropy::SystemEntropy;
+use xcron_types::limits::{KEPT_CONNECTION_IDLE_MS, KEPT_CONNECTION_MS_MAX};
 
 /// Counts how often it is called, and returns the set answer.
 #[derive(Default)]
@@ -276,6 +276,6 @@ async fn without_a_free_file_there_is_no_attempt() {
         assert_eq!(sent(&deliver, own(target.url("/status/200"))).await, status(200));
         return;
     }
-    let test = "fire::deliver::connection_tests::without_a_free_file_there_is_no_attempt";
+    let test = "deliver::connection_tests::without_a_free_file_there_is_no_attempt";
     run_in_shell("ulimit -n 64 && exec \"$@\"", test, marker, &[]);
 }

@@ -19,11 +19,11 @@ use tokio::time::{Sleep, sleep};
 use tokio_rustls::TlsConnector;
 use tower_service::Service;
 
-use crate::core::reason::{Cause, NoAnswer};
-use crate::fire::deliver::failure::Failure;
-use crate::fire::deliver::names::{NotAllowed, TargetNames};
-use crate::fire::deliver::race::race;
-use crate::fire::deliver::tunnel::{Proxy, Stream};
+use crate::deliver::failure::Failure;
+use crate::deliver::names::{NotAllowed, TargetNames};
+use crate::deliver::race::race;
+use crate::deliver::tunnel::{Proxy, Stream};
+use xcron_core::reason::{Cause, NoAnswer};
 
 /// The interval of TCP keepalive probes, their number, and how long sent data may stay unacknowledged: the same as in reqwest.
 const KEEPALIVE: Duration = Duration::from_secs(15);
@@ -69,7 +69,7 @@ impl Connector {
             return Ok(MaybeHttpsStream::Http(stream));
         }
         let name = ServerName::try_from(without_brackets(host).to_owned());
-        let name = name.map_err(|_| Failure::caused(Cause::CertificateName, "no certificate can have this name"))?;
+        let name = name.map_err(|_| Failure::caused(Cause::CertificateName, "invalid TLS server name"))?;
         let handshake = TlsConnector::from(self.tls).connect(name, TokioIo::new(stream));
         tokio::select! {
             biased;
@@ -77,7 +77,7 @@ impl Connector {
                 Ok(tls) => Ok(MaybeHttpsStream::Https(TokioIo::new(tls))),
                 Err(error) => Err(Failure::of(&error, false)),
             },
-            () = time => Err(Failure::new(NoAnswer::ConnectTimeout, "the TLS handshake did not end in time")),
+            () = time => Err(Failure::new(NoAnswer::ConnectTimeout, "TLS handshake timed out")),
         }
     }
 

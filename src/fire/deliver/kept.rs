@@ -1,9 +1,8 @@
 //! Limits the number of idle connections to all targets together. The HTTP client limits them only for each target.
 //!
-//! The client does not tell how many connections it has, so this counts from outside. An attempt over a kept connection takes a
-//! slot of its target. A slot is released when its connection must have been closed. An attempt that gets no slot makes a new
-//! connection and closes it.
-//! Used only by `deliver.rs`.
+//! The client does not tell how many connections it has, so this counts from outside. An attempt over a kept connection
+//! takes a slot of its target. A slot is released when its connection must have been closed. An attempt that gets no
+//! slot makes a new connection and closes it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,8 +10,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::clock::Clock;
-use crate::limits::KEPT_CONNECTION_IDLE_MS;
+use xcron_runtime::clock::Clock;
+use xcron_types::limits::KEPT_CONNECTION_IDLE_MS;
 
 /// After this time without use, no idle connection is left: the client checks for expired ones at this interval.
 const GONE_AFTER: Duration = Duration::from_millis(2 * KEPT_CONNECTION_IDLE_MS + 500);

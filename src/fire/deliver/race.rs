@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use tokio::time::{Sleep, sleep};
 
-use crate::core::reason::NoAnswer;
-use crate::fire::deliver::LocalLimit;
-use crate::fire::deliver::failure::{Failure, Fault};
-use crate::limits::{ADDRESSES_AT_ONCE_MAX, NEXT_ADDRESS_MS};
+use crate::deliver::LocalLimit;
+use crate::deliver::failure::{Failure, Fault};
+use xcron_core::reason::NoAnswer;
+use xcron_types::limits::{ADDRESSES_AT_ONCE_MAX, NEXT_ADDRESS_MS};
 
 /// The first connection that `connect` makes before `time` is over, and its address. The others are dropped.
 pub(super) async fn race<T, F: Future<Output = Result<T, Failure>>>(
@@ -20,7 +20,7 @@ pub(super) async fn race<T, F: Future<Output = Result<T, Failure>>>(
     mut time: Pin<&mut Sleep>,
     mut connect: impl FnMut(SocketAddr) -> F,
 ) -> Result<(SocketAddr, T), Failure> {
-    let silent = |(address, _)| (address, Failure::new(NoAnswer::ConnectTimeout, "no answer in time"));
+    let silent = |(address, _)| (address, Failure::new(NoAnswer::ConnectTimeout, "timed out"));
     let mut waiting = interleaved(addresses).into_iter();
     let (mut running, mut failed) = (Vec::new(), Vec::new());
     loop {

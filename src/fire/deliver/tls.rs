@@ -6,9 +6,9 @@ use rustls::crypto::{self, CryptoProvider};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 
-use crate::fire::deliver::DeliverBuildError;
-use crate::fire::deliver::failure::chain;
-use crate::trust::{Trust, certificates_in};
+use crate::deliver::DeliverBuildError;
+use crate::deliver::failure::chain;
+use xcron_runtime::trust::{Trust, certificates_in};
 
 /// A client certificate with its chain, and its key.
 pub(super) type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
@@ -36,7 +36,8 @@ pub(super) fn tls(
         Err(error) => {
             tracing::warn!(
                 error = %chain(&error),
-                "no root certificates on this machine: callbacks to https fail; install ca-certificates or set fire.ca_file"
+                "no root certificates on this machine: https callbacks will fail; install ca-certificates or set \
+                 fire.ca_file"
             );
             config.with_root_certificates(RootCertStore::empty())
         }

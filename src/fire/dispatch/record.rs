@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use url::Url;
 
-use crate::core::apply::View;
-use crate::core::due::DueAttempt;
-use crate::core::facet::Facet;
-use crate::core::instant::rfc3339_ms;
-use crate::core::intent::passed;
-use crate::core::op::{AttemptResult, Claim, FireRef, Op, Reply, Resume, Settle, Stamp};
-use crate::core::reason::Reason;
-use crate::core::retry::Tried;
-use crate::core::schedule::Timetable;
-use crate::core::task::{GONE, LiveFire, Outcome, TaskState, Trigger};
-use crate::events::Event;
-use crate::fire::deliver::{LocalLimit, traceparent};
-use crate::fire::dispatch::fired::{Ended, Fired};
-use crate::fire::dispatch::{Dispatcher, Queued};
-use crate::limits::FAILED_TASKS_MAX;
-use crate::raft::{Group, ProposeError};
+use crate::deliver::{LocalLimit, traceparent};
+use crate::dispatch::fired::{Ended, Fired};
+use crate::dispatch::{Dispatcher, Queued};
+use xcron_cluster::raft::{Group, ProposeError};
+use xcron_core::apply::View;
+use xcron_core::due::DueAttempt;
+use xcron_core::intent::passed;
+use xcron_core::op::{AttemptResult, Claim, FireRef, Op, Reply, Resume, Settle, Stamp};
+use xcron_core::reason::Reason;
+use xcron_core::retry::Tried;
+use xcron_core::schedule::Timetable;
+use xcron_core::secondary_index::Facet;
+use xcron_core::task::{GONE, LiveFire, Outcome, TaskState, Trigger};
+use xcron_runtime::events::Event;
+use xcron_types::instant::rfc3339_ms;
+use xcron_types::limits::FAILED_TASKS_MAX;
 
 /// Delay before a proposal is repeated.
 const PROPOSE_AGAIN_DELAY: Duration = Duration::from_millis(200);
@@ -51,7 +51,7 @@ impl Dispatcher {
         let decided = task.retry.decide(tried, &answer, at_ms, parts.entropy.next_u64());
         let result = match decided {
             // The request may have done its work. An attempt that sent no byte may be repeated.
-            AttemptResult::Retry { .. } if task.is_once && is_sent => AttemptResult::Failed,
+            AttemptResult::Retry { .. } if task.at_most_once && is_sent => AttemptResult::Failed,
             // It says that nobody wants to be told. The task goes on.
             AttemptResult::Stop if attempt.fire.trigger == Trigger::Result => AttemptResult::Failed,
             AttemptResult::DeliveredLast if attempt.fire.trigger == Trigger::Result => AttemptResult::Delivered,
@@ -99,7 +99,7 @@ impl Dispatcher {
     pub(super) fn unknown(&self, fire: Queued, task: &Fired, claimed: &LiveFire) -> Settle {
         let claimed = DueAttempt::of(claimed, &task.state);
         let at_ms = self.0.parts.trusted_clock.best_ms();
-        let result = if task.is_once {
+        let result = if task.at_most_once {
             AttemptResult::Unknown
         } else {
             // An update has made the task at least once since the claim.
@@ -152,7 +152,7 @@ impl Dispatcher {
             cause = settle.reason.cause(),
             attempts = settle.attempt,
             left_out,
-            "a fire has failed; left_out is the number of omitted lines for this target"
+            "run failed; left_out counts suppressed log lines for this target"
         );
     }
 
@@ -164,7 +164,7 @@ impl Dispatcher {
             tracing::warn!(
                 lacks = limit.name(),
                 left_out,
-                "this node has no means to make a callback, and will try again; left_out is the number of omitted lines"
+                "callback deferred: out of local resources; left_out counts suppressed log lines"
             );
         }
     }
@@ -257,7 +257,7 @@ impl Dispatcher {
                     return Some(reply);
                 }
                 Err(error @ (ProposeError::NotLeader | ProposeError::Unknown | ProposeError::Overloaded)) => {
-                    tracing::debug!(task = ?fire.key, %error, "a claim or an outcome was not recorded");
+                    tracing::debug!(task = ?fire.key, %error, "failed to record a claim or an outcome");
                 }
             }
             let leads = self.0.parts.windows.of(fire.group).with(|window| window.generation());

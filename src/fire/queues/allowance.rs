@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::core::quota::FireQuota;
+use xcron_core::quota::FireQuota;
 
 /// The attempts of this time may begin together: many tasks are due on the full second.
 const BURST: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ impl Allowance {
         }
     }
 
-    pub(super) fn has_place(self, in_flight: usize) -> bool {
+    pub(super) fn has_permit(self, in_flight: usize) -> bool {
         self.in_flight_max.is_none_or(|most| in_flight < most)
     }
 

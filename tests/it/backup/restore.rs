@@ -81,15 +81,15 @@ async fn a_hold_lasts_through_joins_and_restarts_until_firing_is_resumed() {
         ends(
             &format!("cluster status --api {}", cluster.apis()[index]),
             0,
-            "firing has been held",
+            "Runs are on hold",
         );
     }
     let explained = get(&mut client, "/v1/tasks/t0/explain").await.to_string();
-    assert!(explained.contains("holds all firing"), "{explained}");
+    assert!(explained.contains("are on hold"), "{explained}");
     ends(
         &format!("cluster resume-firing --api {}", cluster.apis()[2]),
         0,
-        "not held",
+        "runs resumed",
     );
     sink.wait_for_count(TASKS + 1).await;
     let ended = eventually("its runs are over", async || {

@@ -87,7 +87,7 @@ async fn init_returns_when_the_loss_of_a_disk_is_tolerated() {
     let output = ended.expect("no panic").expect("the program is built and can be run");
     let result = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(
-        output.status.success() && result.contains("all 16 groups have"),
+        output.status.success() && result.contains("all 16 groups are replicated"),
         "{result}"
     );
     let view = cluster.view(0).await.expect("it serves");
@@ -156,7 +156,7 @@ fn with_peer_port(place: &Place, api: SocketAddr, peer: SocketAddr) -> Launch {
 async fn first_and_second(places: &[Place; 2], api: SocketAddr, peer: SocketAddr) -> [Node; 2] {
     let mut first = with_peer_port(&places[0], api, peer).spawn();
     // The node listens after it has written the secret.
-    says(api, "first node listens").await;
+    says(api, "listening on the peer port").await;
     let secret = places[0].data().join("secret");
     let second = with_peer_port(&places[1], free_address(), free_address())
         .set_text("join", &peer.to_string())
@@ -186,7 +186,7 @@ async fn a_first_node_founds_a_cluster_by_itself_and_init_succeeds_on_it() {
     ends(
         &format!("cluster init --no-wait --api {}", first.address()),
         0,
-        "is founded",
+        "initialized cluster",
     );
     let again = second.client().request(Method::POST, "/v1/cluster/init", "").await;
     assert_eq!(problem(&again.expect("it answers")), "already_member");
@@ -200,16 +200,16 @@ async fn a_first_node_that_lost_its_disk_founds_nothing_by_itself_and_reports_a_
     first.kill();
     let empty = Place::new();
     let mut wiped = with_peer_port(&empty, api, peer).spawn();
-    says(api, "has lost its disk").await;
-    ends(&format!("cluster init --no-wait --api {api}"), 0, "is founded");
+    says(api, "lost its disk").await;
+    ends(&format!("cluster init --no-wait --api {api}"), 0, "initialized cluster");
     wiped.ready().await.expect("it serves");
     eventually("the first cluster is a problem of the second", async || {
         let status = wiped.client().request(Method::GET, "/v1/cluster", "").await.ok()?;
         let log = wiped.stderr();
         let is_logged = log
             .lines()
-            .any(|line| line.contains("ERROR") && line.contains("another cluster"));
-        (is_logged && status.text().contains("another cluster")).then_some(())
+            .any(|line| line.contains("ERROR") && line.contains("Another cluster"));
+        (is_logged && status.text().contains("Another cluster")).then_some(())
     })
     .await;
 }
@@ -227,7 +227,7 @@ async fn a_node_with_a_given_secret_or_with_found_never_waits() {
     ];
     let _nodes = launches.map(|launch| launch.spawn());
     for api in apis {
-        says(api, "no node of --join").await;
+        says(api, "no cluster member among the --join").await;
     }
 }
 

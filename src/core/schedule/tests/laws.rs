@@ -5,8 +5,8 @@ use jiff::tz::TimeZone;
 use proptest::prelude::*;
 use xcron_testkit::schedule::{Line, Schedule};
 
-use crate::core::schedule::{Cron, Missed, Seed};
-use crate::id::{TaskId, TaskKey};
+use crate::schedule::{Cron, Missed, Seed};
+use xcron_types::id::{TaskId, TaskKey};
 
 /// Time zones, each with the instant of a clock change: whole and half hours, changes at midnight, a skipped day, a repeated day.
 const CHANGES: [(&str, i64); 14] = [
@@ -268,7 +268,7 @@ fn the_choices_of_a_task_are_frozen() {
     );
     assert_eq!(
         of("clearing", "~ 0~29,30~59 3 * * ~"),
-        "At 03:16:55 and 03:35:55, on every Tuesday (UTC)."
+        "At 03:16:55 and 03:35:55, on Tuesday (UTC)."
     );
     assert_eq!(
         of("a", "~ ~ ~ ~ *"),

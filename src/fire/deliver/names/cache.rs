@@ -1,12 +1,12 @@
 //! A table of names in which each entry counts for one namespace. When it is full, the namespace with the most entries loses its
 //! oldest.
 //!
-//! Pure. It does not know what an entry holds. Used only by `names.rs`.
+//! Pure. It does not know what an entry holds.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use crate::limits::NAMES_MAX;
+use xcron_types::limits::NAMES_MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct Cache<T> {

@@ -11,12 +11,12 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::entropy::SystemEntropy;
-use crate::fire::deliver::connection_tests::MovedClock;
-use crate::fire::deliver::hostile_target::HostileTarget;
-use crate::fire::deliver::tests::{attempt, delivered, secret, sent, status, unsent};
-use crate::fire::deliver::{DeliverOptions, Delivered, HttpDeliver};
+use crate::deliver::connection_tests::MovedClock;
+use crate::deliver::hostile_target::HostileTarget;
+use crate::deliver::tests::{attempt, delivered, secret, sent, status, unsent};
+use crate::deliver::{DeliverOptions, Delivered, HttpDeliver};
 use crate::target_rules::TargetRules;
+use xcron_runtime::entropy::SystemEntropy;
 
 const GOOD: &str = r#"{"access_token":"token-#","token_type":"bearer","expires_in":3600}"#;
 
@@ -238,6 +238,6 @@ async fn the_answer_of_the_endpoint_is_bounded() {
     for bytes in [OAUTH_ANSWER_BYTES_MAX + 1, 10 * OAUTH_ANSWER_BYTES_MAX] {
         let fetched = Scene::new(200, &padded(bytes), "").await.tokens().token().await;
         let text = fetched.expect_err("too long").text;
-        assert!(text.contains("more than 65536 bytes"), "{text}");
+        assert!(text.contains("larger than 65536 bytes"), "{text}");
     }
 }

@@ -1,8 +1,8 @@
 //! Asks name servers for the addresses of one name. IPv4 and IPv6 are asked for at the same time, over one socket, and repeated
 //! until there is an answer.
 //!
-//! Owns the exchange with the servers, and when the next one is asked. `names.rs` limits the time. Used only by
-//! `system.rs`, which chooses the names to try.
+//! Owns the exchange with the servers, and when the next one is asked. `names.rs` limits the time. `system.rs` chooses
+//! the names to try.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -16,10 +16,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::{Sleep, sleep, timeout};
 
-use crate::fire::deliver::names::system::conf::Conf;
-use crate::fire::deliver::names::system::of_io;
-use crate::fire::deliver::names::{Found, LookupError};
-use crate::limits::{LOOKUP_HEAD_START_MS, LOOKUP_REPEAT_MS_MAX, LOOKUP_REPEAT_MS_MIN, LOOKUP_TCP_MS, OTHER_KIND_MS};
+use crate::deliver::names::system::conf::Conf;
+use crate::deliver::names::system::of_io;
+use crate::deliver::names::{Found, LookupError};
+use xcron_types::limits::{
+    LOOKUP_HEAD_START_MS, LOOKUP_REPEAT_MS_MAX, LOOKUP_REPEAT_MS_MIN, LOOKUP_TCP_MS, OTHER_KIND_MS,
+};
 
 /// Most aliases (CNAME) that are followed with a further question.
 const ALIASES_MAX: usize = 8;
@@ -93,7 +95,7 @@ impl Servers {
             let then = match timeout(time, question.over_tcp(self.addresses[server])).await {
                 Ok(Ok(answer)) if question.is_of(&answer) => question.take(&answer, server, servers),
                 Ok(Ok(_)) => question.fail(
-                    LookupError::Failed("an answer to another question".into()),
+                    LookupError::Failed("the response does not match the query".into()),
                     server,
                     servers,
                 ),

@@ -1,0 +1,282 @@
+//! The status of a cluster: the report of each node about itself, and the combined status.
+//!
+//! Nodes send reports to each other (append-only). The combined status is the response of `GET /v1/cluster`.
+
+mod causes;
+mod problems;
+mod warnings;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::gossip::{ClusterView, Member};
+use crate::raft::Groups;
+use xcron_core::activity::NodeActivity;
+use xcron_core::plan::Plan;
+use xcron_core::stored::{self, RecordError};
+use xcron_core::verify::{Integrity, Verified};
+use xcron_types::id::{GroupCount, GroupId, NodeHex, NodeId};
+
+pub use warnings::fewer_replicas;
+pub(super) use warnings::removal_warning;
+pub use xcron_types::cluster::{ClusterStatus, GroupStatus, NodeStatus};
+
+const MESSAGE_V1: u8 = 1;
+
+/// A request from one node to another.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Request {
+    /// Report the groups that you lead.
+    Report,
+    /// Hand over everything, and then stop.
+    Drain,
+    /// The asking node stops within this time, in milliseconds; `run` is its incarnation. Start nothing that needs it, and answer
+    /// when the running fires are recorded.
+    Ending { run: u64, within_ms: u64 },
+    /// Tell what you have done in the last minutes.
+    Activity,
+    /// Pass this call on. Only for nodes of `release::SECOND` or later.
+    Relay(RelayedCall),
+    /// Report your replicas that have failed verification.
+    Faults,
+    /// Verify the groups that you lead, once for this run, and report the results so far.
+    Verify { run: u64 },
+    /// Tell how long ago your copy of the directory was confirmed.
+    DirectoryAge,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct RelayedCall {
+    pub to: NodeId,
+    /// It is a client's call; otherwise a [`Request`].
+    pub is_for_router: bool,
+    pub deadline_ms: u32,
+    pub request: Vec<u8>,
+}
+
+/// The result of a call that was passed on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Relayed {
+    Answered(Vec<u8>),
+    NotSent(String),
+    Unknown(String),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Answer {
+    Report(Report),
+    Draining,
+    Settled,
+    Activity(NodeActivity),
+    Relayed(Relayed),
+    Faults(Vec<(GroupId, Integrity)>),
+    /// With the number of results that are still to come.
+    Verified(Vec<Verified>, usize),
+    /// In milliseconds.
+    DirectoryAge(u64),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Report {
+    led: Vec<Led>,
+    /// Its disk is nearly full: it takes nothing new.
+    is_full: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Led {
+    group: GroupId,
+    generation: u64,
+    voters: Vec<NodeId>,
+    learners: Vec<NodeId>,
+    lag: u64,
+    /// Members that could become leader immediately.
+    caught_up: Vec<NodeId>,
+}
+
+pub(super) fn encode<T: Serialize>(message: &T) -> bytes::Bytes {
+    stored::versioned(MESSAGE_V1, message).into()
+}
+
+pub(super) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, RecordError> {
+    stored::decode("cluster message", MESSAGE_V1, bytes)
+}
+
+impl Report {
+    /// What this node has to say of itself.
+    pub(super) fn of(groups: &Groups, is_full: bool) -> Self {
+        let mut report = Self {
+            is_full,
+            ..Self::default()
+        };
+        for group in groups.iter() {
+            let Some(leadership) = group.leads() else { continue };
+            let members = group.members();
+            let (mut voters, mut learners, mut lag, mut caught_up) = (Vec::new(), Vec::new(), 0, Vec::new());
+            for (node, member) in members.members {
+                if member.is_caught_up() {
+                    caught_up.push(node);
+                }
+                lag = lag.max(member.lag.unwrap_or(0));
+                if members.committed.contains(&node) {
+                    voters.push(node);
+                } else {
+                    learners.push(node);
+                }
+            }
+            report.led.push(Led {
+                group: group.id(),
+                generation: leadership.generation,
+                voters,
+                learners,
+                lag,
+                caught_up,
+            });
+        }
+        report
+    }
+}
+
+/// Adds a problem for nodes that groups depend on but gossip does not know. `members` are those of groups without a leader.
+/// `addresses` are the last known ones.
+pub(super) fn with_unheard(
+    mut status: ClusterStatus,
+    members: &BTreeSet<NodeId>,
+    addresses: &BTreeMap<NodeId, SocketAddr>,
+) -> ClusterStatus {
+    let mut unheard: BTreeMap<String, Option<SocketAddr>> =
+        problems::hidden(&status).map(|node| (node, None)).collect();
+    unheard.extend(members.iter().map(|node| (node_text(*node), None)));
+    unheard.retain(|id, _| status.nodes.iter().all(|node| node.id != *id));
+    for (node, address) in addresses {
+        unheard
+            .entry(node_text(*node))
+            .and_modify(|known| *known = Some(*address));
+    }
+    if let Some(first) = status.problems.first_mut().filter(|_| !unheard.is_empty()) {
+        *first = first.replace(problems::NOT_FIRING, problems::MAYBE_FIRING);
+    }
+    // Comes after the groups without a leader, because it explains them.
+    let at = usize::from(status.groups.iter().any(GroupStatus::is_leaderless));
+    let at = at.min(status.problems.len());
+    status.problems.splice(at..at, problems::unheard(&unheard));
+    status
+}
+
+/// Whether every group has a leader and none of them has the node as a member.
+pub(super) fn does_without(status: &ClusterStatus, node: NodeId) -> bool {
+    status.replicas_on(&node_text(node)) == Some(0)
+}
+
+/// A node id as text.
+pub fn node_text(node: NodeId) -> String {
+    NodeHex(node).to_string()
+}
+
+fn texts(nodes: &[NodeId]) -> Vec<String> {
+    nodes.iter().copied().map(node_text).collect()
+}
+
+/// What the status is made of.
+pub(super) struct Sources<'a> {
+    pub view: &'a ClusterView,
+    pub plan: &'a Plan,
+    pub reports: &'a BTreeMap<NodeId, Report>,
+    /// The nodes that an operator has removed.
+    pub removed: &'a [NodeId],
+}
+
+impl Sources<'_> {
+    fn group(&self, group: GroupId) -> GroupStatus {
+        let runs = |node: &&NodeId| {
+            self.reports.contains_key(*node) || self.view.members.get(*node).is_some_and(|member| member.is_alive)
+        };
+        let led = self.reports.iter().flat_map(|(node, report)| {
+            let own = report.led.iter().filter(|led| led.group == group);
+            own.map(|led| (*node, led))
+        });
+        // Two nodes may both report that they lead for a moment. The higher generation is right.
+        let led = led.max_by_key(|(_, led)| led.generation);
+        let gossiped = self.gossiped_leader(group).filter(|_| led.is_none());
+        let voters = led.map_or(BTreeSet::new(), |(_, led)| led.voters.iter().copied().collect());
+        GroupStatus {
+            group: group.0,
+            leader: led.map(|(node, _)| node_text(node)),
+            gossiped_leader: gossiped.map(|(_, node)| node_text(node)),
+            generation: led.map_or(0, |(_, led)| led.generation),
+            voters: led.map_or(Vec::new(), |(_, led)| texts(&led.voters)),
+            learners: led.map_or(Vec::new(), |(_, led)| texts(&led.learners)),
+            planned: texts(&self.plan.places(group, &voters)),
+            lag: led.map_or(0, |(_, led)| led.lag),
+            copies: led.map(|(_, led)| led.caught_up.iter().filter(runs).count()),
+        }
+    }
+
+    /// The generation and the id of a live node that has sent no report, and leads the group by its gossip.
+    fn gossiped_leader(&self, group: GroupId) -> Option<(u64, NodeId)> {
+        let silent = self
+            .view
+            .live()
+            .filter(|member| !self.reports.contains_key(&member.facts.node));
+        let led = silent.flat_map(|member| {
+            let led = member.facts.led.iter().filter(|(led, _)| *led == group);
+            led.map(|(_, generation)| (*generation, member.facts.node))
+        });
+        led.max()
+    }
+
+    fn node(&self, member: &Member, groups: &[GroupStatus], now_ms: u64) -> NodeStatus {
+        let report = self.reports.get(&member.facts.node);
+        let id = node_text(member.facts.node);
+        let is_known = groups.iter().all(|group| group.copies.is_some());
+        NodeStatus {
+            api: member.facts.api.to_string(),
+            peer: member.facts.peer.to_string(),
+            zone: member.facts.zone.clone(),
+            version: member.facts.version.clone(),
+            commit: member.facts.commit.clone(),
+            tzdata: member.facts.tzdata.clone(),
+            alive: member.is_alive,
+            draining: member.facts.draining || self.removed.contains(&member.facts.node),
+            left: member.has_left,
+            successor: member.successor.map(node_text),
+            since_secs: now_ms.saturating_sub(member.since_ms) / 1_000,
+            led: groups.iter().filter(|group| group.leader.as_ref() == Some(&id)).count(),
+            replicas: is_known.then(|| groups.iter().filter(|group| group.holds(&id)).count()),
+            disk_reserve: report.is_some_and(|report| report.is_full),
+            health: member.facts.health.label().to_owned(),
+            responds: report.is_some(),
+            unreachable: texts(&member.facts.unreachable),
+            clock_offset_ms: member.facts.clock_offset_ms,
+            id,
+        }
+    }
+}
+
+/// Combines the reports into the status.
+pub(super) fn picture(
+    cluster: u128,
+    count: GroupCount,
+    sources: &Sources<'_>,
+    copies_wanted: usize,
+    now_ms: u64,
+) -> ClusterStatus {
+    let groups: Vec<GroupStatus> = count.iter().map(|group| sources.group(group)).collect();
+    let nodes = sources.view.members.values().filter_map(|member| {
+        let node = sources.node(member, &groups, now_ms);
+        let is_gone = sources.removed.contains(&member.facts.node) && !node.alive && node.replicas == Some(0);
+        (!is_gone).then_some(node)
+    });
+    let mut status = ClusterStatus {
+        cluster: format!("{cluster:032x}"),
+        problems: Vec::new(),
+        copies_wanted,
+        nodes: nodes.collect(),
+        directory: Some(sources.group(GroupId::DIRECTORY)),
+        groups,
+    };
+    status.problems = problems::of(&status);
+    status
+}

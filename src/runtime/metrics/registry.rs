@@ -1,0 +1,52 @@
+//! Holds all visible metrics, and writes them as text.
+
+use prometheus_client::encoding::text;
+use prometheus_client::metrics::info::Info;
+use prometheus_client::registry::{self, Metric};
+
+use crate::metrics::process::Process;
+use crate::version;
+
+pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// All visible metrics, in the order of their declarations.
+#[derive(Debug)]
+pub struct Registry {
+    process: registry::Registry,
+    /// Their names begin with `xcron_`.
+    own: registry::Registry,
+}
+
+impl Default for Registry {
+    /// Contains the figures of the process and the version of the program.
+    fn default() -> Self {
+        let mut process = registry::Registry::default();
+        process.register_collector(Box::new(Process));
+        let mut own = registry::Registry::with_prefix("xcron");
+        let build = Info::new([
+            ("version", version::VERSION),
+            ("commit", version::commit().unwrap_or_default()),
+            ("tzdata", version::tzdata().unwrap_or_default()),
+        ]);
+        own.register("build", "Build information", build);
+        Self { process, own }
+    }
+}
+
+impl Registry {
+    /// All metrics as text, in the format of [`CONTENT_TYPE`].
+    pub fn encode(&self) -> String {
+        let mut text = String::new();
+        let whole = text::encode_registry(&mut text, &self.process).and_then(|()| text::encode(&mut text, &self.own));
+        whole.expect("a String takes any text");
+        text
+    }
+
+    /// Adds a metric and returns it as the handle. The encoder adds a full stop to the help text.
+    pub(super) fn add<M: Metric + Clone>(&mut self, name: &str, help: &str, metric: M) -> M {
+        let help = help.trim();
+        self.own
+            .register(name, help.strip_suffix('.').unwrap_or(help), metric.clone());
+        metric
+    }
+}

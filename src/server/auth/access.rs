@@ -1,0 +1,382 @@
+//! Who has sent a request, and whether it may use its endpoint.
+//!
+//! [`Access::identify`] reads the token once for each request. [`admit`] compares its scope with what the operation needs. Every route has
+//! this step (`gate.rs`), so no handler can forget it. A token of one namespace sees only that one: its name is written
+//! into the query string, which every handler of tasks reads.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::net::IpAddr;
+use std::num::NonZeroU32;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use axum::extract::Request;
+use hyper::Uri;
+use hyper::header::{AUTHORIZATION, HeaderMap};
+use hyper::http::Extensions;
+use hyper::http::uri::PathAndQuery;
+use parking_lot::Mutex;
+
+use crate::http::error::ApiError;
+use crate::http::operation::is_monitoring;
+use crate::http::rate::{RequestClient, RequestRate};
+use crate::http::signature::Endpoint;
+use xcron_cluster::router::DirectoryCalls;
+use xcron_core::access::{Scope, TOKEN_PREFIX, TokenDigest};
+use xcron_dashboard::{TOKEN_COOKIE, cookie};
+use xcron_runtime::clock::Clock;
+use xcron_runtime::networks::Networks;
+use xcron_types::id::Namespace;
+use xcron_types::instant::rfc3339_ms;
+use xcron_types::problem::Code;
+
+pub(crate) mod party;
+
+/// The name of a caller without a token.
+pub(crate) const ANYBODY: &str = "anybody";
+/// The name of a caller with the token that is derived from the cluster's secret.
+pub(crate) const OPERATOR: &str = "operator";
+
+/// Every callback has this header, in every release. A task can neither set it nor have a proxy remove it (`core/form/headers.rs`).
+const CALLBACK: &str = "xcron-task-id";
+
+/// How often the token of a request is checked again while its response is sent.
+const REVOKED_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What the settings say about requests without a token.
+#[derive(Clone, Debug)]
+pub struct AccessRules {
+    /// They may do everything.
+    pub is_open: bool,
+    /// Most requests of one token, or of one address without a token.
+    pub requests_per_second: Option<NonZeroU32>,
+    /// From these addresses they may use the original API, in the namespace `default`.
+    pub compat_without_token: Networks,
+    /// These addresses may name the client for which they send a request.
+    pub trusted_proxies: Networks,
+}
+
+/// Whether a token is one that only somebody with the cluster's secret can compute.
+pub type IsOperator = Arc<dyn Fn(TokenDigest) -> bool + Send + Sync>;
+
+/// Cheap handle to what the API knows of its callers.
+#[derive(Clone)]
+pub struct Access(Arc<Inner>);
+
+struct Inner {
+    rules: AccessRules,
+    clock: Arc<dyn Clock>,
+    is_operator: IsOperator,
+    /// Set when the node serves.
+    directory: OnceLock<Arc<dyn DirectoryCalls>>,
+    tokens: Mutex<Tokens>,
+    rate: Option<RequestRate>,
+}
+
+/// The tokens of one revision of the directory.
+#[derive(Default)]
+struct Tokens {
+    revision: u64,
+    callers: Callers,
+    /// One of them is confined to a namespace.
+    has_teams: bool,
+}
+
+/// The owners of tokens, and when each token expires.
+type Callers = Arc<HashMap<TokenDigest, (Caller, Option<u64>)>>;
+
+/// Who has sent a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Caller {
+    /// The name of the token.
+    pub(crate) name: Arc<str>,
+    pub(crate) scope: Scope,
+    /// The only namespace that it can use.
+    pub(crate) namespace: Option<Namespace>,
+}
+
+/// Why it is not known who has sent a request.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Unidentified {
+    #[error("missing token: send `Authorization: Bearer TOKEN`; 'xcron token create' creates one")]
+    NoToken,
+    #[error("missing token: a callback to this API always needs one; add an `authorization` header to the task")]
+    Callback,
+    #[error("invalid or revoked token")]
+    Unknown,
+    #[error("token {name:?} expired at {at}")]
+    Expired { name: String, at: String },
+    /// It may have been revoked.
+    #[error("cannot verify the token, because this node has lost contact with the cluster; try another node")]
+    Unconfirmed,
+    /// The caller may be known, but is over its rate.
+    #[error("rate limit exceeded: `requests_per_second` allows {per_second} per token, or per address without a token")]
+    TooFast { per_second: u32, wait: Duration },
+}
+
+/// The caller of a request. The server adds it to every request.
+#[derive(Clone, Debug)]
+pub(crate) struct Identified(pub(crate) Result<Caller, Unidentified>);
+
+impl fmt::Debug for Access {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Access")
+            .field("rules", &self.0.rules)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Access {
+    pub fn new(rules: AccessRules, is_operator: IsOperator, clock: Arc<dyn Clock>) -> Self {
+        let rate = rules.requests_per_second;
+        Self(Arc::new(Inner {
+            rate: rate.map(|rate| RequestRate::new(rate, clock.clone())),
+            rules,
+            clock,
+            is_operator,
+            directory: OnceLock::new(),
+            tokens: Mutex::default(),
+        }))
+    }
+
+    /// From now on the tokens of the directory are known.
+    pub fn follow(&self, directory: Arc<dyn DirectoryCalls>) {
+        // This happens once: a node enters its cluster once.
+        let _ = self.0.directory.set(directory);
+    }
+
+    pub(crate) fn trusted_proxies(&self) -> &Networks {
+        &self.0.rules.trusted_proxies
+    }
+
+    /// Whether requests without a token may do everything.
+    pub(crate) fn is_open(&self) -> bool {
+        self.0.rules.is_open
+    }
+
+    pub(crate) fn identify(&self, headers: &HeaderMap, path: &str, client: IpAddr) -> Identified {
+        let token = self.token(headers);
+        let caller = match token {
+            Some(token) => self.owner(TokenDigest::of(token)),
+            None if headers.contains_key(CALLBACK) => self.callback_without_token(),
+            None if bearer(headers).is_some() => self.without_token(path, client).or(Err(Unidentified::Unknown)),
+            None => self.without_token(path, client),
+        };
+        if is_monitoring(path) {
+            // Whoever watches the node must see it when it has too much to do.
+            return Identified(caller);
+        }
+        let client = match &caller {
+            Ok(caller) if token.is_some() => caller.as_client(),
+            _ => RequestClient::Address(client.to_canonical()),
+        };
+        if let Some(rate) = &self.0.rate
+            && let Err(wait) = rate.take(&client)
+        {
+            let per_second = rate.per_second();
+            return Identified(Err(Unidentified::TooFast { per_second, wait }));
+        }
+        Identified(caller)
+    }
+
+    /// Completes when the token of a running request is not valid any more. Never for a request without a token.
+    pub(crate) fn revoked(&self, headers: &HeaderMap) -> impl Future<Output = ()> + Send + 'static {
+        let (access, digest) = (self.clone(), self.token(headers).map(TokenDigest::of));
+        async move {
+            let Some(digest) = digest else {
+                return std::future::pending().await;
+            };
+            while access.owner(digest).is_ok() {
+                tokio::time::sleep(REVOKED_INTERVAL).await;
+            }
+        }
+    }
+
+    /// The token of a request. An old cookie does not keep anybody from a node that needs no token. Neither does the token of
+    /// another service, such as a proxy.
+    fn token<'h>(&self, headers: &'h HeaderMap) -> Option<&'h str> {
+        let is_good = |token: &&str| !self.0.rules.is_open || self.owner(TokenDigest::of(token)).is_ok();
+        let own = bearer(headers).filter(|token| token.starts_with(TOKEN_PREFIX));
+        own.or_else(|| cookie(headers, TOKEN_COOKIE).filter(is_good))
+    }
+
+    fn without_token(&self, path: &str, client: IpAddr) -> Result<Caller, Unidentified> {
+        let rules = &self.0.rules;
+        if rules.is_open {
+            return Ok(Caller::anybody());
+        }
+        if path.starts_with("/xcron/") && rules.compat_without_token.contains(client) {
+            return Ok(Caller {
+                scope: Scope::Write,
+                namespace: Some(Namespace::default()),
+                ..Caller::anybody()
+            });
+        }
+        Err(Unidentified::NoToken)
+    }
+
+    /// A callback comes from the address of a node, but with the will of whoever has made its task. So its address gives it no rights.
+    /// An open node lets it in as long as there are no teams that it could cross: tasks may call the API to make further ones.
+    fn callback_without_token(&self) -> Result<Caller, Unidentified> {
+        if !self.0.rules.is_open {
+            return Err(Unidentified::Callback);
+        }
+        let directory = self.0.directory.get();
+        let callers = directory.and_then(|directory| self.callers(directory.as_ref()));
+        match callers.map(|_| self.0.tokens.lock().has_teams) {
+            Some(false) => Ok(Caller::anybody()),
+            Some(true) => Err(Unidentified::Callback),
+            None => Err(Unidentified::Unconfirmed),
+        }
+    }
+
+    /// Whose token this is.
+    fn owner(&self, digest: TokenDigest) -> Result<Caller, Unidentified> {
+        if (self.0.is_operator)(digest) {
+            return Ok(Caller {
+                name: OPERATOR.into(),
+                ..Caller::anybody()
+            });
+        }
+        let directory = self.0.directory.get().filter(|directory| directory.is_confirmed());
+        let callers = directory.and_then(|directory| self.callers(directory.as_ref()));
+        let callers = callers.ok_or(Unidentified::Unconfirmed)?;
+        let (caller, expire_ms) = callers.get(&digest).ok_or(Unidentified::Unknown)?;
+        match expire_ms.filter(|expire_ms| *expire_ms <= self.0.clock.wall_ms()) {
+            Some(expire_ms) => Err(Unidentified::Expired {
+                name: caller.name.to_string(),
+                at: rfc3339_ms(expire_ms),
+            }),
+            None => Ok(caller.clone()),
+        }
+    }
+
+    /// The owners of all tokens; `None` if the directory is not known yet.
+    fn callers(&self, directory: &dyn DirectoryCalls) -> Option<Callers> {
+        let known = directory.known()?;
+        let mut tokens = self.0.tokens.lock();
+        if tokens.revision != known.revision {
+            let owner = |(name, token): (&String, &xcron_core::access::Token)| {
+                // A name that this release does not accept has no tasks.
+                let namespace = token.namespace.as_deref().map(Namespace::parse).transpose().ok()?;
+                let caller = Caller {
+                    name: name.as_str().into(),
+                    scope: token.scope,
+                    namespace,
+                };
+                Some((token.digest, (caller, token.expire_ms)))
+            };
+            tokens.callers = Arc::new(known.tokens.iter().filter_map(owner).collect());
+            tokens.has_teams = known.tokens.values().any(|token| token.namespace.is_some());
+            tokens.revision = known.revision;
+        }
+        Some(tokens.callers.clone())
+    }
+}
+
+impl Caller {
+    /// The caller that the server has put into the extensions of a request.
+    pub(crate) fn of(extensions: &Extensions) -> Result<&Self, Unidentified> {
+        let Identified(caller) = extensions.get().ok_or(Unidentified::NoToken)?;
+        caller.as_ref().map_err(Clone::clone)
+    }
+
+    /// Whose rate its requests use. The tokens that a team makes itself share one, or the team could raise its rate at will.
+    fn as_client(&self) -> RequestClient {
+        let of_team = self.name.find(':').map(|colon| self.name[..=colon].into());
+        RequestClient::Token(of_team.unwrap_or_else(|| self.name.clone()))
+    }
+
+    /// Somebody who needs no token.
+    pub(crate) fn anybody() -> Self {
+        Self {
+            name: ANYBODY.into(),
+            scope: Scope::Admin,
+            namespace: None,
+        }
+    }
+}
+
+/// The token in the header `Authorization`. Other kinds of authorization are for a proxy in front of the node.
+fn bearer(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers
+        .get(AUTHORIZATION)
+        .and_then(|text| text.to_str().ok()?.split_once(' '))
+        .unzip();
+    let token = token.filter(|_| scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case("bearer")));
+    token.map(str::trim)
+}
+
+/// Refuses a request whose caller may not use the endpoint. Confines a caller of one namespace to it.
+pub(crate) fn admit(endpoint: &Endpoint, request: &mut Request) -> Result<(), ApiError> {
+    let Some(needed) = endpoint.operation.scope else {
+        return Ok(());
+    };
+    let caller = Caller::of(request.extensions())?.clone();
+    if caller.scope < needed {
+        let (has, needed) = (caller.scope.name(), needed.name());
+        let message = format!(
+            "token {:?} has the scope {has:?}, but this request needs {needed:?}",
+            caller.name
+        );
+        return Err(ApiError::new(Code::NotAllowed, message));
+    }
+    let Some(own) = caller.namespace else { return Ok(()) };
+    if !endpoint.signature.has_namespace() {
+        let message = format!(
+            "token {:?} is limited to the namespace {own}, but this request covers the whole cluster",
+            caller.name
+        );
+        return Err(ApiError::new(Code::NotAllowed, message));
+    }
+    confine(request, &own)
+}
+
+/// Writes the namespace into the query string, unless it stands there already.
+fn confine(request: &mut Request, own: &Namespace) -> Result<(), ApiError> {
+    let uri = request.uri();
+    let query = uri.query().unwrap_or_default();
+    let mut given = ::url::form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| name == "namespace");
+    let mut is_there = false;
+    if let Some((_, other)) = given.find(|(_, name)| {
+        is_there = true;
+        name != own.as_str()
+    }) {
+        let message = format!("the token is limited to the namespace {own}, but the request names {other:?}");
+        return Err(ApiError::new(Code::NotAllowed, message));
+    }
+    if is_there {
+        return Ok(());
+    }
+    let separator = if query.is_empty() { "" } else { "&" };
+    let whole = format!("{}?{query}{separator}namespace={own}", uri.path());
+    let mut parts = uri.clone().into_parts();
+    let too_long = |_| ApiError::new(Code::Malformed, "the path and the query string are too long");
+    parts.path_and_query = Some(PathAndQuery::try_from(whole).map_err(too_long)?);
+    *request.uri_mut() = Uri::from_parts(parts).expect("only the query string has changed");
+    Ok(())
+}
+
+impl From<Unidentified> for ApiError {
+    fn from(why: Unidentified) -> Self {
+        let code = match why {
+            Unidentified::Unconfirmed => Code::Unavailable,
+            Unidentified::NoToken | Unidentified::Callback | Unidentified::Unknown | Unidentified::Expired { .. } => {
+                Code::Unauthorised
+            }
+            Unidentified::TooFast { .. } => Code::TooManyRequests,
+        };
+        let retry_after_ms = match &why {
+            Unidentified::TooFast { wait, .. } => u64::try_from(wait.as_millis()).ok(),
+            _ => None,
+        };
+        Self {
+            retry_after_ms,
+            ..Self::new(code, why.to_string())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

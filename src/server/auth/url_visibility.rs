@@ -1,0 +1,15 @@
+//! How much a caller sees of a task's URLs. Every response that has such a URL needs a [`Sight`], so no handler can forget it.
+
+use crate::auth::access::Caller;
+use crate::http::error::ApiError;
+use crate::http::input::{Incoming, Input};
+use xcron_core::access::Scope;
+
+pub(crate) use xcron_core::task::secret::Sight;
+
+impl Input for Sight {
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        let may_write = Caller::of(&request.parts.extensions).is_ok_and(|caller| caller.scope >= Scope::Write);
+        Ok(if may_write { Self::Whole } else { Self::Masked })
+    }
+}

@@ -1,0 +1,51 @@
+//! The fields of a createTask that the original API lacks. Its clients may send a field of the same name with a meaning of their own,
+//! such as `"retry": 3`. So a value that is not valid here is ignored, as an unknown field is.
+
+use serde_json::value::RawValue;
+
+use xcron_core::form::read::{OPTIONS, add_options};
+use xcron_core::task::Definition;
+use xcron_types::json::Invalid;
+
+const IN_CALLBACK: &str = "callback.";
+const HEADERS: &str = "callback.headers";
+const SECRET_HEADERS: &str = "callback.secret_headers";
+
+/// One of [`OPTIONS`], with its value.
+type Given<'a> = (&'static str, &'a RawValue);
+
+/// Reads the valid ones of these fields into the definition. Returns the paths of the others.
+pub(super) fn add_valid(fields: &[(String, &RawValue)], definition: &mut Definition) -> Result<Vec<String>, Invalid> {
+    let find = |path| {
+        fields
+            .iter()
+            .find(|(other, _)| other == path)
+            .map(|(_, value)| (path, *value))
+    };
+    // Each option is tried alone, except the one that names headers.
+    let (given, headers) = (OPTIONS.into_iter().filter_map(find), find(HEADERS));
+    let is_valid = |option: &Given<'_>| {
+        let tried: Vec<_> = headers
+            .filter(|_| option.0 == SECRET_HEADERS)
+            .into_iter()
+            .chain([*option])
+            .collect();
+        add_options(&request_of(&tried), &mut definition.clone()).is_ok()
+    };
+    let (valid, invalid): (Vec<_>, Vec<_>) = given.partition(is_valid);
+    add_options(&request_of(&valid), definition)?;
+    Ok(invalid.into_iter().map(|(path, _)| path.to_owned()).collect())
+}
+
+/// A request that has only these options.
+fn request_of(options: &[Given<'_>]) -> Vec<u8> {
+    let (mut outer, mut inner) = (Vec::new(), Vec::new());
+    for (path, value) in options {
+        match path.strip_prefix(IN_CALLBACK) {
+            Some(name) => inner.push(format!(r#""{name}":{value}"#)),
+            None => outer.push(format!(r#""{path}":{value}"#)),
+        }
+    }
+    outer.push(format!(r#""callback":{{{}}}"#, inner.join(",")));
+    format!("{{{}}}", outer.join(",")).into_bytes()
+}

@@ -1,0 +1,107 @@
+//! Hosts the dashboard. Its client calls the API's router in process, with the identity and the context of the page's request.
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::response::Response;
+use axum::routing::get;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http_body_util::BodyExt;
+use tower_service::Service as _;
+
+use crate::auth::access::Identified;
+use crate::http::body::read_body;
+use crate::http::context::Context;
+use crate::http::shares::Tenant;
+use crate::openapi::pages;
+use xcron_client::{Client, Transport, TransportError};
+use xcron_dashboard::Host;
+use xcron_runtime::entropy::SystemEntropy;
+use xcron_types::limits::REQUEST_BYTES_MAX;
+
+pub(crate) use xcron_dashboard::{ASSETS_PATH, asset, not_ready};
+
+/// The routes of the dashboard, and those of `api`.
+pub(crate) fn with_pages(api: Router) -> Router {
+    let own = api.clone();
+    xcron_dashboard::routes(move |request| Visitor::new(own.clone(), request))
+        .route("/", get(home).with_state(api.clone()))
+        .merge(api)
+}
+
+/// `GET /`: the overview for a browser. Other clients get the response for an unknown path.
+async fn home(State(mut api): State<Router>, request: Request) -> Response {
+    if pages::is_wanted(&request) {
+        return xcron_dashboard::home(Visitor::new(api, &request), request).await;
+    }
+    let Ok(response) = api.call(request).await;
+    response
+}
+
+/// The API, for the sender of one request.
+#[derive(Clone)]
+struct Visitor {
+    api: Router,
+    identified: Option<Identified>,
+    context: Context,
+}
+
+impl Visitor {
+    fn new(api: Router, request: &Request) -> Self {
+        let mut context = Context::of(request, &SystemEntropy::default());
+        context.bodies.tenant = Tenant::of(request);
+        Self {
+            api,
+            identified: request.extensions().get().cloned(),
+            context,
+        }
+    }
+}
+
+impl Transport for Visitor {
+    fn send(&self, mut request: Request<Bytes>) -> BoxFuture<'_, Result<Response<xcron_client::Body>, TransportError>> {
+        request.extensions_mut().insert(self.context.clone());
+        if let Some(identified) = &self.identified {
+            request.extensions_mut().insert(identified.clone());
+        }
+        Box::pin(async move {
+            let Ok(response) = self.api.clone().call(request.map(Body::from)).await;
+            Ok(response.map(|body| body.map_err(Into::into).boxed_unsync()))
+        })
+    }
+}
+
+impl Host for Visitor {
+    fn client(&self) -> Client {
+        Client::with_transport(self.clone())
+    }
+
+    fn request_id(&self) -> String {
+        self.context.id.to_string()
+    }
+
+    fn is_secure(&self) -> bool {
+        self.context.is_secure
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.context.clock.wall_ms()
+    }
+
+    fn read_body(&self, request: Request) -> BoxFuture<'_, Result<Bytes, String>> {
+        Box::pin(async move {
+            let (parts, body) = request.into_parts();
+            let whole = read_body(body, &parts.headers, REQUEST_BYTES_MAX, &self.context).await;
+            whole.map(|whole| whole.bytes).map_err(|error| error.message)
+        })
+    }
+
+    fn reserve(&self, page: Response) -> BoxFuture<'_, Result<Response, String>> {
+        let bodies = &self.context.bodies;
+        Box::pin(async move {
+            let page = bodies.answers().read(bodies.tenant, page).await;
+            page.map_err(|error| error.message)
+        })
+    }
+}

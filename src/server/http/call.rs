@@ -1,0 +1,98 @@
+//! Reads and writes one task within the time limit of a request.
+
+use std::time::Duration;
+
+use crate::ApiState;
+use crate::auth::audit::trail::Begun;
+use crate::http::error::{ApiError, Words, read_error};
+use xcron_cluster::router::Consistency;
+use xcron_core::intent::{self, Intent, Written};
+use xcron_core::task::TaskView;
+use xcron_fire::throttle::ITEMS_PER_CREATE;
+use xcron_runtime::entropy::Entropy;
+use xcron_types::id::{Namespace, TaskId};
+use xcron_types::problem::Code;
+
+pub(crate) use crate::http::context::within;
+
+/// The error for a step that took longer than `limit`.
+pub(crate) fn timed_out(limit: Option<Duration>, what: &str, retry: &str) -> ApiError {
+    let within_ms = limit.unwrap_or_default().as_millis();
+    ApiError::new(
+        Code::Unknown,
+        format!("{what}: timed out after {within_ms} ms; {retry}"),
+    )
+}
+
+/// An idempotency key for a request without one.
+pub(crate) fn random_key(entropy: &dyn Entropy) -> u128 {
+    let mut key = [0; 16];
+    entropy.fill(&mut key);
+    // 0 stands for "no key".
+    u128::from_be_bytes(key).max(1)
+}
+
+/// An id for a task whose client has not given one.
+pub(crate) fn random_id(api: &ApiState, namespace: &Namespace) -> TaskId {
+    let mut random = [0; 10];
+    api.entropy.fill(&mut random);
+    TaskId::generate(api.clock.wall_ms(), random).within(namespace)
+}
+
+/// Waits before so many items of a batch are created, if runs need the CPU.
+pub(crate) async fn throttle_creates(api: &ApiState, namespace: &str, items: usize) {
+    let wait = api.pace.wait_in(namespace, items, api.clock.monotonic());
+    // A timer cannot wait less than a millisecond. The time is not lost: later creates wait for it.
+    if let wait_ms @ 1.. = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX) {
+        api.metrics.give_way_ms.add(wait_ms);
+        tokio::time::sleep(wait).await;
+    }
+}
+
+/// Waits for `pause`, but leaves half of the request's time limit for its work.
+pub(crate) async fn slowed_down(limit: Option<Duration>, pause: impl Future<Output = ()>) {
+    within(limit.map(|limit| limit / 2), pause).await;
+}
+
+/// Sends a write to its group. `key` is the client's idempotency key.
+pub(crate) async fn write(
+    api: &ApiState,
+    limit: Option<Duration>,
+    key: Option<u128>,
+    id: TaskId,
+    intent: Intent,
+    words: &Words,
+) -> Result<Written, ApiError> {
+    let begun = Begun::write(&id);
+    let request = intent::Request {
+        id,
+        key: key.unwrap_or_else(|| random_key(api.entropy.as_ref())),
+        received_ms: api.clock.wall_ms(),
+        intent,
+    };
+    let write = async {
+        if matches!(request.intent, Intent::Create(_)) {
+            slowed_down(limit, throttle_creates(api, request.id.namespace(), ITEMS_PER_CREATE)).await;
+        }
+        api.tasks.write(request).await
+    };
+    let written = within(limit, write).await;
+    let written = written.ok_or_else(|| {
+        let what = format!("the task may or may not have been {}", words.done);
+        timed_out(limit, &what, &words.if_unknown)
+    })?;
+    begun.end(written.map_err(|failed| words.error(failed)))
+}
+
+/// Reads a task. `id_field` is the name of the id in the error text.
+pub(crate) async fn show(
+    api: &ApiState,
+    limit: Option<Duration>,
+    id: TaskId,
+    consistency: Consistency,
+    id_field: &str,
+) -> Result<TaskView, ApiError> {
+    let view = within(limit, api.tasks.read(id, consistency)).await;
+    let view = view.ok_or_else(|| timed_out(limit, "the task was not read", "try again"))?;
+    view.map_err(|failed| read_error(failed, id_field))
+}

@@ -1,0 +1,35 @@
+//! The step of every route that charges the memory of its request and its response to the caller's namespace. `bodies.rs` has that
+//! memory.
+
+use axum::response::Response;
+
+use crate::http::error::ApiError;
+use crate::http::input::Incoming;
+use crate::http::operation::{Operation, is_monitoring};
+use crate::http::shares::Tenant;
+
+/// The operations that read many tasks or runs for one response.
+pub(crate) const COLLECTING_CALLS: [&str; 6] = ["listTasks", "listFailed", "listFires", "export", "bulk", "redrive"];
+
+/// Runs the handler, unless there is no room for its response.
+pub(crate) async fn within_share<Fut: Future<Output = Response>>(
+    operation: &Operation,
+    tenant: Tenant,
+    mut request: Incoming,
+    handler: impl FnOnce(Incoming) -> Fut,
+) -> Result<Response, ApiError> {
+    // Health checks and revocations always get through.
+    if operation.method == "DELETE" || is_monitoring(operation.path) {
+        return Ok(handler(request).await);
+    }
+    request.context.bodies.tenant = tenant;
+    let (responses, limit) = (request.context.bodies.answers(), request.context.limit);
+    let handler = handler(request);
+    if COLLECTING_CALLS.contains(&operation.id) {
+        Box::pin(responses.collect(tenant, limit, handler)).await
+    } else if operation.method == "GET" {
+        responses.read(tenant, handler.await).await
+    } else {
+        responses.write(tenant, handler).await
+    }
+}

@@ -1,0 +1,55 @@
+//! The routes under `/v1`, with one module for each resource.
+
+use crate::http::Routes;
+
+pub use batch::BatchPlaces;
+pub use forecast::Forecasts;
+
+mod actions;
+mod audit;
+mod backup;
+mod batch;
+mod bulk;
+mod cluster;
+pub(crate) mod directory;
+mod events;
+mod explain;
+mod export;
+mod fires;
+mod flows;
+mod forecast;
+mod limits;
+mod list;
+mod namespaces;
+mod operations;
+pub(crate) mod page_tokens;
+mod paging;
+mod redrive;
+pub(crate) mod secrets;
+mod tasks;
+mod tokens;
+mod writes;
+
+/// In the order of the OpenAPI document.
+pub(crate) fn routes() -> Routes {
+    list::routes()
+        .merge(tasks::routes())
+        .merge(actions::routes())
+        .merge(batch::routes())
+        .merge(bulk::routes())
+        .merge(operations::routes())
+        .merge(fires::routes())
+        .merge(redrive::routes())
+        .merge(explain::routes())
+        .merge(events::routes())
+        .merge(forecast::routes())
+        .merge(flows::routes())
+        .merge(namespaces::routes())
+        .merge(limits::routes())
+        .merge(audit::routes())
+        .merge(tokens::routes())
+        .merge(secrets::routes())
+        .merge(export::routes())
+        .merge(backup::routes())
+        .merge(cluster::routes())
+}

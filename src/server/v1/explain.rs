@@ -1,0 +1,243 @@
+//! `GET /v1/tasks/{id}/explain` and `POST /v1/schedules:preview`: a task or a schedule in plain language, with its next runs.
+
+use std::iter::successors;
+
+use axum::extract::State;
+
+use crate::http::call::{show, timed_out, within};
+use crate::http::error::read_error;
+use crate::http::search::{bounded, searched};
+use crate::http::{ApiError, Context, Json, Operation, Query, QueryFirst, READS, Routes, TaskInPath};
+use crate::v1::writes::task_id;
+use crate::{ApiState, Shared};
+use xcron_cluster::router::{Consistency, EndedFire};
+use xcron_core::access::Scope;
+use xcron_core::explain::{explain, explain_due, schedule};
+use xcron_core::flow::{flow_key_of, parts_of};
+use xcron_core::form;
+use xcron_core::intent::first_due_of_new;
+use xcron_core::schedule::{Cron, CronError, Seed, Timetable, steps};
+use xcron_core::task::{AttemptRecord, Outcome, Schedule, TaskView};
+use xcron_types::explain::{ExplainQuery, Explanation, Preview, PreviewQuery, PreviewRequest, ScheduledRun};
+use xcron_types::id::{Namespace, NodeHex, TaskId};
+use xcron_types::instant::duration;
+use xcron_types::json::Timestamp;
+use xcron_types::language::Language;
+use xcron_types::limits::{LIST_TASKS_MAX, REQUEST_STEPS_MAX};
+use xcron_types::problem::Code;
+
+/// The number of runs in an explanation, and by default in a preview.
+const DUES_SHOWN: usize = 5;
+
+pub(super) fn routes() -> Routes {
+    Routes::default().route(&EXPLAIN, explain_task).route(&PREVIEW, preview)
+}
+
+static EXPLAIN: Operation = Operation {
+    id: "explain",
+    summary: "Explain a task",
+    description: "Says in plain language when the task runs, what it is waiting for, and how its latest runs ended.",
+    problems: &[READS, &[Code::TaskNotFound, Code::BadSchedule]],
+    ..Operation::get("/v1/tasks/{id}/explain")
+};
+
+async fn explain_task(
+    State(api): Shared,
+    Context { limit, .. }: Context,
+    TaskInPath(id): TaskInPath,
+    query: Result<Query<ExplainQuery>, ApiError>,
+) -> Result<Json<Explanation>, ApiError> {
+    // A missing task is reported before an invalid parameter.
+    let view = show(&api, limit, id, Consistency::Linearizable, "id").await?;
+    let Query(query) = query?;
+    let (language, mut first) = (query.language.unwrap_or_default().into(), Vec::new());
+    if let Some(due_ms) = query.due.map(Timestamp::as_millis) {
+        let history = within(limit, history(&api, &view)).await;
+        let history = history.ok_or_else(|| timed_out(limit, "could not read the history", "retry"))??;
+        let outcomes: Vec<Outcome> = history.iter().map(|fire| fire.outcome).collect();
+        let task = view.clone();
+        let search = move || bounded("use another `due`", || explain_due(&task, &outcomes, due_ms, language));
+        first = searched(&api, view.task.id.namespace(), search).await?;
+        let fires = history.iter().filter(|fire| fire.outcome.fire.due_ms == due_ms);
+        let attempts = fires.flat_map(|fire| &fire.attempts);
+        first.extend(attempts.map(|attempt| who_made(attempt, language)));
+    }
+    explanation(&api, &view, Some(&view.task.id), first, language)
+        .await
+        .map(Json)
+}
+
+fn who_made(attempt: &AttemptRecord, language: Language) -> String {
+    let told = language.t("Node {} made attempt {} in generation {}; the result ({}) is at log position {}.");
+    let told = told
+        .with(NodeHex(attempt.node))
+        .with(attempt.number)
+        .with(attempt.generation);
+    told.with(attempt.reason.with_cause()).with(attempt.log_index).into()
+}
+
+/// The whole history of the task, newest first.
+async fn history(api: &ApiState, view: &TaskView) -> Result<Vec<EndedFire>, ApiError> {
+    let (mut fires, mut next) = (Vec::new(), Some(u64::MAX));
+    while let Some(before) = next {
+        let found = api.tasks.fires(view.task.id.clone(), before, LIST_TASKS_MAX).await;
+        let found = found.map_err(|failed| read_error(failed, "id"))?;
+        fires.extend(found.fires);
+        next = found.next.filter(|next| *next < before);
+    }
+    Ok(fires)
+}
+
+/// Explains a task after the sentences in `text`.
+pub(super) async fn explanation(
+    api: &ApiState,
+    view: &TaskView,
+    id: Option<&TaskId>,
+    mut text: Vec<String>,
+    language: Language,
+) -> Result<Explanation, ApiError> {
+    let now_ms = api.clock.wall_ms();
+    let mut usual = explain(view, now_ms, language);
+    usual.retain(|sentence| !text.contains(sentence));
+    text.append(&mut usual);
+    text.extend(limits(api, view, language));
+    let timetable = view.task.timetable().map_err(|error| unreadable(&error))?;
+    let runs_left = match view.task.definition.bounds.runs_max {
+        0 => DUES_SHOWN,
+        runs_max => usize::try_from(u64::from(runs_max).saturating_sub(view.state.begun)).unwrap_or(DUES_SHOWN),
+    };
+    let (searched_in, first_ms) = (timetable.clone(), view.state.next_due_ms);
+    let search = move || {
+        // A stored task is explained however long its searches are: with the due times that were found.
+        let mut found = Vec::new();
+        let dues = dues(searched_in.as_ref(), first_ms, DUES_SHOWN.min(runs_left));
+        steps::within(REQUEST_STEPS_MAX, || found.extend(dues));
+        Ok(found)
+    };
+    let dues_ms = searched(api, view.task.id.namespace(), search).await?;
+    let timetable = timetable.as_ref();
+    let next = shown(timetable, &dues_ms, view.state.delay_ms);
+    let notes = notes(timetable, &next, now_ms, language);
+    let id = id.map(|id| id.id().to_owned());
+    Ok(Explanation { id, text, next, notes })
+}
+
+/// Explains a hold on all runs, or the limits of the task's flow and namespace.
+fn limits(api: &ApiState, view: &TaskView, language: Language) -> Option<String> {
+    let definition = &view.task.definition;
+    let key = flow_key_of(&view.task.id, definition.flow.as_deref(), &definition.callback.url);
+    let (directory, (_, name)) = (api.directory.known()?, parts_of(&key));
+    if directory.firing_held_ms.is_some() {
+        let told = language.t("All runs in the cluster are on hold until an operator resumes them.");
+        return Some(told.into());
+    }
+    let of_flow = directory.flows.get(&key).map(|limits| limits.in_words(name, language));
+    let quota = directory.fire_quota(view.task.id.namespace());
+    let rate = (quota.attempts_per_second).map(|most| language.t("begin at most {}").with(format!("{most}/s")));
+    let at_once = (quota.callbacks_in_flight).map(|most| language.t("run at most {} at a time").with(most));
+    let limits: Vec<String> = rate.into_iter().chain(at_once).map(String::from).collect();
+    let of_quota = (!limits.is_empty()).then(|| {
+        let told = language.t("Under the namespace's quota, callbacks {}, so runs may be delayed.");
+        String::from(told.with(limits.join(&language.t(", and ").to_string())))
+    });
+    of_flow
+        .into_iter()
+        .chain(of_quota)
+        .reduce(|flow, quota| format!("{flow} {quota}"))
+}
+
+/// How clock changes affect the schedule.
+fn notes(timetable: Option<&Timetable>, next: &[ScheduledRun], now_ms: u64, language: Language) -> Vec<String> {
+    let (Some(timetable), Some(first), Some(last)) = (timetable, next.first(), next.last()) else {
+        return Vec::new();
+    };
+    let shown_ms = first.at.as_millis()..=last.at.as_millis();
+    let notes = |cron: &Cron| cron.clock_notes(now_ms.max(timetable.start_ms), &shown_ms, language);
+    timetable.rhythm.cron().map(notes).unwrap_or_default()
+}
+
+static PREVIEW: Operation = Operation {
+    id: "preview",
+    summary: "Preview a schedule",
+    description: "Describes a schedule and lists its next runs, without creating a task.",
+    scope: Some(Scope::Read),
+    problems: &[&[Code::BadSchedule]],
+    examples: &[r#"{"schedule":{"cron":"0 9 L * *","timezone":"Europe/Berlin"},"count":3}"#],
+    ..Operation::post("/v1/schedules:preview")
+};
+
+async fn preview(
+    State(api): Shared,
+    namespace: Namespace,
+    QueryFirst(query): QueryFirst<PreviewQuery>,
+    Json(request): Json<PreviewRequest>,
+) -> Result<Json<Preview>, ApiError> {
+    let (now_ms, language) = (api.clock.wall_ms(), query.language.unwrap_or_default().into());
+    let id = request.id.map(|id| task_id("id", &id, &namespace)).transpose()?;
+    let own_seed = id.map(|id| Seed::of(id.key()));
+    let seed = own_seed.unwrap_or_default();
+    let count = request
+        .count
+        .and_then(|count| count.0.try_into().ok())
+        .unwrap_or(DUES_SHOWN);
+    let (when, bounds) = form::schedule::read(request.schedule, now_ms)?;
+    let timetable = when
+        .timetable(&bounds, seed, now_ms)
+        .map_err(|error| unreadable(&error))?;
+    let once_ms = match when {
+        Schedule::Once { at_ms } => Some(at_ms),
+        Schedule::After { after_ms } => Some(now_ms.saturating_add(after_ms)),
+        _ => None,
+    };
+    // `max_runs` counts fires with an attempt: of a new task, all of them.
+    let most = match bounds.runs_max {
+        0 => count,
+        runs => count.min(runs as usize),
+    };
+    let mut text = schedule(&when, &bounds, seed, now_ms, language);
+    if bounds.jitter_ms != 0 {
+        let jitter = duration(bounds.jitter_ms);
+        let told = language.t("Each run starts up to {} after its scheduled time; the task id determines the delay.");
+        text.push(told.with(jitter).into());
+    }
+    let delay_ms = own_seed.map_or(0, |seed| seed.delay_ms(bounds.jitter_ms));
+    let searched_in = timetable.clone();
+    let search = move || {
+        bounded("use a lower `count`", || {
+            let first_ms = once_ms.map_or_else(|| first_due_of_new(searched_in.as_ref(), &bounds, now_ms), Ok);
+            let first_ms = first_ms.map_err(|why| ApiError::new(Code::BadSchedule, why))?;
+            Ok(dues(searched_in.as_ref(), Some(first_ms), most).collect::<Vec<_>>())
+        })?
+    };
+    let dues_ms = searched(&api, namespace.as_str(), search).await?;
+    let next = shown(timetable.as_ref(), &dues_ms, delay_ms);
+    Ok(Json(Preview {
+        text: text.join(" "),
+        notes: notes(timetable.as_ref(), &next, now_ms, language),
+        next,
+    }))
+}
+
+/// `first` and the due times after it, `count` in all.
+fn dues(timetable: Option<&Timetable>, first: Option<u64>, count: usize) -> impl Iterator<Item = u64> {
+    // Nothing is searched after the last one.
+    let next = move |(number, due_ms): &(usize, u64)| {
+        let next_ms = timetable.filter(|_| *number < count)?.next_after(*due_ms)?;
+        Some((number + 1, next_ms))
+    };
+    let dues = successors(first.map(|first_ms| (1, first_ms)), next);
+    dues.map(|(_, due_ms)| due_ms).take(count)
+}
+
+fn shown(timetable: Option<&Timetable>, dues_ms: &[u64], delay_ms: u64) -> Vec<ScheduledRun> {
+    let show = |due_ms: u64| ScheduledRun {
+        at: Timestamp::from_millis(due_ms),
+        local: timetable.and_then(|timetable| timetable.local_text(due_ms)),
+        starts_at: (delay_ms != 0).then(|| Timestamp::from_millis(due_ms + delay_ms)),
+    };
+    dues_ms.iter().copied().map(show).collect()
+}
+
+fn unreadable(error: &CronError) -> ApiError {
+    ApiError::new(Code::BadSchedule, error.to_string())
+}

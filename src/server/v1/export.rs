@@ -1,0 +1,126 @@
+//! `/v1/export`: the tasks, flows and quotas of the cluster or of one namespace, as NDJSON.
+//!
+//! `core/export.rs` owns the format of a line.
+
+use std::time::Duration;
+
+use axum::extract::State;
+
+use crate::http::call::{timed_out, within};
+use crate::http::error::read_error;
+use crate::http::{ApiError, Context, Ndjson, Operation, Page, QueryFirst, READS, Routes};
+use crate::v1::directory::known;
+use crate::v1::page_tokens::PageTokens;
+use crate::{ApiState, Shared};
+use xcron_cluster::router::{Consistency, Cursor};
+use xcron_core::export::{is_exported, limit_lines_of, text};
+use xcron_core::secondary_index::{FoundBy, id_text};
+use xcron_core::task::TaskView;
+use xcron_types::backup::ExportQuery;
+use xcron_types::id::Namespace;
+use xcron_types::problem::Code;
+use xcron_types::tokens::Scope;
+
+/// A response ends at this size. The last read of a group may add about as many bytes again.
+const RESPONSE_BYTES: usize = 1 << 20;
+/// After this time the response is sent with the tasks that it has.
+const RESPONSE_TIME: Duration = Duration::from_secs(1);
+
+pub(crate) fn routes() -> Routes {
+    Routes::default().route(&TASKS, tasks).route(&LIMITS, limits)
+}
+
+static LIMITS: Operation = Operation {
+    id: "exportLimits",
+    summary: "Export flows and quotas",
+    description: "Returns one JSON object per line. `xcron export --all` writes them before the tasks.",
+    scope: Some(Scope::Admin),
+    ..Operation::get("/v1/export/limits")
+};
+
+async fn limits(State(api): Shared, only: Option<Namespace>) -> Result<Ndjson, ApiError> {
+    let lines = limit_lines_of(&*known(&api)?, only.as_ref().map(Namespace::as_str));
+    Ok(Ndjson(lines.into()))
+}
+
+static TASKS: Operation = Operation {
+    id: "export",
+    summary: "Export tasks",
+    description: "Returns one JSON object per line, about a megabyte at a time. The `Link` header points to the rest.",
+    // The headers of callbacks are not redacted.
+    scope: Some(Scope::Admin),
+    problems: &[READS],
+    ..Operation::get("/v1/export")
+};
+
+async fn tasks(
+    State(api): Shared,
+    context: Context,
+    only: Option<Namespace>,
+    QueryFirst(query): QueryFirst<ExportQuery>,
+) -> Result<Page<Ndjson>, ApiError> {
+    let namespace = only.as_ref().map_or("", Namespace::as_str);
+    let cursors = PageTokens::new(&api, format!("export {:x} {namespace}", api.cluster.id()));
+    let from = match query.cursor {
+        None => Cursor::default(),
+        // Release 0.1.0 hands out the plain position.
+        Some(text) => (cursors.open(&text).as_deref().unwrap_or(&text).parse())
+            .map_err(|error| ApiError::malformed(format!("invalid `cursor` {text:?}: {error}")))?,
+    };
+    let with_finished = query.finished == Some(true);
+    let read = within(context.limit, lines(&api, only.as_ref(), from, with_finished)).await;
+    let (lines, next) = read.ok_or_else(|| timed_out(context.limit, "failed to read the tasks", "retry"))??;
+    let next = next.map(|next| {
+        let mut cursor = next.to_string();
+        if !api.tasks.has_older_node() {
+            cursor = cursors.sealed(&cursor);
+        }
+        let finished = if with_finished { "&finished=true" } else { "" };
+        let namespace = only.map(|name| format!("&namespace={name}")).unwrap_or_default();
+        format!("/v1/export?cursor={cursor}{finished}{namespace}")
+    });
+    Ok(Page(Ndjson(lines.into()), next))
+}
+
+/// The lines of one response, and where the next one starts.
+async fn lines(
+    api: &ApiState,
+    only: Option<&Namespace>,
+    mut from: Cursor,
+    with_finished: bool,
+) -> Result<(String, Option<Cursor>), ApiError> {
+    let (began, mut lines) = (api.clock.monotonic(), String::new());
+    loop {
+        let page = match only {
+            None => api.tasks.page(from, Consistency::Linearizable).await,
+            // From the index of ids, so that other namespaces are not read and no cursor reveals them.
+            Some(namespace) => {
+                let start = id_text((!namespace.is_default()).then(|| namespace.as_str()), "");
+                api.tasks.find(FoundBy::Ids(start), from).await
+            }
+        };
+        let page = page.map_err(|failed| read_error(failed, "id"))?;
+        for view in &page.tasks {
+            if is_exported(view.state.life, with_finished) {
+                lines += &line(view)?;
+            }
+        }
+        let is_long = api.clock.monotonic().saturating_sub(began) >= RESPONSE_TIME;
+        match page.next {
+            Some(next) if lines.len() < RESPONSE_BYTES && !is_long => from = next,
+            next => return Ok((lines, next)),
+        }
+    }
+}
+
+fn line(TaskView { task, state, .. }: &TaskView) -> Result<String, ApiError> {
+    let id = task.id.as_str();
+    if task.definition.callback.has_sealed() {
+        let message = format!("the headers of task {id} are encrypted; add their key to header_key_file on every node");
+        return Err(ApiError::new(Code::Unavailable, message));
+    }
+    text(task, state).map_err(|error| {
+        let message = format!("the stored body of task {id} is not valid JSON: {error}");
+        ApiError::new(Code::Unavailable, message)
+    })
+}

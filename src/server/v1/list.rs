@@ -1,0 +1,368 @@
+//! `GET /v1/tasks`: pages of tasks from the whole cluster, in stored order, by next run, or by creation time.
+
+use std::time::Duration;
+
+use axum::extract::State;
+use hyper::Uri;
+
+use crate::auth::url_visibility::Sight;
+use crate::http::call::{timed_out, within};
+use crate::http::error::read_error;
+use crate::http::{ApiError, Context, JsonBytes, Operation, Page, Query, READS, Routes, next_page};
+use crate::v1::page_tokens::PageTokens;
+use crate::v1::paging::{due_text, incomplete, read_due, target};
+use crate::v1::tasks::view;
+use crate::{ApiState, Shared};
+use xcron_cluster::router::{self, CallResult, Consistency, Cursor, DueCursor, Failed, Missing, NotDone, task_bytes};
+use xcron_core::secondary_index::{self, Facet, FoundBy, label as label_hash};
+use xcron_core::target::Target;
+use xcron_core::task::{Definition, Life, TaskView};
+use xcron_types::common::PageQuery;
+use xcron_types::id::{GroupId, Namespace, TaskId};
+use xcron_types::json::Timestamp;
+use xcron_types::limits::LIST_PAGE_BYTES_MAX;
+use xcron_types::problem::Code;
+use xcron_types::tasks::{self, KindFilter, ListOrder, StatusFilter, TaskPage};
+
+mod created;
+
+/// After this time a page is sent with the tasks that it has. Few tasks may match, or some groups may not respond.
+const PAGE_TIME: Duration = Duration::from_secs(1);
+/// The most tasks that a bulk operation reads at once.
+const MATCHING_PAGE: usize = 250;
+
+pub(super) fn routes() -> Routes {
+    Routes::default().route(&LIST, list)
+}
+
+static LIST: Operation = Operation {
+    id: "listTasks",
+    summary: "List tasks",
+    description: "A page may be short or empty before the last one: the list ends when `next_page_token` is null. A list may miss \
+                  very recent writes.",
+    problems: &[READS],
+    ..Operation::get("/v1/tasks")
+};
+
+/// A checked filter with its order. Page tokens depend on its `Debug` output, so its name and fields are frozen.
+#[derive(Debug)]
+struct Filter {
+    namespace: Namespace,
+    status: Option<StatusFilter>,
+    /// `true` for recurring tasks, `false` for one-shots.
+    is_periodic: Option<bool>,
+    has_failed: bool,
+    target: Option<Target>,
+    flow: Option<String>,
+    id_prefix: String,
+    /// A task must have all of them.
+    labels: Vec<(String, String)>,
+    order: ListOrder,
+    due_after_ms: Option<u64>,
+    due_before_ms: Option<u64>,
+}
+
+/// The position where a page begins.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Position {
+    Stored(Cursor),
+    Due(DueCursor),
+    Created(DueCursor),
+}
+
+/// The tasks of one page, as they are stored.
+#[derive(Default)]
+struct StoredPage {
+    /// Each with the position of a page that begins with it.
+    tasks: Vec<(Position, TaskView)>,
+    next: Option<Position>,
+    missing: Vec<Missing>,
+}
+
+async fn list(
+    State(api): Shared,
+    Context { limit, .. }: Context,
+    uri: Uri,
+    sight: Sight,
+    namespace: Namespace,
+    Query(filter): Query<tasks::Filter>,
+    Query(page): Query<PageQuery>,
+) -> Result<Page<JsonBytes<TaskPage>>, ApiError> {
+    let filter = Filter::new(namespace, filter)?;
+    let tokens = PageTokens::new(&api, format!("{:x} {filter:?}", api.cluster.id()));
+    let from = match page.token() {
+        Some(token) => tokens.read(token, Position::read)?,
+        None => filter.first(),
+    };
+    let page = within(limit, find(&api, &filter, from, page.size())).await;
+    let page = page.ok_or_else(|| timed_out(limit, "could not read the tasks", "retry"))??;
+    let (json, token) = encode(page, &tokens, sight)?;
+    Ok(Page(JsonBytes::new(json), token.map(|token| next_page(&uri, &token))))
+}
+
+async fn find(api: &ApiState, filter: &Filter, from: Position, page_size: usize) -> Result<StoredPage, ApiError> {
+    match from {
+        Position::Stored(from) => stored(api, filter, from, page_size).await,
+        Position::Created(from) => created::created(api, filter, from, page_size).await,
+        Position::Due(from) => {
+            let before_ms = filter.due_before_ms.unwrap_or(u64::MAX);
+            let found = (api.tasks)
+                .next_dues_of(&filter.namespace, from, before_ms, page_size)
+                .await;
+            let matching = found.tasks.into_iter().filter(|task| filter.matches(task));
+            let placed = |view: TaskView| {
+                let (at_ms, key) = (view.state.next_start_ms()?, view.task.id.key());
+                Some((Position::Due(DueCursor { at_ms, key }), view))
+            };
+            Ok(StoredPage {
+                tasks: matching.filter_map(placed).collect(),
+                next: found.next.map(Position::Due),
+                missing: found.missing,
+            })
+        }
+    }
+}
+
+/// Reads group after group until the page is full.
+async fn stored(api: &ApiState, filter: &Filter, mut from: Cursor, page_size: usize) -> Result<StoredPage, ApiError> {
+    let began = api.clock.monotonic();
+    let (mut listed, mut bytes) = (StoredPage::default(), 0);
+    loop {
+        let group = from.group;
+        let next = match filter.read(api, from.clone()).await {
+            Ok(page) => {
+                for task in page.tasks {
+                    let behind = filter.behind(group, &task.task.id);
+                    if filter.matches(&task) {
+                        bytes += task_bytes(&task);
+                        if listed.tasks.len() == page_size || bytes > LIST_PAGE_BYTES_MAX {
+                            listed.next = Some(Position::Stored(from));
+                            return Ok(listed);
+                        }
+                        listed.tasks.push((Position::Stored(from), task));
+                    }
+                    from = behind;
+                }
+                page.next
+            }
+            Err(Failed::NotDone(NotDone::Unavailable(reason))) => {
+                // The search for a replica has taken its time.
+                listed.missing.push(Missing { group, reason });
+                listed.next = Some(Position::Stored(from.next_group()));
+                return Ok(listed);
+            }
+            Err(failed) => return Err(read_error(failed, "id")),
+        };
+        let Some(next) = next else { return Ok(listed) };
+        if api.clock.monotonic().saturating_sub(began) >= PAGE_TIME {
+            listed.next = Some(Position::Stored(next));
+            return Ok(listed);
+        }
+        // A group on this node responds without yielding.
+        tokio::task::yield_now().await;
+        from = next;
+    }
+}
+
+/// Encodes a [`TaskPage`] task by task, and returns its token. Escapes can make a task's JSON six times as large as the task, so the
+/// page may end earlier here.
+fn encode(mut page: StoredPage, tokens: &PageTokens<'_>, sight: Sight) -> Result<(Vec<u8>, Option<String>), ApiError> {
+    const START: &[u8] = br#"{"tasks":["#;
+    let mut json = START.to_vec();
+    for (index, (position, stored)) in page.tasks.into_iter().enumerate() {
+        let before = json.len();
+        json.extend((index > 0).then_some(b','));
+        serde_json::to_writer(&mut json, &view::task(&stored, sight)?).expect("a task always encodes");
+        if index > 0 && json.len() - START.len() >= LIST_PAGE_BYTES_MAX {
+            json.truncate(before);
+            page.next = Some(position);
+            break;
+        }
+    }
+    let rest = TaskPage {
+        tasks: Vec::new(),
+        next_page_token: page.next.map(|next| tokens.token(&next.text())),
+        incomplete: incomplete(&page.missing),
+    };
+    let end = serde_json::to_vec(&rest).expect("plain structs always encode");
+    // A new buffer has no spare capacity, which the memory of responses would not count.
+    Ok(([&json, &end[START.len()..]].concat(), rest.next_page_token))
+}
+
+impl Filter {
+    fn new(namespace: Namespace, given: tasks::Filter) -> Result<Self, ApiError> {
+        let has_range = given.due_after.or(given.due_before).is_some();
+        let order = given
+            .order
+            .unwrap_or(if has_range { ListOrder::Due } else { ListOrder::Id });
+        if has_range && order != ListOrder::Due {
+            return Err(ApiError::malformed("`due_after` and `due_before` require `order=due`"));
+        }
+        if order == ListOrder::Due && matches!(given.status, Some(StatusFilter::Paused | StatusFilter::Finished)) {
+            return Err(ApiError::malformed(
+                "paused and finished tasks have no next run, so this `status` cannot be combined with `order=due`, `due_after` or \
+                 `due_before`",
+            ));
+        }
+        if given.failed == Some(false) {
+            return Err(ApiError::malformed("`failed` must be true, or omitted"));
+        }
+        Ok(Self {
+            status: given.status,
+            is_periodic: given.kind.map(|kind| kind == KindFilter::Periodic),
+            has_failed: given.failed.is_some(),
+            target: target(&namespace, given.target.as_deref())?,
+            flow: given.flow,
+            id_prefix: given.id_prefix.unwrap_or_default(),
+            labels: given.label.into_iter().map(|label| (label.name, label.value)).collect(),
+            order,
+            due_after_ms: given.due_after.map(Timestamp::as_millis),
+            due_before_ms: given.due_before.map(Timestamp::as_millis),
+            namespace,
+        })
+    }
+
+    fn matches(&self, view: &TaskView) -> bool {
+        let state = &view.state;
+        let has_status = match self.status {
+            None => true,
+            Some(StatusFilter::Pending) => state.life == Life::Pending,
+            Some(StatusFilter::Paused) => state.life == Life::Pending && state.pause.is_some(),
+            Some(StatusFilter::Finished) => state.life == Life::Finished,
+        };
+        let Definition {
+            labels, schedule, flow, ..
+        } = &view.task.definition;
+        has_status
+            && view.task.id.namespace() == self.namespace.as_str()
+            && self.is_periodic.is_none_or(|wanted| schedule.is_periodic() == wanted)
+            && (!self.has_failed || !state.failed.is_empty())
+            && self.target.is_none_or(|target| target == state.target)
+            && (self.flow.is_none() || self.flow == *flow)
+            && view.task.id.id().starts_with(&self.id_prefix)
+            && self.labels.iter().all(|wanted| labels.contains(wanted))
+    }
+
+    /// What is read instead of all tasks. `None`: all tasks of the namespace. Of several filters the one with the fewest tasks is
+    /// best. That is not known, so the order is: what few tasks of a healthy cluster have, then ids, then what many tasks may share.
+    fn index(&self) -> Option<FoundBy> {
+        let label = self
+            .labels
+            .first()
+            .map(|(name, value)| Facet::Label(label_hash(name, value)));
+        let failed = self.has_failed.then_some(Facet::Failed);
+        let paused = (self.status == Some(StatusFilter::Paused)).then_some(Facet::Paused);
+        let namespace = Some(self.namespace.as_str()).filter(|_| !self.namespace.is_default());
+        let flow = (self.flow.as_deref()).map(|name| Facet::Label(secondary_index::flow(name)));
+        let periodic = (self.is_periodic == Some(true)).then(|| Facet::Label(secondary_index::periodic()));
+        let rare = failed.or(paused);
+        if rare.is_none() && !self.id_prefix.is_empty() {
+            return Some(FoundBy::Ids(secondary_index::id_text(namespace, &self.id_prefix)));
+        }
+        rare.or(label)
+            .or(flow)
+            .or(self.target.map(Facet::target))
+            .or(periodic)
+            .map(FoundBy::Facet)
+    }
+
+    /// The position after this task in its group.
+    fn behind(&self, group: GroupId, id: &TaskId) -> Cursor {
+        match self.index() {
+            Some(FoundBy::Ids(_)) => Cursor::behind_id(group, id),
+            _ => Cursor::behind(group, id.key()),
+        }
+    }
+
+    /// Reads some tasks of one group: those in the index, or all. Not all of them match.
+    async fn read(&self, api: &ApiState, from: Cursor) -> CallResult<router::Page> {
+        let facet = match self.index() {
+            Some(ids @ FoundBy::Ids(_)) => return api.tasks.find(ids, from).await,
+            Some(FoundBy::Facet(facet)) => Some(facet),
+            None => None,
+        };
+        (api.tasks)
+            .page_of(&self.namespace, facet, from, Consistency::Stale)
+            .await
+    }
+
+    fn first(&self) -> Position {
+        match self.order {
+            ListOrder::Id => Position::Stored(Cursor::default()),
+            ListOrder::Due => Position::Due(DueCursor::at(self.due_after_ms.unwrap_or(0))),
+            ListOrder::Created => Position::Created(DueCursor::at(0)),
+        }
+    }
+}
+
+impl Position {
+    fn text(&self) -> String {
+        match self {
+            Self::Stored(cursor) => format!("i.{cursor}"),
+            Self::Due(due) => format!("d.{}", due_text(*due)),
+            Self::Created(place) => format!("c.{}", due_text(*place)),
+        }
+    }
+
+    fn read(text: &str) -> Option<Self> {
+        match text.split_once('.')? {
+            ("i", cursor) => Some(Self::Stored(cursor.parse().ok()?)),
+            ("d", due) => read_due(due).map(Self::Due),
+            ("c", place) => read_due(place).map(Self::Created),
+            _ => None,
+        }
+    }
+}
+
+/// Reads all tasks that match a filter, one page at a time.
+pub(super) struct Matching {
+    filter: Filter,
+    /// Where the next page begins; `None` at the end.
+    next: Option<Position>,
+}
+
+impl Matching {
+    pub(super) fn new(namespace: Namespace, filter: tasks::Filter) -> Result<Self, ApiError> {
+        let filter = Filter::new(namespace, filter)?;
+        let next = Some(filter.first());
+        Ok(Self { filter, next })
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.next.is_none()
+    }
+
+    /// The next tasks; `None` at the end. After an error the same tasks can be read again.
+    pub(super) async fn next(&mut self, api: &ApiState) -> Result<Option<Vec<TaskView>>, ApiError> {
+        let Some(from) = self.next.clone() else {
+            return Ok(None);
+        };
+        let page = find(api, &self.filter, from, MATCHING_PAGE).await?;
+        if let Some(Missing { group, reason }) = page.missing.first() {
+            let message = format!("could not read the tasks of group {}: {reason}", group.0);
+            return Err(ApiError::new(Code::Unavailable, message));
+        }
+        self.next = page.next;
+        Ok(Some(page.tasks.into_iter().map(|(_, view)| view).collect()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use xcron_types::query;
+
+    #[test]
+    fn the_text_that_page_tokens_depend_on_is_frozen() {
+        let given = query::parse("status=pending&kind=one_shot&label=a%3Db&due_after=1970-01-01T00:00:01Z");
+        let filter = Filter::new(Namespace::default(), given.expect("a filter")).expect("valid");
+        assert_eq!(
+            format!("{filter:?}"),
+            concat!(
+                r#"Filter { namespace: Namespace("default"), status: Some(Pending), is_periodic: Some(false), has_failed: false, "#,
+                r#"target: None, flow: None, id_prefix: "", labels: [("a", "b")], order: Due, due_after_ms: Some(1000), "#,
+                "due_before_ms: None }",
+            )
+        );
+    }
+}

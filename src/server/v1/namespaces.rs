@@ -1,0 +1,163 @@
+//! `/v1/namespaces` and `/v1/default-quota`: quotas and their usage. `core/quota.rs` has their meaning.
+
+use axum::extract::State;
+
+use crate::auth::audit::Change;
+use crate::http::{ApiError, Context, Extended, Json, Operation, Path, PathParameter, Routes};
+use crate::v1::directory::{edit_for, known};
+use crate::{ApiState, Shared};
+use xcron_core::directory::{Directory, Edit};
+use xcron_core::quota::FullQuota;
+use xcron_types::id::Namespace;
+use xcron_types::namespaces::{DefaultQuota, NamespaceList, NamespaceStatus, Quota, SetQuota};
+use xcron_types::problem::Code;
+use xcron_types::tokens::Scope;
+
+pub(crate) fn routes() -> Routes {
+    Routes::default()
+        .route(&LIST, list)
+        .route(&GET, get)
+        .route(&PUT, put)
+        .route(&GET_DEFAULT, get_default)
+        .route(&PUT_DEFAULT, put_default)
+}
+
+impl PathParameter for Namespace {
+    const DESCRIPTION: &str = "The namespace's name.";
+    const EXAMPLE: &str = "billing";
+
+    fn parse(text: String) -> Result<Self, ApiError> {
+        Self::parse(&text).map_err(|error| ApiError::malformed(format!("the namespace's name {error}")))
+    }
+}
+
+static LIST: Operation = Operation {
+    id: "namespaces",
+    summary: "List namespaces with quotas",
+    description: "With `namespace`, lists only that one, even if it has no quota of its own.",
+    ..Operation::get("/v1/namespaces")
+};
+
+async fn list(State(api): Shared, only: Option<Namespace>) -> Result<Json<NamespaceList>, ApiError> {
+    let directory = known(&api)?;
+    let status = |name: &str| status(&api, &directory, name);
+    let namespaces = match only {
+        Some(only) => vec![status(only.as_str())],
+        None => directory.with_quotas().into_iter().map(|name| status(name)).collect(),
+    };
+    Ok(Json(NamespaceList { namespaces }))
+}
+
+static GET: Operation = Operation {
+    id: "getNamespace",
+    summary: "Get a namespace's quota and usage",
+    description: "Also works for a namespace without a quota.",
+    ..Operation::get("/v1/namespaces/{name}")
+};
+
+async fn get(
+    State(api): Shared,
+    Path(name): Path<Namespace>,
+    only: Option<Namespace>,
+) -> Result<Json<NamespaceStatus>, ApiError> {
+    if let Some(only) = only.filter(|only| *only != name) {
+        let message = format!("the request is restricted to namespace {only}, but its path names {name}");
+        return Err(ApiError::new(Code::NotAllowed, message));
+    }
+    Ok(Json(status(&api, &*known(&api)?, name.as_str())))
+}
+
+static PUT: Operation = Operation {
+    id: "putNamespace",
+    summary: "Set a namespace's quota",
+    description: "The quota applies across the cluster, and may be exceeded by what is accepted in two seconds. An omitted limit is \
+                  removed, so that the default quota applies.",
+    scope: Some(Scope::Admin),
+    problems: &[&[Code::NameTaken, Code::Unknown]],
+    examples: &[
+        r#"{"pending":1000000,"creates_per_second":500,"task_bytes":4096}"#,
+        "{}",
+    ],
+    ..Operation::put("/v1/namespaces/{name}")
+};
+
+async fn put(
+    State(api): Shared,
+    context: Context,
+    Path(name): Path<Namespace>,
+    Json(quota): Json<SetQuota>,
+) -> Result<Extended<Json<NamespaceStatus>, Change>, ApiError> {
+    let change = set(&api, &context, Some(&name), quota).await?;
+    let status = status(&api, &*known(&api)?, name.as_str());
+    Ok(Extended(Json(status), Some(change)))
+}
+
+static GET_DEFAULT: Operation = Operation {
+    id: "getDefaultQuota",
+    summary: "Get the default quota",
+    ..Operation::get("/v1/default-quota")
+};
+
+async fn get_default(State(api): Shared) -> Result<Json<DefaultQuota>, ApiError> {
+    let quota = public(known(&api)?.default_quota);
+    Ok(Json(DefaultQuota { quota }))
+}
+
+static PUT_DEFAULT: Operation = Operation {
+    id: "putDefaultQuota",
+    summary: "Set the default quota",
+    description: "Each limit applies to every namespace that does not set it, including `default`. An omitted limit is removed.",
+    scope: Some(Scope::Admin),
+    problems: &[&[Code::Unknown]],
+    examples: &[r#"{"attempts_per_second":500,"callbacks_in_flight":200}"#, "{}"],
+    ..Operation::put("/v1/default-quota")
+};
+
+async fn put_default(
+    State(api): Shared,
+    context: Context,
+    Json(quota): Json<SetQuota>,
+) -> Result<Extended<Json<DefaultQuota>, Change>, ApiError> {
+    let change = set(&api, &context, None, quota).await?;
+    Ok(Extended(get_default(State(api)).await?, Some(change)))
+}
+
+/// Sets the quota of a namespace, or the default quota.
+async fn set(
+    api: &ApiState,
+    context: &Context,
+    name: Option<&Namespace>,
+    wanted: SetQuota,
+) -> Result<Change, ApiError> {
+    let narrow = |limit: u64| u32::try_from(limit).ok();
+    let quota = FullQuota {
+        pending: wanted.pending.map(|limit| limit.0),
+        creates_per_second: wanted.creates_per_second.and_then(|limit| narrow(limit.0)),
+        task_bytes: wanted.task_bytes.and_then(|limit| narrow(limit.0)),
+        attempts_per_second: wanted.attempts_per_second.and_then(|limit| narrow(limit.0)),
+        callbacks_in_flight: wanted.callbacks_in_flight.and_then(|limit| narrow(limit.0)),
+    };
+    let edit = Edit::quota(name.map(Namespace::to_string), quota);
+    let full = "too many namespaces have quotas; remove one, or use the default quota";
+    edit_for(api, None, context.limit, edit, full).await?;
+    Ok(Change::of("quota", &wanted))
+}
+
+fn status(api: &ApiState, directory: &Directory, name: &str) -> NamespaceStatus {
+    NamespaceStatus {
+        name: name.to_owned(),
+        quota: public(directory.own_quota(name)),
+        effective: Some(public(directory.quota(name))),
+        pending: api.tasks.pending_of(name),
+    }
+}
+
+fn public(quota: FullQuota) -> Quota {
+    Quota {
+        pending: quota.pending,
+        creates_per_second: quota.creates_per_second,
+        task_bytes: quota.task_bytes,
+        attempts_per_second: quota.attempts_per_second,
+        callbacks_in_flight: quota.callbacks_in_flight,
+    }
+}

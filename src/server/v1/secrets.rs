@@ -1,0 +1,52 @@
+//! `GET /v1/secrets/{name}`: the secrets with which receivers verify the signatures of a namespace's callbacks.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+
+use crate::Shared;
+use crate::http::{ApiError, Json, NoStore, Operation, Path, PathParameter, Routes};
+use xcron_types::id::{Namespace, TaskId};
+use xcron_types::problem::Code;
+use xcron_types::tokens::{self, Scope};
+
+/// Computes the secrets for a namespace and a name. `None` if the node does not have the cluster's secret.
+pub type SigningSecrets = Arc<dyn Fn(&str, &str) -> Option<Vec<String>> + Send + Sync>;
+
+pub(crate) fn routes() -> Routes {
+    Routes::default().route(&GET, get)
+}
+
+struct SecretName(String);
+
+impl PathParameter for SecretName {
+    const DESCRIPTION: &str = "The name that tasks use in `callback.sign_with`.";
+    const EXAMPLE: &str = "billing";
+
+    fn parse(text: String) -> Result<Self, ApiError> {
+        TaskId::parse(&text).map_err(|error| ApiError::malformed(format!("the secret's name {error}")))?;
+        Ok(Self(text))
+    }
+}
+
+static GET: Operation = Operation {
+    id: "getSecret",
+    summary: "Get a signing secret",
+    description: "Every name has a secret. It is derived from the cluster secret, the namespace and the name.",
+    scope: Some(Scope::Admin),
+    ..Operation::get("/v1/secrets/{name}")
+};
+
+async fn get(
+    State(api): Shared,
+    Path(SecretName(name)): Path<SecretName>,
+    namespace: Namespace,
+) -> Result<NoStore<Json<tokens::SigningSecrets>>, ApiError> {
+    let secrets = (api.signing_secrets)(namespace.as_str(), &name)
+        .ok_or_else(|| ApiError::new(Code::Unavailable, "this node has not loaded the cluster secret"))?;
+    Ok(NoStore(Json(tokens::SigningSecrets {
+        name,
+        namespace: namespace.to_string(),
+        secrets,
+    })))
+}

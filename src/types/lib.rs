@@ -1,0 +1,28 @@
+//! What the server, the client, the command line and the dashboard share: ids, limits, the requests and responses of the API, and
+//! the signatures of callbacks.
+
+mod as_text;
+pub mod audit;
+pub mod backup;
+pub mod cluster;
+pub mod common;
+pub mod events;
+pub mod explain;
+pub mod fires;
+pub mod flows;
+pub mod forecast;
+pub mod id;
+pub mod instant;
+pub mod json;
+pub mod language;
+pub mod limits;
+pub mod namespaces;
+pub mod operations;
+pub mod problem;
+pub mod query;
+pub mod signature;
+pub mod task;
+pub mod tasks;
+pub mod text;
+pub mod tokens;
+pub mod webhook;
