@@ -120,7 +120,8 @@ fn check_catalog(catalog: &str, is_user: fn(&str) -> bool) {
         translated.contains(text) || files.iter().any(|(_, source)| source.contains(&quoted))
     };
     let unused: Vec<_> = known.iter().filter(|text| !is_used(text)).collect();
-    assert!(translated.len() > 50 && unused.is_empty(), "{unused:#?}");
+    let least = if catalog.contains("dashboard") { 100 } else { 50 };
+    assert!(translated.len() > least && unused.is_empty(), "{unused:#?}");
 }
 
 #[test]
@@ -355,6 +356,8 @@ fn each_limited_crate_is_found_outside_its_place() {
         ("raft_rs", "src/cluster/raft/log.rs"),
         ("slog", "src/cluster/raft/library.rs"),
         ("chitchat", "src/cluster/gossip/driver.rs"),
+        ("axum", "src/server/a.rs"),
+        ("schemars", "src/types/task.rs"),
         ("reqwest", "src/fire/deliver.rs"),
         ("hickory_resolver", "src/fire/deliver/names/system.rs"),
         ("rustls", "src/fire/deliver/tls.rs"),
@@ -398,7 +401,7 @@ fn each_limited_crate_is_found_outside_its_place() {
         "use xcron_cluster::format1::X;",
         "xcron_cluster::format1 may be named",
     );
-    assert_eq!(rules::ONLY.len(), 26, "each row has its sample above");
+    assert_eq!(rules::ONLY.len(), 28, "each row has its sample above");
     breaks(
         "src/server/a.rs",
         "use std::{collections::BTreeMap, fs::File};",

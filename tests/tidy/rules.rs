@@ -78,6 +78,14 @@ pub const ONLY: &[Only] = &[
         within: &["src/cluster/raft/library.rs"],
     },
     Only {
+        path: "axum",
+        within: &["src/dashboard/", "src/server/"],
+    },
+    Only {
+        path: "schemars",
+        within: &["src/server/", "src/types/"],
+    },
+    Only {
         path: "reqwest",
         within: &["src/fire/deliver"],
     },
