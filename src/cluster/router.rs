@@ -3,19 +3,24 @@
 //! Owns the trait [`Tasks`] and its outcomes, which distinguish "not done" from "may have been done". `call.rs` finds
 //! the leader of a task's group, `replica.rs` does the call there, and `wire.rs` encodes it for other nodes.
 
+pub mod alerts;
 mod backups;
 mod call;
+pub mod details;
 mod directory;
 mod dues;
 mod fires;
 mod flows;
 mod forecast;
+pub mod jobs;
+pub mod lifecycle;
 mod lists;
 mod pages;
 mod quotas;
 mod read;
 mod refusal;
 mod replica;
+pub mod runs;
 mod scatter;
 mod selection;
 mod turns;

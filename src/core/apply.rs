@@ -9,19 +9,29 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::auxiliary::AuxKey;
 use crate::directory::Directory;
 use crate::op::{Op, Reply};
-use crate::stored::decode_state;
+use crate::stored::{RecordError, decode_state};
 use crate::task::{HistoryPage, Life, Task, TaskState};
 use xcron_types::id::{NodeId, TaskKey};
 
+mod alert;
 mod archive;
+mod auxiliary;
 mod changes;
+mod details;
 mod digest;
 mod fire;
+mod job;
+mod outcomes;
 mod replay;
+mod runs;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 mod timers;
 mod write;
 
@@ -44,6 +54,18 @@ pub trait View {
     fn directory(&self) -> Result<Directory, Self::Error> {
         Ok(Directory::default())
     }
+    /// The value of an auxiliary row.
+    fn auxiliary(&self, _key: &AuxKey) -> Result<Option<Bytes>, Self::Error> {
+        Ok(None)
+    }
+    /// A key in this group: the home of the auxiliary rows that are about the whole group.
+    fn home(&self) -> TaskKey {
+        TaskKey([0; 16])
+    }
+    /// The error for a row that cannot be decoded. `None` for a view that cannot fail.
+    fn unreadable(&self, _error: RecordError) -> Option<Self::Error> {
+        None
+    }
 }
 
 /// The replicated state of a group as a whole.
@@ -54,7 +76,7 @@ pub struct GroupState {
     pub leader: Option<NodeId>,
     /// Number of tasks in [`Life::Pending`].
     pub pending: u64,
-    /// Digest of all states and of the directory. It is equal on all replicas at the same log position, whatever batches they applied.
+    /// Digest of all states, the auxiliary rows and the directory. It is equal on all replicas at the same log position, whatever batches they applied.
     pub digest: u64,
 }
 
@@ -73,6 +95,8 @@ struct Touched {
     pages: BTreeMap<u32, Option<HistoryPage>>,
     /// The queued fires of the task must not start any more.
     is_cancelled: bool,
+    /// How many of the state's outcomes are older than the operation that is being applied.
+    outcomes_seen: usize,
 }
 
 impl Touched {
@@ -98,6 +122,9 @@ pub struct Batch<'v, V> {
     touched: BTreeMap<TaskKey, Box<Touched>>,
     /// The directory before and after this batch, if it was read.
     directory: Option<(Directory, Directory)>,
+    rows: BTreeMap<AuxKey, auxiliary::TouchedRow>,
+    /// `None` until it is read.
+    is_recording: Option<bool>,
     tally: Tally,
     /// The log entry whose operations are applied next.
     pub log_index: u64,
@@ -110,6 +137,8 @@ impl<'v, V: View> Batch<'v, V> {
             group,
             touched: BTreeMap::new(),
             directory: None,
+            rows: BTreeMap::new(),
+            is_recording: None,
             tally: Tally::default(),
             log_index: 0,
         }
@@ -117,8 +146,12 @@ impl<'v, V: View> Batch<'v, V> {
 
     /// Applies one operation. An error comes from the view: drop the batch then; nothing of it was written.
     pub fn apply(&mut self, op: &Op<'_>) -> Result<Reply, V::Error> {
+        if op.starts_recording() {
+            self.start_recording()?;
+        }
         let reply = self.execute(op)?;
         if let Some(key) = op.ends_fires_of() {
+            self.after_outcomes(key)?;
             self.archive(key)?;
         }
         Ok(reply)
@@ -139,6 +172,10 @@ impl<'v, V: View> Batch<'v, V> {
             Op::Delete(delete) => self.delete(delete),
             Op::Claim(claim) => self.claim(claim),
             Op::Settle(settle) => self.settle(settle),
+            Op::Attempted(settle, captured) => self.attempted(settle, captured.as_deref()),
+            Op::Job(op) => self.job(op),
+            Op::Alert(op) => self.alert(op),
+            Op::Runs(op) => self.runs(op),
             Op::Reschedule(moved) => self.reschedule(moved),
             Op::Expire { key, at_ms } => self.expire(*key, *at_ms),
             Op::Trim { key, first } => self.trim(*key, *first),
@@ -195,6 +232,9 @@ impl<'v, V: View> Batch<'v, V> {
             self.group.pending = self.group.pending + pending(&touched.after) - pending(&touched.before);
             self.group.digest = changes::collect(key, *touched, &mut changes, self.group.digest);
         }
+        for (key, row) in self.rows {
+            self.group.digest = auxiliary::collect(key, row, &mut changes, self.group.digest);
+        }
         if let Some((before, after)) = self.directory.filter(|(before, after)| before != after) {
             self.group.digest = changes::collect_directory(&before, &after, &mut changes, self.group.digest);
         }
@@ -212,6 +252,7 @@ impl<'v, V: View> Batch<'v, V> {
         } else if state.as_ref().is_none_or(|state| state.life == Life::Deleted) {
             touched.task = TaskChange::Drop;
         }
+        touched.outcomes_seen = state.as_ref().map_or(0, |state| state.outcomes.len());
         touched.after = state;
         Ok(Reply::Done)
     }
@@ -220,13 +261,16 @@ impl<'v, V: View> Batch<'v, V> {
     fn expire(&mut self, key: TaskKey, at_ms: u64) -> Result<Reply, V::Error> {
         let (touched, _) = self.touch(key)?;
         let is_over = |state: &mut TaskState| state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms);
-        let Some(TaskState { pages, .. }) = touched.after.take_if(is_over) else {
+        let Some(TaskState { pages, details, .. }) = touched.after.take_if(is_over) else {
             return Ok(Reply::Changed);
         };
         touched
             .pages
             .extend((pages.first..pages.end).map(|number| (number, None)));
-        touched.task = TaskChange::Drop;
+        (touched.task, touched.outcomes_seen) = (TaskChange::Drop, 0);
+        for attempt in details {
+            self.remove_row(attempt.row(key))?;
+        }
         Ok(Reply::Done)
     }
 
@@ -237,6 +281,7 @@ impl<'v, V: View> Batch<'v, V> {
             Entry::Vacant(entry) => {
                 let before = self.view.state(key)?;
                 entry.insert(Box::new(Touched {
+                    outcomes_seen: before.as_ref().map_or(0, |state| state.outcomes.len()),
                     after: before.clone(),
                     before,
                     task: TaskChange::Keep,

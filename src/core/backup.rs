@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::apply::{GroupState, digest_of_row};
+use crate::auxiliary::AuxKey;
 use crate::stored::{self, RecordError};
 use xcron_types::id::{GroupCount, GroupId, TaskKey};
 
@@ -39,6 +40,7 @@ pub enum BackupRow {
     /// With the number of the page.
     History(TaskKey, u32, Bytes),
     Directory(Bytes),
+    Auxiliary(AuxKey, Bytes),
 }
 
 /// The moment at which a group was read. Frozen.
@@ -142,6 +144,7 @@ fn replicated_digest(row: &BackupRow) -> Result<u64, RecordError> {
         BackupRow::Task(_, bytes) => stored::decode_task(bytes).map(|_| 0),
         BackupRow::History(_, _, bytes) => stored::decode_page(bytes).map(|_| 0),
         BackupRow::State(key, bytes) => stored::decode_state(bytes).map(|_| digest_of_row(*key, bytes)),
+        BackupRow::Auxiliary(key, bytes) => Ok(key.digest(bytes)),
         BackupRow::Directory(bytes) => stored::decode_directory(bytes).map(|_| digest_of_row(TaskKey([0; 16]), bytes)),
     }
 }

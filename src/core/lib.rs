@@ -7,6 +7,7 @@ pub mod access;
 pub mod activity;
 pub mod address;
 pub mod apply;
+pub mod auxiliary;
 pub mod backup;
 pub mod directory;
 pub mod drift;

@@ -9,8 +9,11 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub mod alert;
 mod entry;
 mod fire;
+pub mod job;
+pub mod runs;
 
 pub use entry::{EncodedOps, decode, join};
 pub use fire::{AttemptResult, Claim, FireRef, Reschedule, Settle, Skipped};
@@ -19,7 +22,7 @@ use crate::directory::Edit;
 use crate::release::{FIRST, SECOND};
 use crate::stored::{self, raw_cow};
 use crate::target::Target;
-use crate::task::{FireKey, TaskState};
+use crate::task::{Captured, FireKey, TaskState};
 use xcron_types::id::{NodeId, TaskKey};
 
 /// One operation on the state of a group.
@@ -80,6 +83,11 @@ pub enum Op<'a> {
         /// The encoded state. `None` removes the task.
         state: Option<Bytes>,
     },
+    /// Replaces [`Self::Settle`] once every node can read it.
+    Attempted(Settle, Option<Box<Captured>>),
+    Job(Box<job::JobOp>),
+    Alert(Box<alert::AlertOp>),
+    Runs(runs::RunsOp),
 }
 
 impl<'a> Op<'a> {
@@ -103,6 +111,14 @@ impl<'a> Op<'a> {
         }
     }
 
+    /// Whether the group lists runs and raises alerts from this operation on (`core/apply/outcomes.rs`).
+    pub fn starts_recording(&self) -> bool {
+        matches!(
+            self,
+            Self::Attempted(..) | Self::Job(_) | Self::Alert(_) | Self::Runs(_)
+        )
+    }
+
     /// The task of which this operation may end fires.
     pub fn ends_fires_of(&self) -> Option<TaskKey> {
         match self {
@@ -110,7 +126,10 @@ impl<'a> Op<'a> {
             Self::Amend(amend) => Some(amend.key),
             Self::Delete(delete) => Some(delete.key),
             Self::Claim(claim) => Some(claim.of.key),
-            Self::Settle(settle) => Some(settle.of.key),
+            Self::Settle(settle) | Self::Attempted(settle, _) => Some(settle.of.key),
+            Self::Job(op) => op.ends_fires_of(),
+            Self::Alert(op) => op.ends_fires_of(),
+            Self::Runs(op) => op.ends_fires_of(),
             Self::Resume(resume) => Some(resume.key),
             Self::SkipNext(skip) => Some(skip.key),
             Self::Lead { .. }
@@ -135,7 +154,7 @@ impl<'a> Op<'a> {
 pub fn needs(op: &Op<'_>) -> u16 {
     let own = match op {
         Op::Edit(edit) => edit.needs(),
-        Op::Trim { .. } | Op::Migrated { .. } => SECOND,
+        Op::Trim { .. } | Op::Migrated { .. } | Op::Attempted(..) | Op::Job(_) | Op::Alert(_) | Op::Runs(_) => SECOND,
         Op::Lead { .. }
         | Op::Create(_)
         | Op::Replace(_)

@@ -2,11 +2,16 @@
 //!
 //! `core/stored/` has their stored bytes; `core/apply/` has the operations that change them.
 
+mod alerted;
 mod callback;
 mod definition;
+mod detail;
 mod extract;
 mod fire;
+mod health;
 mod history;
+pub mod job;
+pub mod lifecycle;
 mod outcome;
 mod policy;
 pub mod secret;
@@ -14,8 +19,10 @@ mod state;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
+pub use alerted::Alerted;
 pub use callback::{BodyForm, Callback, OnResult, SEALED, Success};
 pub use definition::{Bounds, Definition, Exclusion, Schedule};
+pub use detail::{AttemptDetail, AttemptKey, Captured, StoredReport};
 pub use extract::{Extract, ResultCall};
 pub use fire::{FireKey, LiveFire, Origin, Phase, Trigger};
 pub use history::{AttemptRecord, HistoryLimit, HistoryPage, HistoryPages};

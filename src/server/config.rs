@@ -85,6 +85,10 @@ settings! {
         /// File of keys that encrypt secret task headers at rest, the same on every node. If empty, they are not
         /// encrypted
         header_key_file: PathBuf = PathBuf::new(), "FILE";
+        /// Store only what release 0.1.0 can read, so that the cluster can still be downgraded. Newer features are refused
+        #[arg(action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
+        #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        allow_downgrade: bool = false, "BOOL";
         /// Replicas of each task, given enough nodes: 1, 3, 5 or 7
         replicas: u8 = REPLICAS_DEFAULT, "COUNT";
         /// How long a node must be down before its replicas are rebuilt on other nodes

@@ -2,6 +2,7 @@
 //!
 //! Each batch of entries is written atomically and without fsync. After a crash, the log is replayed from the applied
 //! position. Only `fjall_kv` uses fjall; a simulator replaces it by its own [`Kv`].
+mod auxiliary;
 mod backup;
 mod commits;
 pub mod departure;

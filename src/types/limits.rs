@@ -163,6 +163,8 @@ pub const HISTORY_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 pub const RESULTS_MAX: usize = 8;
 /// Most attempts in the state of a task. Of a fire with more attempts, the newest are shown.
 pub const ATTEMPTS_KEPT: usize = 32;
+/// Most attempts of a task whose responses and job reports are kept.
+pub const ATTEMPT_DETAILS_KEPT: usize = 20;
 /// Most failed fires of a task that can be listed and sent again: the newest.
 pub const FAILED_KEPT: usize = 32;
 /// How long a failed fire can be listed and sent again, in milliseconds: two weeks. It ends with the next failed fire of the task.

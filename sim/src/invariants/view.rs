@@ -125,6 +125,7 @@ fn read_group(kv: &dyn ReadKv, groups: GroupCount, group: GroupId) -> Option<Gro
             0 => {
                 facet_counts.insert((row[3], number(&row[4..])), (number(&value[..8]), value[8] != 0));
             }
+            _ if key::is_auxiliary(&row) => {}
             IDS => {
                 ids.insert(String::from_utf8_lossy(&row[3..]).into_owned());
             }

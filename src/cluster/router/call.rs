@@ -27,9 +27,14 @@ use xcron_runtime::clock::Clock;
 use xcron_runtime::metrics::Counters;
 use xcron_types::id::{GroupId, Namespace, NodeId, TaskId};
 
+mod alerts;
 mod backup;
 mod batch;
+mod details;
 mod flow;
+mod jobs;
+mod lifecycle;
+mod runs;
 mod usage;
 
 /// The limit that is reported when a proposal is refused.
@@ -83,7 +88,12 @@ impl Router {
         // A leader of an older release would take such a call for damaged bytes.
         let needs = match call {
             GroupCall::Edit(edit) | GroupCall::EditAt(edit, _) => Some(edit.needs()),
-            GroupCall::ForecastOf(..) => Some(SECOND),
+            GroupCall::ForecastOf(..)
+            | GroupCall::Details(_)
+            | GroupCall::Jobs(_)
+            | GroupCall::Runs(_)
+            | GroupCall::Alerts(_)
+            | GroupCall::Lifecycle(_) => Some(SECOND),
             _ => None,
         };
         if needs.is_some_and(|needs| needs > self.release()) {

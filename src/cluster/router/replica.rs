@@ -33,9 +33,14 @@ use xcron_runtime::disk::Space;
 use xcron_runtime::searches::Searches;
 use xcron_types::id::{GroupId, TaskId};
 
+mod alerts;
 mod batch;
+mod details;
 mod directory;
+mod jobs;
+mod lifecycle;
 mod lists;
+mod runs;
 mod search;
 
 /// How often a waiting call checks whether this node still has its lease.
@@ -166,6 +171,11 @@ impl Replicas {
                     .await
                     .map(GroupReply::Forecast)
             }
+            GroupCall::Details(call) => Box::pin(self.details(call)).await.map(GroupReply::Details),
+            GroupCall::Jobs(call) => Box::pin(self.jobs(call)).await.map(GroupReply::Jobs),
+            GroupCall::Runs(call) => Box::pin(self.runs(call)).await.map(GroupReply::Runs),
+            GroupCall::Alerts(call) => Box::pin(self.alerts(call)).await.map(GroupReply::Alerts),
+            GroupCall::Lifecycle(call) => Box::pin(self.lifecycle(call)).await.map(GroupReply::Lifecycle),
             GroupCall::Tasks(group, keys) => {
                 let (tasks, read) = read_tasks(&self.held(*group).await?, keys)?;
                 Ok(GroupReply::Tasks { tasks, read })

@@ -8,13 +8,18 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::router::alerts::{AlertsCall, AlertsReply};
 use crate::router::backups::{BackupCursor, BackupPage};
+use crate::router::details::{DetailsCall, DetailsReply};
 use crate::router::dues::{DueCursor, Dues};
 use crate::router::fires::Fires;
 use crate::router::flows::Asked;
+use crate::router::jobs::{JobsCall, JobsReply};
+use crate::router::lifecycle::{LifecycleCall, LifecycleReply};
 use crate::router::pages::Rows;
 use crate::router::quotas::Usage;
 use crate::router::refusal::Refusal;
+use crate::router::runs::{RunsCall, RunsReply};
 use crate::router::selection::{PageOf, PlacesOf};
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::flow::Grant;
@@ -101,6 +106,11 @@ pub(super) enum GroupCall<R = Request> {
     PageOf(PageOf),
     /// Read the next dues or the failures of one namespace, as the receiver's replica has them.
     PlacesOf(PlacesOf),
+    Details(DetailsCall),
+    Jobs(JobsCall),
+    Runs(RunsCall),
+    Alerts(AlertsCall),
+    Lifecycle(LifecycleCall),
 }
 
 /// The answer of the group.
@@ -128,6 +138,11 @@ pub(super) enum GroupReply {
     Backup(BackupPage),
     /// The directory has no later revision.
     Unchanged,
+    Details(DetailsReply),
+    Jobs(JobsReply),
+    Runs(RunsReply),
+    Alerts(AlertsReply),
+    Lifecycle(LifecycleReply),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -164,12 +179,25 @@ enum ReplyV1<'a> {
     Usage(Vec<Usage>),
     Backup(BackupPage),
     Unchanged,
+    Details(DetailsReply),
+    Jobs(JobsReply),
+    Runs(RunsReply),
+    Alerts(AlertsReply),
+    Lifecycle(LifecycleReply),
 }
 
 impl GroupCall {
     /// Whether a missing answer leaves the result of the call unknown.
     pub(super) fn is_write(&self) -> bool {
-        matches!(self, Self::Write(_) | Self::Batch(_) | Self::Edit(_) | Self::EditAt(..))
+        match self {
+            Self::Write(_) | Self::Batch(_) | Self::Edit(_) | Self::EditAt(..) => true,
+            Self::Details(call) => call.is_write(),
+            Self::Jobs(call) => call.is_write(),
+            Self::Runs(call) => call.is_write(),
+            Self::Alerts(call) => call.is_write(),
+            Self::Lifecycle(call) => call.is_write(),
+            _ => false,
+        }
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
@@ -209,6 +237,11 @@ pub(super) fn encode_answer(answer: &Result<GroupReply, Refusal>) -> Bytes {
         Ok(GroupReply::Granted(grant)) => ReplyV1::Granted(*grant),
         Ok(GroupReply::Usage(usages)) => ReplyV1::Usage(usages.clone()),
         Ok(GroupReply::Backup(page)) => ReplyV1::Backup(page.clone()),
+        Ok(GroupReply::Details(reply)) => ReplyV1::Details(reply.clone()),
+        Ok(GroupReply::Jobs(reply)) => ReplyV1::Jobs(reply.clone()),
+        Ok(GroupReply::Runs(reply)) => ReplyV1::Runs(reply.clone()),
+        Ok(GroupReply::Alerts(reply)) => ReplyV1::Alerts(reply.clone()),
+        Ok(GroupReply::Lifecycle(reply)) => ReplyV1::Lifecycle(reply.clone()),
         Err(refusal) => ReplyV1::Refused(refusal.clone()),
     };
     stored::versioned(MESSAGE_V1, &reply).into()
@@ -250,6 +283,11 @@ pub(super) fn decode_answer(bytes: &[u8]) -> Result<GroupReply, Refusal> {
         ReplyV1::Granted(grant) => Ok(GroupReply::Granted(grant)),
         ReplyV1::Usage(usages) => Ok(GroupReply::Usage(usages)),
         ReplyV1::Backup(page) => Ok(GroupReply::Backup(page)),
+        ReplyV1::Details(reply) => Ok(GroupReply::Details(reply)),
+        ReplyV1::Jobs(reply) => Ok(GroupReply::Jobs(reply)),
+        ReplyV1::Runs(reply) => Ok(GroupReply::Runs(reply)),
+        ReplyV1::Alerts(reply) => Ok(GroupReply::Alerts(reply)),
+        ReplyV1::Lifecycle(reply) => Ok(GroupReply::Lifecycle(reply)),
         ReplyV1::Refused(refusal) => Err(refusal),
     }
 }

@@ -39,6 +39,7 @@ impl<V: View> Batch<'_, V> {
                 state.pages.first += 1;
             }
         }
+        touched.outcomes_seen = state.outcomes.len();
         Ok(())
     }
 

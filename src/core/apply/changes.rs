@@ -3,6 +3,7 @@
 use crate::apply::digest::digest_of_row;
 use crate::apply::timers::{DueEntry, timers_of};
 use crate::apply::{TaskChange, Touched};
+use crate::auxiliary::AuxKey;
 use crate::directory::Directory;
 use crate::reason::Reason;
 use crate::secondary_index::{Facet, facets_of, listed_id};
@@ -94,6 +95,8 @@ pub struct Changes {
     pub states: Vec<(TaskKey, Option<Vec<u8>>)>,
     /// Pages of histories to write, by task and number; `None` removes the page.
     pub pages: Vec<(TaskKey, u32, Option<Vec<u8>>)>,
+    /// Auxiliary rows to write; `None` removes the row.
+    pub auxiliary: Vec<(AuxKey, Option<Vec<u8>>)>,
     /// Entries of the due index that are added, removed, or must be read again.
     pub dues: Vec<DueChange>,
     /// Facets that tasks get or lose.

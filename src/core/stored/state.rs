@@ -37,6 +37,11 @@ sections! {
     CARRIED = 17,
     MOVED_FROM = 18,
     LOG_INDEXES = 19,
+    DETAILS = 20,
+    FAILURE_STREAK = 21,
+    JOBS = 22,
+    LIFECYCLE = 23,
+    ALERTED = 24,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -80,6 +85,11 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(CARRIED, (state.carried != 0).then_some(state.carried));
     sections.put(MOVED_FROM, (state.moved_from_ms != 0).then_some(state.moved_from_ms));
     sections.put(LOG_INDEXES, AttemptRecord::log_indexes(&state.attempts));
+    sections.put(DETAILS, unless_default(&state.details));
+    sections.put(FAILURE_STREAK, unless_default(&state.failure_streak));
+    sections.put(JOBS, unless_default(&state.jobs));
+    sections.put(LIFECYCLE, unless_default(&state.lifecycle));
+    sections.put(ALERTED, unless_default(&state.alerted));
     let record = StateV1 {
         target: state.target,
         revision: state.revision,
@@ -94,6 +104,10 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
         sections,
     };
     versioned(STATE_V1, &record)
+}
+
+fn unless_default<T: Default + PartialEq>(value: &T) -> Option<&T> {
+    (*value != T::default()).then_some(value)
 }
 
 pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
@@ -131,6 +145,11 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
         delay_ms: sections.get(WHAT, DELAY)?.unwrap_or(0),
         pages: sections.get(WHAT, PAGES)?.unwrap_or_default(),
         expire_ms: record.expire_ms,
+        details: sections.get(WHAT, DETAILS)?.unwrap_or_default(),
+        failure_streak: sections.get(WHAT, FAILURE_STREAK)?.unwrap_or_default(),
+        jobs: sections.get(WHAT, JOBS)?.unwrap_or_default(),
+        lifecycle: sections.get(WHAT, LIFECYCLE)?.unwrap_or_default(),
+        alerted: sections.get(WHAT, ALERTED)?.unwrap_or_default(),
     })
 }
 

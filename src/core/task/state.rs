@@ -4,9 +4,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::reason::Reason;
 use crate::target::Target;
+use crate::task::alerted::Alerted;
+use crate::task::detail::AttemptKey;
 use crate::task::extract::Extract;
 use crate::task::fire::{FireKey, LiveFire, Phase, Trigger};
 use crate::task::history::{AttemptRecord, HistoryPages};
+use crate::task::job::TaskJobs;
+use crate::task::lifecycle::Lifecycle;
 use crate::task::outcome::Outcome;
 use xcron_types::task::Verdict;
 
@@ -122,6 +126,13 @@ pub struct TaskState {
     pub answered: Vec<Answered>,
     /// When the record is removed, in milliseconds since the Unix epoch. Set when the task is finished or deleted.
     pub expire_ms: Option<u64>,
+    /// The attempts whose details are stored, oldest first; at most `ATTEMPT_DETAILS_KEPT`.
+    pub details: Vec<AttemptKey>,
+    /// Read it through [`Self::consecutive_failures`].
+    pub failure_streak: u32,
+    pub jobs: TaskJobs,
+    pub lifecycle: Lifecycle,
+    pub alerted: Alerted,
 }
 
 impl TaskState {
@@ -150,6 +161,11 @@ impl TaskState {
             pause: None,
             answered: Vec::new(),
             expire_ms: None,
+            details: Vec::new(),
+            failure_streak: 0,
+            jobs: TaskJobs::default(),
+            lifecycle: Lifecycle::default(),
+            alerted: Alerted::default(),
         }
     }
 

@@ -92,6 +92,7 @@ impl Restoring {
                 BackupRow::Task(key, _) | BackupRow::State(key, _) | BackupRow::History(key, ..) => {
                     self.identity.groups.group_of(key.shard())
                 }
+                BackupRow::Auxiliary(key, _) => self.identity.groups.group_of(key.home.shard()),
                 BackupRow::Directory(_) => GroupId::DIRECTORY,
             };
             by_group.entry(group).or_default().push(row);

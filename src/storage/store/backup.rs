@@ -11,6 +11,7 @@ use crate::store::key::{self, Table};
 use crate::store::kv::{ReadKv, Row};
 use crate::store::snapshot::{SCAN_ROWS, range};
 use xcron_core::apply::{Batch, GroupState};
+use xcron_core::auxiliary::AuxKind;
 use xcron_core::backup::{BackupHead, BackupPart, BackupRow};
 use xcron_core::directory::Edit;
 use xcron_core::op::Op;
@@ -19,8 +20,8 @@ use xcron_types::id::GroupId;
 
 /// A part is closed when it has this many bytes.
 const PART_BYTES: usize = 512 << 10;
-/// The others follow from these.
-const TABLES: [Table; 3] = [Table::Task, Table::State, Table::History];
+/// Of the last one, only the auxiliary rows are read: the indexes follow from the states.
+const TABLES: [Table; 4] = [Table::Task, Table::State, Table::History, Table::Facet];
 
 /// One group at one position of its log. The store keeps overwritten rows as long as it exists.
 #[derive(Clone)]
@@ -42,6 +43,9 @@ impl BackupView {
         let mut bytes = 0;
         for table in TABLES.into_iter().filter(|table| *table as u8 >= *first_table) {
             let (mut from, end) = range(self.head.groups, self.head.group, table);
+            if table == Table::Facet {
+                from = key::auxiliary_start(self.head.group, AuxKind::ALL[0]).to_vec();
+            }
             if table as u8 == *first_table {
                 from = from.max(first_key.to_vec());
             }
@@ -70,6 +74,7 @@ impl BackupView {
             Table::State if self.head.group == GroupId::DIRECTORY => BackupRow::Directory(value),
             Table::State => BackupRow::State(key::parse_task(&key)?, value),
             Table::Task => BackupRow::Task(key::parse_task(&key)?, value),
+            Table::Facet => BackupRow::Auxiliary(key::parse_auxiliary(&key)?, value),
             _ => {
                 let (task, number) = key.split_last_chunk()?;
                 BackupRow::History(key::parse_task(task)?, u32::from_be_bytes(*number), value)
@@ -106,6 +111,7 @@ impl GroupStore {
                 BackupRow::State(key, bytes) => {
                     batch.restore(key, stored::decode_state(&bytes).map_err(unreadable)?)?;
                 }
+                BackupRow::Auxiliary(key, bytes) => batch.restore_row(key, bytes)?,
                 BackupRow::Directory(bytes) => {
                     batch.restore_directory(stored::decode_directory(&bytes).map_err(unreadable)?);
                 }

@@ -15,6 +15,7 @@ use crate::store::error::StoreError;
 use crate::store::key::{self, Fact, Table};
 use crate::store::kv::{Kv, Row, Scanned, Write, lock_unless_stalled};
 use xcron_core::apply::{Changes, DueChange, DueEntry, View};
+use xcron_core::auxiliary::AuxKey;
 use xcron_core::directory::Directory;
 use xcron_core::secondary_index::Facet;
 use xcron_core::stored::{self, RecordError};
@@ -136,6 +137,11 @@ impl GroupStore {
             table: Table::State,
             key: key::directory().to_vec(),
             value: Some(row),
+        }));
+        writes.extend(changes.auxiliary.drain(..).map(|(key, value)| Write {
+            table: Table::Facet,
+            key: key::auxiliary(self.group, &key),
+            value,
         }));
         writes.extend(self.id_writes(&changes.ids));
         let mut mark = self.whole("an entry is applied")?;
@@ -380,7 +386,7 @@ impl GroupStore {
         bytes.map_or(Ok(0), |bytes| self.decoded(stored::directory_revision(&bytes)))
     }
 
-    fn decoded<T>(&self, result: Result<T, RecordError>) -> Result<T, StoreError> {
+    pub(super) fn decoded<T>(&self, result: Result<T, RecordError>) -> Result<T, StoreError> {
         result.map_err(|error| StoreError::Record {
             group: self.group,
             error,
@@ -415,6 +421,18 @@ impl View for GroupStore {
         let bytes = self.kv.get(Table::State, &key::directory())?;
         let found = bytes.map(|bytes| self.decoded(stored::decode_directory(&bytes)));
         Ok(found.transpose()?.unwrap_or_default())
+    }
+
+    fn auxiliary(&self, key: &AuxKey) -> Result<Option<Bytes>, StoreError> {
+        Ok(self.kv.get(Table::Facet, &key::auxiliary(self.group, key))?)
+    }
+
+    fn home(&self) -> TaskKey {
+        TaskKey(u128::from(self.groups.shards_of(self.group).start).to_be_bytes())
+    }
+
+    fn unreadable(&self, error: RecordError) -> Option<StoreError> {
+        self.decoded::<()>(Err(error)).err()
     }
 }
 

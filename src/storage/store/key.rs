@@ -4,6 +4,7 @@
 //! golden tests check them. `core/stored/` defines the values.
 
 use xcron_core::apply::{DueEntry, TimerKind};
+use xcron_core::auxiliary::{AuxKey, AuxKind};
 use xcron_core::secondary_index::Facet;
 use xcron_core::target::Target;
 use xcron_types::id::{GroupId, TaskId, TaskKey};
@@ -20,7 +21,8 @@ pub enum Table {
     Due = 2,
     /// `shard u16 | key 16 | number u32` -> page of the task's history.
     History = 3,
-    /// The facets and the ids of tasks, and how many tasks have some facets: see [`facet`], [`id`] and [`facet_count`].
+    /// The facets and the ids of tasks, and how many tasks have some facets: see [`facet`], [`id`] and [`facet_count`]. Also the
+    /// [`auxiliary`] rows.
     Facet = 4,
 }
 
@@ -191,6 +193,41 @@ pub fn is_of_target(bytes: &[u8]) -> bool {
 pub fn parse_failed_at(bytes: &[u8]) -> Option<(u64, TaskKey)> {
     let at_ms = u64::from_be_bytes(bytes.get(3..11)?.try_into().ok()?);
     Some((at_ms, TaskKey(bytes.get(11..)?.try_into().ok()?)))
+}
+
+/// Added to the kind of an auxiliary row, so that it is above the kinds of facets.
+const AUXILIARY: u8 = 0x80;
+
+/// The start of the keys of a group's auxiliary rows of one kind: `group u16 | 0x80 + kind`.
+pub fn auxiliary_start(group: GroupId, kind: AuxKind) -> [u8; 3] {
+    let [high, low] = group.0.to_be_bytes();
+    [high, low, AUXILIARY + kind as u8]
+}
+
+/// What sorts an auxiliary row within its kind: `order | home 16`.
+pub fn auxiliary_position(key: &AuxKey) -> Vec<u8> {
+    [&key.order[..], &key.home.0].concat()
+}
+
+/// Key of an auxiliary row: the start, and then its position.
+pub fn auxiliary(group: GroupId, key: &AuxKey) -> Vec<u8> {
+    [&auxiliary_start(group, key.kind)[..], &key.order, &key.home.0].concat()
+}
+
+/// Whether a key of the table of facets is one of [`auxiliary`].
+pub fn is_auxiliary(bytes: &[u8]) -> bool {
+    bytes.get(2).is_some_and(|kind| *kind >= AUXILIARY)
+}
+
+/// Decodes a key of [`auxiliary`]. `None` if it is the key of something else.
+pub fn parse_auxiliary(bytes: &[u8]) -> Option<AuxKey> {
+    let (start, rest) = bytes.split_first_chunk::<3>()?;
+    let (order, home) = rest.split_last_chunk()?;
+    Some(AuxKey {
+        kind: *AuxKind::ALL.get(usize::from(start[2].checked_sub(AUXILIARY)?))?,
+        order: order.to_vec(),
+        home: TaskKey(*home),
+    })
 }
 
 /// Key of a fact about a group.

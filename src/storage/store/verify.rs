@@ -1,6 +1,6 @@
 //! Checks that the rows of a group fit together, and computes the digest by which its replicas are compared.
 //!
-//! The states must add up to the digest that was kept while the log was applied. They also say which rows the other tables must
+//! The states and the auxiliary rows must add up to the digest that was kept while the log was applied. They also say which rows the other tables must
 //! have. Both sides are summed as hashes, so the check needs one pass and no memory, and a write costs nothing more.
 //! Fed by `snapshot.rs`. See doc/decisions/043-verification.md.
 
@@ -66,6 +66,13 @@ impl RowCheck {
         // Which targets have rows depends on the batches in which a replica has applied the log.
         if table != Table::Facet || !key::is_of_target(key) {
             add(&mut self.digest, hash(&hash(key, value).to_be_bytes(), &[table as u8]));
+        }
+        if table == Table::Facet && key::is_auxiliary(key) {
+            match key::parse_auxiliary(key) {
+                Some(key) => add(&mut self.found[Table::State as usize], key.digest(value)),
+                None => self.unreadable = Some(table),
+            }
+            return Ok(());
         }
         let part = match table {
             Table::Task => (stored::decode_task(value).ok()).map(|task| hash(key, &task.revision.to_be_bytes())),

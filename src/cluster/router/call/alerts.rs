@@ -1,0 +1,1 @@
+//! Sends the calls for alerts to the right node.

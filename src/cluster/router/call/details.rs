@@ -1,0 +1,1 @@
+//! Sends the calls for the responses of attempts to the right node.

@@ -1,0 +1,1 @@
+//! Sends the calls for long jobs to the right node.

@@ -1,0 +1,1 @@
+//! Sends the calls for deleting and reviving tasks to the right node.

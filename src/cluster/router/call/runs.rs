@@ -1,0 +1,1 @@
+//! Sends the calls for the list of runs to the right node.

@@ -1,0 +1,53 @@
+//! What follows from a new outcome besides the task's history: its streak of failures, the list of runs, and alerts.
+//!
+//! Release 0.1.0 does none of this, and all replicas must write the same bytes. So a group begins with it at the first operation that
+//! 0.1.0 cannot read ([`crate::op::Op::starts_recording`]), which is proposed only when no such node is left.
+
+use crate::apply::{Batch, View};
+use crate::auxiliary::{AuxRow, Recording};
+use crate::task::{Life, TaskState};
+use xcron_types::id::TaskKey;
+
+impl<V: View> Batch<'_, V> {
+    pub(super) fn start_recording(&mut self) -> Result<(), V::Error> {
+        if self.is_recording != Some(true) {
+            self.put_row(Recording::key([], self.view.home()), &Recording)?;
+            self.is_recording = Some(true);
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_recording(&mut self) -> Result<bool, V::Error> {
+        if self.is_recording.is_none() {
+            let row = self.row::<Recording>(&Recording::key([], self.view.home()))?;
+            self.is_recording = Some(row.is_some());
+        }
+        Ok(self.is_recording == Some(true))
+    }
+
+    /// The state of a task that this batch has read.
+    pub(super) fn state_mut(&mut self, key: TaskKey) -> Option<&mut TaskState> {
+        self.touched.get_mut(&key)?.after.as_mut()
+    }
+
+    /// Processes the outcomes that the latest operation has added to the task, oldest first.
+    pub(super) fn after_outcomes(&mut self, key: TaskKey) -> Result<(), V::Error> {
+        if !self.is_recording()? {
+            return Ok(());
+        }
+        let first = self.touched.get(&key).map_or(0, |touched| touched.outcomes_seen);
+        for index in first.. {
+            let Some(state) = self.state_mut(key) else { break };
+            let Some(outcome) = state.outcomes.get(index).copied() else {
+                break;
+            };
+            state.count_streak(index);
+            self.list_run(key, &outcome)?;
+            self.raise_alerts(key, &outcome)?;
+        }
+        if self.state_mut(key).is_some_and(|state| state.life == Life::Deleted) {
+            self.drop_details(key)?;
+        }
+        Ok(())
+    }
+}

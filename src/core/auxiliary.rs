@@ -1,0 +1,100 @@
+//! Auxiliary rows: the replicated rows of a group that are neither a task nor derived from one, such as responses, the list of runs
+//! and alert events.
+//!
+//! Only operations write them (`core/apply/auxiliary.rs`). They count towards the group's digest, and are part of snapshots and
+//! backups. See doc/decisions/052-auxiliary-rows.md.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::apply::digest_of_row;
+use crate::stored::{self, RecordError};
+use xcron_types::id::TaskKey;
+
+const ROW_V1: u8 = 1;
+
+/// What a row holds. The ordinals are stored: append-only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[repr(u8)]
+pub enum AuxKind {
+    /// Present once every node can read auxiliary rows. From then on, outcomes are listed and counted, and raise alerts.
+    Recording,
+    /// The response to an attempt, and the reports of its job.
+    AttemptDetail,
+    /// An entry in the list of runs.
+    Run,
+    /// The outcomes of a namespace in one minute.
+    RunCounts,
+    /// How much of the list of runs a namespace occupies.
+    RunUsage,
+    /// The group's copy of the alert rules.
+    AlertRules,
+    /// Events that the home group of their rule has not acknowledged.
+    AlertEvents,
+    /// What the home group of a rule has collected and sent.
+    AlertState,
+    /// A message that has not reached its channel.
+    AlertMessage,
+}
+
+impl AuxKind {
+    /// Every kind, in the order of the ordinals.
+    pub const ALL: [Self; 9] = [
+        Self::Recording,
+        Self::AttemptDetail,
+        Self::Run,
+        Self::RunCounts,
+        Self::RunUsage,
+        Self::AlertRules,
+        Self::AlertEvents,
+        Self::AlertState,
+        Self::AlertMessage,
+    ];
+}
+
+/// Identifies a row. Logs and backups contain it: frozen.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct AuxKey {
+    pub kind: AuxKind,
+    /// Sorts the rows of a kind.
+    pub order: Vec<u8>,
+    /// A restore puts the row into the group of this key, however many groups the new cluster has. It is the key of a task or a
+    /// rule, or [`crate::apply::View::home`] for a row about the whole group.
+    pub home: TaskKey,
+}
+
+impl AuxKey {
+    /// The row's part in [`crate::apply::GroupState::digest`].
+    pub fn digest(&self, value: &[u8]) -> u64 {
+        digest_of_row(self.home, &[&[self.kind as u8][..], &self.order, value].concat())
+    }
+}
+
+/// The value of the rows of one kind. Its fields are stored: frozen.
+pub trait AuxRow: Serialize + DeserializeOwned {
+    const KIND: AuxKind;
+
+    fn key(order: impl Into<Vec<u8>>, home: TaskKey) -> AuxKey {
+        AuxKey {
+            kind: Self::KIND,
+            order: order.into(),
+            home,
+        }
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        stored::versioned(ROW_V1, self)
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
+        stored::decode("auxiliary row", ROW_V1, bytes)
+    }
+}
+
+/// The row of [`AuxKind::Recording`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recording;
+
+impl AuxRow for Recording {
+    const KIND: AuxKind = AuxKind::Recording;
+}

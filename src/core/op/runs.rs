@@ -1,0 +1,16 @@
+//! The operations on the list of runs.
+
+use serde::{Deserialize, Serialize};
+
+use xcron_types::id::TaskKey;
+
+/// Logs contain it: append-only.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RunsOp {}
+
+impl RunsOp {
+    /// The task of which this operation may end fires.
+    pub fn ends_fires_of(&self) -> Option<TaskKey> {
+        match *self {}
+    }
+}

@@ -1,0 +1,87 @@
+//! What a task keeps of its newest attempts besides their [`crate::task::AttemptRecord`]: the response, or why there was none, and the
+//! reports of a long job.
+//!
+//! Each detail is an auxiliary row, so that a task's state stays small. All types in here are stored: frozen.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
+use crate::task::fire::FireKey;
+use xcron_types::id::TaskKey;
+
+/// Identifies an attempt within its task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttemptKey {
+    pub fire: FireKey,
+    /// Number of the attempt, from 1.
+    pub number: u16,
+}
+
+impl AttemptKey {
+    /// The key of its [`AttemptDetail`].
+    pub fn row(self, task: TaskKey) -> AuxKey {
+        let order = postcard::to_extend(&self, task.0.to_vec());
+        AttemptDetail::key(order.expect("plain structs encode into memory"), task)
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttemptDetail {
+    pub captured: Option<Captured>,
+    /// The report that ended the job, or its last heartbeat if it ended without one.
+    pub report: Option<StoredReport>,
+    /// A final report that came after the job had its outcome.
+    pub late_report: Option<StoredReport>,
+}
+
+impl AuxRow for AttemptDetail {
+    const KIND: AuxKind = AuxKind::AttemptDetail;
+}
+
+impl AttemptDetail {
+    /// The text that says most about what happened: the job's message and output, else the response, else the error.
+    pub fn summary(&self) -> String {
+        let reported = self
+            .report
+            .iter()
+            .flat_map(|report| [&*report.message, &*report.output]);
+        let reported: Vec<&str> = reported.filter(|text| !text.is_empty()).collect();
+        match &self.captured {
+            Some(Captured::Response { body, .. }) if reported.is_empty() => String::from_utf8_lossy(body).into_owned(),
+            Some(Captured::Error { message, .. }) if reported.is_empty() => message.clone(),
+            _ => reported.join("\n"),
+        }
+    }
+}
+
+/// How a request ended. Secrets are already replaced.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Captured {
+    Response {
+        status: u16,
+        content_type: Option<String>,
+        /// The start of the body.
+        body: Bytes,
+        is_truncated: bool,
+    },
+    Error {
+        /// The cause, in words.
+        message: String,
+        /// The address that was tried, if the host name was resolved.
+        address: Option<String>,
+    },
+}
+
+/// A report of a long job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredReport {
+    /// When it arrived, in milliseconds since the Unix epoch.
+    pub at_ms: u64,
+    /// `None` for a heartbeat.
+    pub has_succeeded: Option<bool>,
+    /// In millionths.
+    pub progress: Option<u32>,
+    pub message: String,
+    pub output: String,
+}

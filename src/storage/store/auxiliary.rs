@@ -1,0 +1,52 @@
+//! Reads the auxiliary rows of a group. They share the table of the indexes, so that they need no new files.
+
+use bytes::Bytes;
+
+use crate::store::error::StoreError;
+use crate::store::group::GroupStore;
+use crate::store::key::{self, Table};
+use crate::store::kv::{Row, Scanned};
+use xcron_core::apply::View;
+use xcron_core::auxiliary::{AuxKey, AuxRow};
+
+impl GroupStore {
+    pub fn row<R: AuxRow>(&self, key: &AuxKey) -> Result<Option<R>, StoreError> {
+        let row = self.auxiliary(key)?.map(|bytes| R::decode(&bytes));
+        self.decoded(row.transpose())
+    }
+
+    /// Up to `limit` rows of a kind whose [`position`](key::auxiliary_position) begins with `prefix`, in order, from the position `from`
+    /// on. It may stop early, at the position that it returns.
+    pub fn rows_bounded<R: AuxRow>(
+        &self,
+        prefix: &[u8],
+        from: &[u8],
+        limit: usize,
+    ) -> Result<Scanned<(AuxKey, R), Vec<u8>>, StoreError> {
+        let start = key::auxiliary_start(self.group(), R::KIND);
+        let first = [&start[..], prefix.max(from)].concat();
+        let end = successor([&start[..], prefix].concat());
+        if first >= end {
+            return Ok(Scanned {
+                found: Vec::new(),
+                stopped_at: None,
+            });
+        }
+        let rows = self.kv().scan_bounded(Table::Facet, &first, &end, limit)?;
+        let parse = |(row, value): Row| Some((key::parse_auxiliary(&row)?, R::decode(&value).ok()?));
+        let position = |row: Bytes| row.get(start.len()..).map(<[u8]>::to_vec);
+        rows.parse(parse, position).ok_or_else(|| StoreError::Torn {
+            group: self.group(),
+            what: format!("an auxiliary row of kind {:?} is unreadable", R::KIND),
+        })
+    }
+}
+
+/// The lowest key above all that begin with `prefix`.
+fn successor(mut prefix: Vec<u8>) -> Vec<u8> {
+    while prefix.pop_if(|byte| *byte == u8::MAX).is_some() {}
+    if let Some(last) = prefix.last_mut() {
+        *last += 1;
+    }
+    prefix
+}
