@@ -6,6 +6,7 @@
 pub mod access;
 pub mod activity;
 pub mod address;
+pub mod alert;
 pub mod apply;
 pub mod auxiliary;
 pub mod backup;

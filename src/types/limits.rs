@@ -285,6 +285,13 @@ pub const CONFIG_BYTES_MAX: usize = 1 << 20;
 /// Events that a slow listener may still read. Older ones are dropped, and counted for it.
 pub const EVENTS_KEPT: usize = 1_024;
 
+/// Events that an alert message has in full. Further ones are only counted.
+pub const ALERT_SAMPLES_MAX: usize = 10;
+/// Combinations of kind, target and reason that an alert message counts separately.
+pub const ALERT_COUNTS_MAX: usize = 20;
+/// Longest quote of a response or a job's output in an alert, in bytes.
+pub const ALERT_EXCERPT_BYTES_MAX: usize = 512;
+
 /// How long before its due time a task can still be touched, in milliseconds: longer than a commit usually takes.
 pub const TOUCH_BEFORE_MS: u64 = 100;
 
