@@ -1,0 +1,177 @@
+//! What an alert says, before a channel renders it: a few events in full, and counts of all.
+//!
+//! All types in here are stored: frozen. Task ids and excerpts are users' text, and a channel must escape them.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::reason::Reason;
+use crate::task::FireKey;
+use xcron_types::id::FireId;
+use xcron_types::limits::{ALERT_COUNTS_MAX, ALERT_SAMPLES_MAX};
+
+/// What has happened to a task. The ordinals are stored: append-only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum EventKind {
+    Failed,
+    Skipped,
+    /// A run has started too late, or has not started yet.
+    Late,
+    RunningTooLong,
+    NoSuccess,
+    /// A run has succeeded after the rule had alerted for its task.
+    Recovered,
+}
+
+impl EventKind {
+    /// The name of its condition in a rule, or `recovered`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Failed => "failed",
+            Self::Skipped => "skipped",
+            Self::Late => "late",
+            Self::RunningTooLong => "running_longer_than",
+            Self::NoSuccess => "no_success_for",
+            Self::Recovered => "recovered",
+        }
+    }
+}
+
+/// The run that an event is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EventRun {
+    /// The `webhook-id` of its requests.
+    pub id: FireId,
+    /// Its due time and trigger.
+    pub fire: FireKey,
+    pub attempts: u16,
+    /// `None` while it has no outcome.
+    pub reason: Option<Reason>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AlertEvent {
+    pub kind: EventKind,
+    /// When it happened, in milliseconds since the Unix epoch.
+    pub at_ms: u64,
+    /// The id of the task, without its namespace.
+    pub task: String,
+    /// The IANA name of the schedule's time zone. `None`: it has none, so times are shown in UTC.
+    pub timezone: Option<String>,
+    /// Scheme, host and port of the callback.
+    pub target: String,
+    /// `None` for [`EventKind::NoSuccess`].
+    pub run: Option<EventRun>,
+    /// How many runs it stands for. More than 1 only for skipped runs.
+    pub count: u64,
+    pub consecutive_failures: u32,
+    /// How late the run is, how long it has been running, or how long the task has had no success, in milliseconds.
+    pub elapsed_ms: Option<u64>,
+    /// The start of the response, the error, or a job's message and the end of its output. At most `ALERT_EXCERPT_BYTES_MAX`.
+    pub excerpt: String,
+}
+
+/// What events are counted by.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EventCount {
+    pub kind: EventKind,
+    /// Scheme, host and port of the callback.
+    pub target: String,
+    pub reason: Option<Reason>,
+    pub count: u64,
+}
+
+/// Any number of events, in bounded space.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Digest {
+    /// The first `ALERT_SAMPLES_MAX` events. Those of one task are in the order in which they happened.
+    pub samples: Vec<AlertEvent>,
+    /// The first `ALERT_COUNTS_MAX` combinations of kind, target and reason. They include the samples.
+    pub counts: Vec<EventCount>,
+    /// The number of events of each kind. Always exact, even if `counts` is full.
+    pub totals: BTreeMap<EventKind, u64>,
+    /// When the earliest and the latest event happened, in milliseconds since the Unix epoch.
+    pub first_ms: u64,
+    pub last_ms: u64,
+}
+
+impl From<AlertEvent> for Digest {
+    fn from(event: AlertEvent) -> Self {
+        Self {
+            counts: vec![EventCount {
+                kind: event.kind,
+                target: event.target.clone(),
+                reason: event.run.and_then(|run| run.reason),
+                count: event.count,
+            }],
+            totals: [(event.kind, event.count)].into(),
+            first_ms: event.at_ms,
+            last_ms: event.at_ms,
+            samples: vec![event],
+        }
+    }
+}
+
+impl Digest {
+    pub fn is_empty(&self) -> bool {
+        self.totals.is_empty()
+    }
+
+    /// The number of all events.
+    pub fn total(&self) -> u64 {
+        self.totals.values().fold(0, |sum, count| sum.saturating_add(*count))
+    }
+
+    /// The number of events of one kind.
+    pub fn total_of(&self, kind: EventKind) -> u64 {
+        self.totals.get(&kind).copied().unwrap_or(0)
+    }
+
+    /// Adds events that came after these.
+    pub fn merge(&mut self, later: Self) {
+        if self.is_empty() {
+            *self = later;
+            return;
+        }
+        if later.is_empty() {
+            return;
+        }
+        self.first_ms = self.first_ms.min(later.first_ms);
+        self.last_ms = self.last_ms.max(later.last_ms);
+        let room = ALERT_SAMPLES_MAX.saturating_sub(self.samples.len());
+        self.samples.extend(later.samples.into_iter().take(room));
+        for (kind, count) in later.totals {
+            let total = self.totals.entry(kind).or_default();
+            *total = total.saturating_add(count);
+        }
+        for new in later.counts {
+            let is_same = |old: &EventCount| (old.kind, old.reason, &old.target) == (new.kind, new.reason, &new.target);
+            match self.counts.iter().position(is_same) {
+                Some(index) => self.counts[index].count = self.counts[index].count.saturating_add(new.count),
+                None if self.counts.len() < ALERT_COUNTS_MAX => self.counts.push(new),
+                None => {}
+            }
+        }
+    }
+}
+
+/// One message of a rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AlertMessage {
+    /// The same in every attempt to send it, and for no other content. A receiver drops repeats by it.
+    pub id: FireId,
+    pub namespace: String,
+    /// The name of the rule.
+    pub rule: String,
+    /// When it was composed, in milliseconds since the Unix epoch.
+    pub created_ms: u64,
+    pub events: Digest,
+}
+
+impl AlertMessage {
+    /// Whether it only tests a channel. It then has no events and no rule.
+    pub fn is_test(&self) -> bool {
+        self.events.is_empty()
+    }
+}
