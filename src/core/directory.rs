@@ -7,16 +7,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::access::Token;
+use crate::channel::Channel;
 use crate::flow::{FlowLimits, FlowPause, Pace};
 use crate::quota::{FireQuota, FullQuota, Quota};
 use crate::release::{FIRST, SECOND};
+use crate::rule::Rule;
 use xcron_types::id::NodeId;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits::{FLOWS_MAX, QUOTAS_MAX, TOKENS_MAX};
 
+mod alerting;
 mod order;
 mod team;
 
+pub use alerting::Conflict;
 pub use order::EditLog;
 pub use team::Denied;
 
@@ -46,6 +50,10 @@ pub struct Directory {
     pub firing_held_ms: Option<u64>,
     /// The nodes that an operator has removed, the oldest first. They get no replicas.
     pub removed_nodes: Vec<NodeId>,
+    /// Where alerts go, by namespace and name as `core/flow.rs::flow_key` joins them.
+    pub channels: BTreeMap<String, Channel>,
+    /// The alert rules, with keys of the same form. Each of their channels exists.
+    pub rules: BTreeMap<String, Rule>,
 }
 
 /// A change of the directory. Logs contain it: append-only.
@@ -69,6 +77,13 @@ pub enum Edit {
     RemoveNode(NodeId),
     /// Sets the quota of a namespace, or the default quota.
     SetQuota(Option<String>, Quota, FireQuota),
+    /// Adds or replaces the channel with this key.
+    PutChannel(String, Box<Channel>),
+    /// Removes a channel, unless a rule names it.
+    RemoveChannel(String),
+    /// Adds or replaces the alert rule with this key, if its channels exist.
+    PutRule(String, Box<Rule>),
+    RemoveRule(String),
 }
 
 impl Edit {
@@ -95,7 +110,13 @@ impl Edit {
             | Self::PaceFlow(..)
             | Self::PauseFlow(..)
             | Self::LimitNamespace(..) => FIRST,
-            Self::HoldFiring(_) | Self::RemoveNode(_) | Self::SetQuota(..) => SECOND,
+            Self::HoldFiring(_)
+            | Self::RemoveNode(_)
+            | Self::SetQuota(..)
+            | Self::PutChannel(..)
+            | Self::RemoveChannel(_)
+            | Self::PutRule(..)
+            | Self::RemoveRule(_) => SECOND,
         }
     }
 }
@@ -148,9 +169,10 @@ impl Directory {
     }
 
     /// The directory after an edit. If the edit changes nothing, the revision stays as it is. `None`: there is something else with this
-    /// name, or no room for more.
+    /// name, no room for more, or another [`Conflict`].
     #[must_use]
     pub fn edited(&self, edit: &Edit) -> Option<Self> {
+        self.check_alerting(edit).ok()?;
         let mut next = self.clone();
         match edit {
             Edit::Replicas(replicas) => next.replicas = *replicas,
@@ -175,6 +197,10 @@ impl Directory {
             Edit::SetQuota(None, tasks, fires) => next.default_quota = FullQuota::new(*tasks, *fires),
             Edit::PauseFlow(key, pause) => next.limit(key, |limits| limits.pause.clone_from(pause))?,
             Edit::HoldFiring(since_ms) => next.firing_held_ms = *since_ms,
+            Edit::PutChannel(key, channel) => drop(next.channels.insert(key.clone(), Channel::clone(channel))),
+            Edit::RemoveChannel(key) => drop(next.channels.remove(key)),
+            Edit::PutRule(key, rule) => drop(next.rules.insert(key.clone(), self.as_stored(key, rule))),
+            Edit::RemoveRule(key) => drop(next.rules.remove(key)),
         }
         if next != *self {
             next.revision += 1;

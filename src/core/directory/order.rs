@@ -18,6 +18,8 @@ enum Subject {
     Token(String),
     Flow(String),
     Quota(Option<String>),
+    Channel(String),
+    Rule(String),
     Cluster,
 }
 
@@ -39,6 +41,8 @@ impl Edit {
             Self::PaceFlow(key, _) | Self::PauseFlow(key, _) => Subject::Flow(key.clone()),
             Self::LimitNamespace(name, _) => Subject::Quota(Some(name.clone())),
             Self::SetQuota(name, ..) => Subject::Quota(name.clone()),
+            Self::PutChannel(key, _) | Self::RemoveChannel(key) => Subject::Channel(key.clone()),
+            Self::PutRule(key, _) | Self::RemoveRule(key) => Subject::Rule(key.clone()),
             Self::Replicas(_) | Self::HoldFiring(_) | Self::RemoveNode(_) => Subject::Cluster,
         }
     }
@@ -47,10 +51,15 @@ impl Edit {
         matches!(self, Self::RemoveToken(_))
     }
 
-    /// The namespace of the flow that it changes, or of the token that it adds.
+    /// The namespace of the flow, channel or rule that it changes, or of the token that it adds.
     pub fn namespace(&self) -> Option<&str> {
         match self {
-            Self::PaceFlow(key, _) | Self::PauseFlow(key, _) => Some(parts_of(key).0),
+            Self::PaceFlow(key, _)
+            | Self::PauseFlow(key, _)
+            | Self::PutChannel(key, _)
+            | Self::RemoveChannel(key)
+            | Self::PutRule(key, _)
+            | Self::RemoveRule(key) => Some(parts_of(key).0),
             Self::AddToken(_, token) => token.namespace.as_deref(),
             _ => None,
         }

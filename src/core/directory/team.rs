@@ -24,6 +24,8 @@ pub enum Denied {
     /// It is about something of another namespace or of the cluster, or about a token that does not exist.
     #[error("not found in this namespace")]
     NotOwn,
+    #[error("the namespace has used up its share of the cluster's room for {0}: delete one first")]
+    Share(&'static str),
 }
 
 impl Directory {
@@ -44,6 +46,11 @@ impl Directory {
                 has_room.then_some(()).ok_or(Denied::Tokens(own))
             }
             Edit::RemoveToken(name) if self.tokens.get(name).is_some_and(is_own) => Ok(()),
+            Edit::PutChannel(..) | Edit::RemoveChannel(_) | Edit::PutRule(..) | Edit::RemoveRule(_)
+                if edit.namespace() == Some(namespace) =>
+            {
+                self.beyond_share(edit).map_or(Ok(()), |what| Err(Denied::Share(what)))
+            }
             _ => Err(Denied::NotOwn),
         }
     }

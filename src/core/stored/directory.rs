@@ -22,6 +22,8 @@ sections! {
     REMOVED_NODES = 6,
     FIRE_QUOTAS = 7,
     DEFAULT_QUOTA = 8,
+    CHANNELS = 9,
+    RULES = 10,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -43,6 +45,8 @@ pub fn encode_directory(directory: &Directory) -> Vec<u8> {
     sections.put(FIRE_QUOTAS, unless_empty(&directory.fire_quotas));
     let default_quota = Some(directory.default_quota).filter(|quota| !quota.is_free());
     sections.put(DEFAULT_QUOTA, default_quota.map(|quota| (quota.tasks(), quota.fires())));
+    sections.put(CHANNELS, unless_empty(&directory.channels));
+    sections.put(RULES, unless_empty(&directory.rules));
     let record = DirectoryV1 {
         revision: directory.revision,
         sections,
@@ -74,6 +78,8 @@ pub fn decode_directory(bytes: &[u8]) -> Result<Directory, RecordError> {
         default_quota: FullQuota::new(tasks, fires),
         firing_held_ms: record.sections.get(WHAT, FIRING_HELD)?,
         removed_nodes: record.sections.get(WHAT, REMOVED_NODES)?.unwrap_or_default(),
+        channels: record.sections.get(WHAT, CHANNELS)?.unwrap_or_default(),
+        rules: record.sections.get(WHAT, RULES)?.unwrap_or_default(),
     })
 }
 

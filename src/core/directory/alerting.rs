@@ -1,0 +1,162 @@
+//! The channels and alert rules of the directory: what refers to what, and how much room they have.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use serde::Serialize;
+
+use crate::channel::Channel;
+use crate::directory::{Directory, Edit};
+use crate::flow::parts_of;
+use crate::rule::Rule;
+use crate::share::has_room;
+use xcron_types::limits::{
+    ALERTING_BYTES_MAX, ALERTING_BYTES_PER_NAMESPACE_MAX, ALERTING_ENTRIES_MAX, ALERTING_ENTRIES_PER_NAMESPACE_MAX,
+};
+
+const CHANNELS: &str = "channels";
+const RULES: &str = "alert rules";
+/// Namespaces share the bytes in places of this size.
+const PLACE_BYTES: usize = 1 << 10;
+
+/// Why an edit of a channel or a rule cannot be made.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Conflict {
+    #[error("the namespace has no channel named {0:?}: create it first")]
+    UnknownChannel(String),
+    #[error("the channel is used by the alert rule {0:?}: change or delete the rule first")]
+    InUse(String),
+    #[error("the namespace has reached its limit of {0} {1}: delete one first")]
+    Count(usize, &'static str),
+    #[error("the namespace's {0} would exceed their limit of {1} bytes in total: delete or shorten one first")]
+    Bytes(&'static str, usize),
+    #[error("the cluster has no room for more {0}: delete one first")]
+    Full(&'static str),
+}
+
+/// The size of one table, after an entry was put into it.
+struct Usage {
+    what: &'static str,
+    /// Whether the entry is new, and whether it is new or larger than before.
+    is_new: bool,
+    has_grown: bool,
+    /// Of the entry's namespace, and of all namespaces.
+    count: [usize; 2],
+    bytes: [usize; 2],
+}
+
+impl Usage {
+    fn after<T: Serialize>(what: &'static str, table: &BTreeMap<String, T>, key: &str, value: &T) -> Self {
+        let size = |key: &str, value: &T| key.len() + postcard::to_stdvec(value).map_or(0, |bytes| bytes.len());
+        let new = size(key, value);
+        let mut usage = Self {
+            what,
+            is_new: !table.contains_key(key),
+            has_grown: table.get(key).is_none_or(|old| size(key, old) < new),
+            count: [1; 2],
+            bytes: [new; 2],
+        };
+        for (other, value) in table.iter().filter(|(other, _)| *other != key) {
+            let (is_own, bytes) = (usize::from(parts_of(other).0 == parts_of(key).0), size(other, value));
+            usage.count = [usage.count[0] + is_own, usage.count[1] + 1];
+            usage.bytes = [usage.bytes[0] + is_own * bytes, usage.bytes[1] + bytes];
+        }
+        usage
+    }
+
+    fn check_limits(&self) -> Result<(), Conflict> {
+        if self.count[0] > ALERTING_ENTRIES_PER_NAMESPACE_MAX {
+            Err(Conflict::Count(ALERTING_ENTRIES_PER_NAMESPACE_MAX, self.what))
+        } else if self.has_grown && self.bytes[0] > ALERTING_BYTES_PER_NAMESPACE_MAX {
+            Err(Conflict::Bytes(self.what, ALERTING_BYTES_PER_NAMESPACE_MAX))
+        } else if self.count[1] > ALERTING_ENTRIES_MAX || (self.has_grown && self.bytes[1] > ALERTING_BYTES_MAX) {
+            Err(Conflict::Full(self.what))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn is_within_share(&self) -> bool {
+        let [own, all] = self.bytes.map(|bytes| bytes / PLACE_BYTES);
+        (!self.is_new || has_room(self.count[0] - 1, self.count[1] - 1, ALERTING_ENTRIES_MAX))
+            && (!self.has_grown || has_room(own, all, ALERTING_BYTES_MAX / PLACE_BYTES))
+    }
+}
+
+/// The entries of one namespace, by name.
+fn within<'t, T>(
+    table: &'t BTreeMap<String, T>,
+    namespace: &str,
+) -> impl Iterator<Item = (&'t str, &'t T)> + use<'t, T> {
+    // '0' follows '/'.
+    let keys = (
+        Bound::Included(format!("{namespace}/")),
+        Bound::Excluded(format!("{namespace}0")),
+    );
+    table.range(keys).map(|(key, value)| (parts_of(key).1, value))
+}
+
+impl Directory {
+    /// The channels of a namespace, by name.
+    pub fn channels_of<'d>(&'d self, namespace: &str) -> impl Iterator<Item = (&'d str, &'d Channel)> + use<'d> {
+        within(&self.channels, namespace)
+    }
+
+    /// The alert rules of a namespace, by name.
+    pub fn rules_of<'d>(&'d self, namespace: &str) -> impl Iterator<Item = (&'d str, &'d Rule)> + use<'d> {
+        within(&self.rules, namespace)
+    }
+
+    /// The names of the rules that send to the channel with this key.
+    pub fn users_of<'d>(&'d self, key: &'d str) -> impl Iterator<Item = &'d str> {
+        let (namespace, channel) = parts_of(key);
+        let rules = self.rules_of(namespace);
+        rules.filter_map(move |(name, rule)| rule.channels.iter().any(|own| own == channel).then_some(name))
+    }
+
+    /// Whether an edit of a channel or a rule can be made. Other edits pass.
+    pub fn check_alerting(&self, edit: &Edit) -> Result<(), Conflict> {
+        match edit {
+            Edit::RemoveChannel(key) => {
+                if let Some(rule) = self.users_of(key).next() {
+                    return Err(Conflict::InUse(rule.to_owned()));
+                }
+            }
+            Edit::PutRule(key, rule) => {
+                let is_unknown = |name: &&String| !self.channels.contains_key(&format!("{}/{name}", parts_of(key).0));
+                if let Some(name) = rule.channels.iter().find(is_unknown) {
+                    return Err(Conflict::UnknownChannel(name.clone()));
+                }
+            }
+            _ => {}
+        }
+        self.usage_after(edit).as_ref().map_or(Ok(()), Usage::check_limits)
+    }
+
+    /// What the edit's namespace would have too much of, to leave room for the others.
+    pub(super) fn beyond_share(&self, edit: &Edit) -> Option<&'static str> {
+        let usage = self.usage_after(edit)?;
+        (!usage.is_within_share()).then_some(usage.what)
+    }
+
+    fn usage_after(&self, edit: &Edit) -> Option<Usage> {
+        match edit {
+            Edit::PutChannel(key, channel) => Some(Usage::after(CHANNELS, &self.channels, key, channel)),
+            Edit::PutRule(key, rule) => Some(Usage::after(RULES, &self.rules, key, &self.as_stored(key, rule))),
+            _ => None,
+        }
+    }
+
+    /// The rule as an edit stores it under this key. One that has not changed stays as it is.
+    pub(super) fn as_stored(&self, key: &str, rule: &Rule) -> Rule {
+        let old = self.rules.get(key);
+        let mut rule = rule.clone();
+        if let Some(old) = old {
+            (rule.created_ms, rule.revision) = (old.created_ms, old.revision);
+        }
+        if old != Some(&rule) {
+            rule.revision = self.revision + 1;
+        }
+        rule
+    }
+}
