@@ -14,6 +14,8 @@ pub struct Rule {
     /// Names of channels in the rule's namespace.
     pub channels: Vec<String>,
     pub when: When,
+    /// The shortest time between two messages.
+    pub digest_ms: u64,
     /// When the first rule of this name was made, in milliseconds since the Unix epoch. A change keeps it.
     pub created_ms: u64,
     /// The revision of the directory in which the rule was last changed. The directory sets it.

@@ -162,6 +162,9 @@ pub struct AlertDefinition {
     /// The events that it reports. Default: `{"failed":{}}`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub when: Option<AlertWhen>,
+    /// The shortest time between two of its messages, from `1s` to `24h`. The events in between go into one digest. Default: `1m`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub digest: Option<Duration>,
 }
 
 /// Selects tasks, either by labels or by ids.

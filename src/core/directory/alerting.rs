@@ -14,8 +14,6 @@ use xcron_types::limits::{
     ALERTING_BYTES_MAX, ALERTING_BYTES_PER_NAMESPACE_MAX, ALERTING_ENTRIES_MAX, ALERTING_ENTRIES_PER_NAMESPACE_MAX,
 };
 
-const CHANNELS: &str = "channels";
-const RULES: &str = "alert rules";
 /// Namespaces share the bytes in places of this size.
 const PLACE_BYTES: usize = 1 << 10;
 
@@ -34,6 +32,29 @@ pub enum Conflict {
     Full(&'static str),
 }
 
+/// A channel or a rule.
+trait Entry: Serialize {
+    const PLURAL: &'static str;
+
+    /// What it counts besides its stored bytes.
+    fn surcharge(&self) -> usize {
+        0
+    }
+}
+
+impl Entry for Channel {
+    const PLURAL: &'static str = "channels";
+}
+
+impl Entry for Rule {
+    const PLURAL: &'static str = "alert rules";
+
+    /// All rules go into one log entry of each group, with digests in place of ids and labels.
+    fn surcharge(&self) -> usize {
+        16 * (1 + self.tasks.len() + self.labels.len())
+    }
+}
+
 /// The size of one table, after an entry was put into it.
 struct Usage {
     what: &'static str,
@@ -46,11 +67,13 @@ struct Usage {
 }
 
 impl Usage {
-    fn after<T: Serialize>(what: &'static str, table: &BTreeMap<String, T>, key: &str, value: &T) -> Self {
-        let size = |key: &str, value: &T| key.len() + postcard::to_stdvec(value).map_or(0, |bytes| bytes.len());
+    fn after<T: Entry>(table: &BTreeMap<String, T>, key: &str, value: &T) -> Self {
+        let size = |key: &str, value: &T| {
+            key.len() + value.surcharge() + postcard::to_stdvec(value).map_or(0, |bytes| bytes.len())
+        };
         let new = size(key, value);
         let mut usage = Self {
-            what,
+            what: T::PLURAL,
             is_new: !table.contains_key(key),
             has_grown: table.get(key).is_none_or(|old| size(key, old) < new),
             count: [1; 2],
@@ -141,8 +164,8 @@ impl Directory {
 
     fn usage_after(&self, edit: &Edit) -> Option<Usage> {
         match edit {
-            Edit::PutChannel(key, channel) => Some(Usage::after(CHANNELS, &self.channels, key, channel)),
-            Edit::PutRule(key, rule) => Some(Usage::after(RULES, &self.rules, key, &self.as_stored(key, rule))),
+            Edit::PutChannel(key, channel) => Some(Usage::after(&self.channels, key, channel)),
+            Edit::PutRule(key, rule) => Some(Usage::after(&self.rules, key, &self.as_stored(key, rule))),
             _ => None,
         }
     }
