@@ -1,6 +1,7 @@
 //! What the server, the client, the command line and the dashboard share: ids, limits, the requests and responses of the API, and
 //! the signatures of callbacks.
 
+pub mod alerts;
 mod as_text;
 pub mod audit;
 pub mod backup;

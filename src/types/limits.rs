@@ -88,6 +88,27 @@ pub const FLOW_NAME_BYTES_MAX: usize = 2_048;
 pub const FLOW_NAMES_BYTES_MAX: usize = 128 << 10;
 /// For each flow, token or running operation that a namespace has, so many places must stay free for others.
 pub const FREE_PER_PLACE_HELD: usize = 3;
+/// Most channels, and most alert rules: of one namespace, and in all.
+pub const ALERTING_ENTRIES_PER_NAMESPACE_MAX: usize = 100;
+pub const ALERTING_ENTRIES_MAX: usize = 1_000;
+/// The same for their stored bytes. All rules fit into one log entry.
+pub const ALERTING_BYTES_PER_NAMESPACE_MAX: usize = 64 << 10;
+pub const ALERTING_BYTES_MAX: usize = 256 << 10;
+/// Most channels and most task ids of one alert rule.
+pub const RULE_CHANNELS_MAX: usize = 8;
+pub const RULE_TASKS_MAX: usize = 100;
+/// Most consecutive failures that an alert rule can wait for.
+pub const ALERT_AFTER_MAX: u64 = 1_000;
+/// Longest duration in a condition of an alert rule, and longest time between two of its digests, in milliseconds.
+pub const ALERT_CONDITION_MS_MAX: u64 = 365 * 24 * 60 * 60 * 1_000;
+pub const ALERT_DIGEST_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
+/// Longest signing secret, user name or password of a channel, in bytes.
+pub const CHANNEL_SECRET_BYTES_MAX: usize = 512;
+/// Most recipients of an email channel.
+pub const MAIL_RECIPIENTS_MAX: usize = 20;
+/// Most bytes of a service's reply to an alert message that are read, and that are shown.
+pub const CHANNEL_REPLY_BYTES_MAX: usize = 16 << 10;
+pub const CHANNEL_REPLY_SHOWN_BYTES_MAX: usize = 300;
 /// Most namespaces with quotas.
 pub const QUOTAS_MAX: usize = 1_000;
 /// Most idle namespaces under the default quota whose counts a node keeps, and how many of them it counts again in a second.
