@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::common::Consistency;
 use crate::explain::{Explanation, ScheduledRun};
-use crate::json::Timestamp;
+use crate::json::{Duration, Timestamp};
 use crate::task::{Definition, Outcome, Trigger};
 use crate::{flattened, named_enum};
 
@@ -152,6 +152,23 @@ pub struct WriteQuery {
     pub dry_run: Option<bool>,
 }
 
+/// The further parameters of a replace.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ReplaceQuery {
+    /// Create the task even if its id is reserved by a deleted one. The revision goes on counting. Defaults to `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = true)]
+    pub revive: Option<bool>,
+    /// Count `schedule.after` from now, even if the task is unchanged, running or finished. Defaults to `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = false)]
+    pub restart: Option<bool>,
+    /// With `restart`: the task is due at most this long after the first restart since its last run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = &"1h")]
+    pub max_wait: Option<Duration>,
+}
+
 /// The response to a create, a replace or an update. A dry run has `text` and `next` instead of `revision`.
 ///
 /// A client that knows which of the two it requested can read it as a `TaskRevision` or an `Explanation`.
@@ -209,4 +226,22 @@ pub struct TaskRevision {
 pub struct TaskDeleted {
     /// Always `true`.
     pub deleted: bool,
+    /// Whether the delete came before the callback. Absent if the task was deleted while the cluster had to stay compatible with
+    /// release 0.1.0: treat that as `maybe`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fired: Option<Fired>,
+}
+
+named_enum! {
+    /// Whether the callback of a deleted task was sent: that of its latest run that was due, or of its next run if none was.
+    /// `no`: no request has left, and none ever will. `yes`: a response was recorded, whatever its status.
+    /// `maybe`: a request may have left, and may still arrive.
+    pub enum Fired {
+        /// No request has left, and none ever will.
+        No = "no",
+        /// A response was recorded, whatever its status.
+        Yes = "yes",
+        /// A request may have left, and may still arrive.
+        Maybe = "maybe",
+    }
 }

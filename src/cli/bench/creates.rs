@@ -89,6 +89,7 @@ pub fn result(response: &[u8]) -> Result<BatchResult, String> {
         id,
         revision: None,
         deleted: None,
+        fired: None,
         problem,
     })
 }

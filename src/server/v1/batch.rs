@@ -382,6 +382,7 @@ fn item_result(index: u64, request: Option<&intent::Request>, result: &Result<Wr
         id: request.map(|request| request.id.id().to_owned()),
         revision: written.filter(|_| !is_delete).map(|written| written.revision),
         deleted: (is_delete && written.is_some()).then_some(true),
+        fired: None,
         problem: result.as_ref().err().map(ApiError::problem),
     }
 }

@@ -161,7 +161,13 @@ async fn delete(
 ) -> Result<Tagged<Json<TaskDeleted>>, ApiError> {
     let intent = Intent::Delete(condition);
     let written = write(&api, context.limit, None, id, intent, &words("deleted")).await?;
-    Ok(Tagged(written.revision, Json(TaskDeleted { deleted: true })))
+    Ok(Tagged(
+        written.revision,
+        Json(TaskDeleted {
+            deleted: true,
+            fired: None,
+        }),
+    ))
 }
 
 /// What a create, a replace and an update have in common.

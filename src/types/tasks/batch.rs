@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::problem::Problem;
+use crate::tasks::Fired;
 
 /// The response to a batch that was sent as a JSON array. An NDJSON batch gets one result on each line instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -28,6 +29,9 @@ pub struct BatchResult {
     /// `true` after a successful delete.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deleted: Option<bool>,
+    /// After a successful delete: whether it came before the callback.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fired: Option<Fired>,
     /// Why the item failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<Problem>,
