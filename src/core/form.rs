@@ -2,6 +2,7 @@
 //! a response. `/v1`, exports and imports use the same form.
 
 pub mod callback;
+mod handling;
 pub mod headers;
 pub mod json;
 mod range;

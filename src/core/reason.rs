@@ -159,6 +159,18 @@ pub enum Reason {
     Grace,
     /// A client asked to skip the due time.
     Asked,
+    /// The target answered with this success status, but the body did not meet `success_if`.
+    Rejected(u16),
+    /// A long job has reported its success.
+    JobSucceeded,
+    /// A long job has reported its failure.
+    JobFailed,
+    /// A long job has not reported its result within `completion.timeout`.
+    JobTimeout,
+    /// A long job has been silent for longer than `completion.heartbeat`.
+    HeartbeatLost,
+    /// A client cancelled the run.
+    Cancelled,
 }
 
 impl Serialize for Reason {
@@ -218,6 +230,12 @@ impl Reason {
             Self::Paused => "paused",
             Self::Grace => "grace",
             Self::Asked => "asked",
+            Self::Rejected(_) => "rejected",
+            Self::JobSucceeded => "job_succeeded",
+            Self::JobFailed => "job_failed",
+            Self::JobTimeout => "job_timeout",
+            Self::HeartbeatLost => "heartbeat_lost",
+            Self::Cancelled => "cancelled",
         }
     }
 }
@@ -256,6 +274,21 @@ mod tests {
         assert_eq!(Reason::None(NoAnswer::ConnectTimeout).name(), "connect_timeout");
         let labels: BTreeSet<_> = (0..=u16::MAX).map(|status| Reason::Http(status).label()).collect();
         assert_eq!(labels.len(), 14);
+    }
+
+    #[test]
+    fn the_reasons_of_bodies_and_jobs_have_frozen_bytes_and_names() {
+        for (reason, bytes, name) in [
+            (Reason::Rejected(200), &[11, 0xc8, 1][..], "rejected"),
+            (Reason::JobSucceeded, &[12], "job_succeeded"),
+            (Reason::JobFailed, &[13], "job_failed"),
+            (Reason::JobTimeout, &[14], "job_timeout"),
+            (Reason::HeartbeatLost, &[15], "heartbeat_lost"),
+            (Reason::Cancelled, &[16], "cancelled"),
+        ] {
+            assert_eq!(postcard::to_stdvec(&reason).as_deref(), Ok(bytes));
+            assert_eq!(reason.name(), name);
+        }
     }
 
     #[test]

@@ -30,6 +30,12 @@ pub enum TargetAnswer {
     },
     /// The target did not answer. It may have received the request.
     None { kind: NoAnswer },
+    /// The target answered with a success status, but the body did not meet `success_if`. It is retried like a 500.
+    Rejected {
+        code: u16,
+        retry_after_ms: Option<u64>,
+        wish: Wish,
+    },
 }
 
 /// What a target asks for by a header of its answer, whatever the status is.
@@ -44,12 +50,30 @@ pub enum Wish {
 }
 
 impl TargetAnswer {
+    /// The same response, whose body did not meet `success_if`.
+    #[must_use]
+    pub fn rejected(self) -> Self {
+        match self {
+            Self::Status {
+                code,
+                retry_after_ms,
+                wish,
+            } => Self::Rejected {
+                code,
+                retry_after_ms,
+                wish,
+            },
+            other => other,
+        }
+    }
+
     /// The reason that is stored and shown for this result.
     pub fn reason(&self) -> Reason {
         match self {
             Self::Status { code: GONE, .. } => Reason::Gone,
             Self::Status { code, .. } => Reason::Http(*code),
             Self::None { kind } => Reason::None(*kind),
+            Self::Rejected { code, .. } => Reason::Rejected(*code),
         }
     }
 }
@@ -144,11 +168,19 @@ impl RetryPolicy {
             TargetAnswer::Status { code: GONE, .. }
             | TargetAnswer::Status {
                 wish: Wish::EndTask, ..
+            }
+            | TargetAnswer::Rejected {
+                wish: Wish::EndTask, ..
             } => return AttemptResult::Stop,
             TargetAnswer::Status {
                 wish: Wish::EndFire, ..
+            }
+            | TargetAnswer::Rejected {
+                wish: Wish::EndFire, ..
             } => return AttemptResult::Failed,
-            TargetAnswer::Status { retry_after_ms, .. } => retry_after_ms.unwrap_or(0).min(RETRY_AFTER_MS_MAX),
+            TargetAnswer::Status { retry_after_ms, .. } | TargetAnswer::Rejected { retry_after_ms, .. } => {
+                retry_after_ms.unwrap_or(0).min(RETRY_AFTER_MS_MAX)
+            }
             TargetAnswer::None { .. } => 0,
         };
         let delay_ms = self.delay_ms(tried.attempt, random).max(asked_ms);

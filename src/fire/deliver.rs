@@ -12,32 +12,35 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use reqwest::header::AUTHORIZATION;
+use reqwest::header::{AUTHORIZATION, HeaderValue};
 use reqwest::{Body, Method, Request, StatusCode};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Sleep, sleep};
 
 use self::answer::{read_and_drop, summary};
 use self::clients::Clients;
-use self::credentials::Credentials;
+use self::credentials::{Credential, Credentials};
 use self::failure::Failure;
-use self::headers::callback_headers;
+use self::headers::{add_report_headers, callback_headers};
 use self::last_look::{CheckedBody, LastCheck};
 use self::names::{Lookup, SystemLookup};
+use self::redact::Secrets;
 use self::report::Reports;
 use crate::target_rules::{NotAProxy, ProxyServer, TargetRules, Targets};
 use xcron_core::origin::url_of;
 use xcron_core::reason::{Cause, NoAnswer};
 use xcron_core::retry::TargetAnswer;
 use xcron_core::target::is_callable;
-use xcron_core::task::{self, Trigger};
+use xcron_core::task::{self, Captured, Trigger};
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
 use xcron_runtime::secret::ClusterSecret;
 use xcron_types::id::{FireId, TaskId};
-use xcron_types::limits::{ATTEMPT_TIMEOUT_MS_MAX, IDLE_PER_TARGET_MAX};
+use xcron_types::limits::{ATTEMPT_TIMEOUT_MS_MAX, CAPTURED_BYTES_MAX, IDLE_PER_TARGET_MAX};
+use xcron_types::task::Capture;
 
 mod answer;
+mod capture;
 mod clients;
 mod connector;
 mod credentials;
@@ -47,10 +50,12 @@ mod kept;
 mod last_look;
 mod names;
 mod race;
+mod redact;
 mod report;
 mod tls;
 mod tunnel;
 
+pub use self::capture::Reading;
 pub use self::credentials::BadCredentials;
 pub use self::names::PeerNames;
 pub(super) use headers::traceparent;
@@ -83,6 +88,29 @@ pub struct Attempt {
     /// It needs a new connection: the target may close an idle one at the same moment, and the request would be lost.
     pub needs_own_connection: bool,
 }
+
+/// What an attempt needs beyond the request of its task.
+#[derive(Clone, Debug, Default)]
+pub struct Extras {
+    pub reading: Reading,
+    /// Only for a long job.
+    pub report_to: Option<Box<ReportTo>>,
+}
+
+/// Where a long job sends its reports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReportTo {
+    /// The header `xcron-report-url`.
+    pub url: String,
+    /// The header `xcron-report-origins`.
+    pub origins: String,
+}
+
+/// The result of an attempt, and what is kept of it for the history.
+pub type Exchanged = (Delivered, Option<Box<Captured>>);
+
+/// The future of [`Deliver::exchange`]. It ends within the time of the attempt.
+pub type Exchanging = Pin<Box<dyn Future<Output = Exchanged> + Send>>;
 
 /// Whether an attempt may still be made. It is called after name lookup, TCP and TLS, directly before the first byte.
 ///
@@ -155,6 +183,12 @@ pub trait Deliver: Debug + Send + Sync {
     /// Makes at most one attempt, and none if `may_send` refuses at the last moment. Dropping the future ends the attempt; the
     /// target may have received the request already.
     fn deliver(&self, attempt: Attempt, may_send: MaySend) -> Delivering;
+
+    /// Like [`Self::deliver`], with the headers of a long job, and reading the response's body. The default ignores `extras`.
+    fn exchange(&self, attempt: Attempt, _extras: Extras, may_send: MaySend) -> Exchanging {
+        let delivering = self.deliver(attempt, may_send);
+        Box::pin(async move { (delivering.await, None) })
+    }
 }
 
 /// Settings of [`HttpDeliver`].
@@ -323,20 +357,25 @@ impl Deliver for HttpDeliver {
     }
 
     fn deliver(&self, attempt: Attempt, may_send: MaySend) -> Delivering {
-        Box::pin(Arc::clone(&self.0).attempt(attempt, may_send))
+        let exchanging = Arc::clone(&self.0).attempt(attempt, Extras::default(), may_send);
+        Box::pin(async move { exchanging.await.0 })
+    }
+
+    fn exchange(&self, attempt: Attempt, extras: Extras, may_send: MaySend) -> Exchanging {
+        Box::pin(Arc::clone(&self.0).attempt(attempt, extras, may_send))
     }
 }
 
 impl Sender {
-    async fn attempt(self: Arc<Self>, attempt: Attempt, may_send: MaySend) -> Delivered {
+    async fn attempt(self: Arc<Self>, attempt: Attempt, extras: Extras, may_send: MaySend) -> Exchanged {
         let time = pin!(sleep(match attempt.timeout_ms {
             0 => self.clients.attempt_time(),
             own => Duration::from_millis(own),
         }));
         let look = LastCheck::new(may_send);
-        match self.send(&attempt, &look, time).await {
-            Ok(answer) => Delivered::Ended { answer, is_sent: true },
-            Err(_) if look.is_refused() => Delivered::Withdrawn,
+        match self.send(&attempt, &extras, &look, time).await {
+            Ok((answer, captured)) => (Delivered::Ended { answer, is_sent: true }, captured),
+            Err(_) if look.is_refused() => (Delivered::Withdrawn, None),
             Err(failure) => {
                 let is_sent = look.close();
                 if !is_sent && failure.doubts_the_address() {
@@ -344,22 +383,37 @@ impl Sender {
                 }
                 let (fire_id, failed, error) = (attempt.fire_id, failure.fault, failure.text.as_str());
                 tracing::debug!(%fire_id, ?failed, error, "callback attempt got no response");
-                self.reports.failed(&attempt.url, &failure, is_sent)
+                let is_kept = extras.reading.capture != Capture::Never;
+                let captured = is_kept.then(|| self.error(&attempt, &extras, &failure));
+                (self.reports.failed(&attempt.url, &failure, is_sent), captured)
             }
         }
+    }
+
+    /// What is kept of an attempt without a response.
+    fn error(&self, attempt: &Attempt, extras: &Extras, failure: &Failure) -> Box<Captured> {
+        let secrets = secrets(attempt, extras, None, None);
+        Box::new(Captured::Error {
+            message: secrets.redact_text(failure.in_words().as_bytes(), CAPTURED_BYTES_MAX),
+            address: self.clients.addresses_of(&attempt.url),
+        })
     }
 
     /// Sends the request with the credentials of its target. Everything ends with `time`.
     async fn send(
         &self,
         attempt: &Attempt,
+        extras: &Extras,
         look: &LastCheck,
         mut time: Pin<&mut Sleep>,
-    ) -> Result<TargetAnswer, Failure> {
+    ) -> Result<(TargetAnswer, Option<Box<Captured>>), Failure> {
         let request = request(attempt, &self.secret, look.clone());
         let mut request = request.ok_or_else(|| Failure::new(NoAnswer::BadUrl, "invalid callback URL"))?;
         if !self.clients.permits(request.url()) {
             return Err(Failure::new(NoAnswer::NotAllowed, "address or port not allowed"));
+        }
+        if let Some(report_to) = &extras.report_to {
+            add_report_headers(request.headers_mut(), report_to);
         }
         let credential = self.credentials.find(request.url(), attempt.task_id.namespace());
         let (mut clients, mut bearer) = (&self.clients, None);
@@ -384,14 +438,48 @@ impl Sender {
             None => return Err(Failure::new(NoAnswer::ConnectTimeout, "timed out connecting")),
         };
         // The request is not sent again here: the target may have acted on it. The next attempt has a new token.
-        if let Some((tokens, token)) = bearer.filter(|_| response.status() == StatusCode::UNAUTHORIZED) {
-            tokens.forget(&token);
+        if let Some((tokens, token)) = bearer
+            .as_ref()
+            .filter(|_| response.status() == StatusCode::UNAUTHORIZED)
+        {
+            tokens.forget(token);
         }
         let answer = summary(&response, attempt.now_ms);
+        if extras.reading.needs_body(response.status().as_u16()) {
+            let token = bearer.as_ref().map(|(_, token)| &token.header);
+            let secrets = secrets(attempt, extras, credential.as_deref(), token);
+            // Boxed, so that the future of every other attempt stays small.
+            return Ok(Box::pin(extras.reading.read(response, answer, &secrets, time)).await);
+        }
         // The status decides, whatever happens to the body.
         within(time, read_and_drop(response)).await;
-        Ok(answer)
+        Ok((answer, None))
     }
+}
+
+/// Everything secret in the request of an attempt. `token` is the header with an OAuth token.
+fn secrets(
+    attempt: &Attempt,
+    extras: &Extras,
+    credential: Option<&Credential>,
+    token: Option<&HeaderValue>,
+) -> Secrets {
+    let mut secrets = Secrets::default();
+    for (name, value) in attempt.headers.iter() {
+        if task::is_secret(name) || extras.reading.secret_headers.contains(name) {
+            secrets.add_header(name, value);
+        }
+    }
+    let of_file = credential.into_iter().flat_map(|credential| &credential.headers);
+    let of_file = of_file.map(|(name, value)| (name.as_str(), value));
+    for (name, value) in of_file.chain(token.map(|token| ("authorization", token))) {
+        secrets.add_header(name, &String::from_utf8_lossy(value.as_bytes()));
+    }
+    secrets.add_query(&attempt.url);
+    if let Some(report_to) = &extras.report_to {
+        secrets.add_report_url(&report_to.url);
+    }
+    secrets
 }
 
 /// The result of `work`, unless `time` is over first.

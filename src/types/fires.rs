@@ -40,7 +40,7 @@ pub struct Attempt {
     pub took_ms: u64,
     /// How it ended, such as `http_200` or `timeout`.
     pub reason: String,
-    /// The details of a TLS, proxy or OAuth failure, such as `certificate_expired`.
+    /// The details of a TLS, proxy or OAuth failure, such as `certificate_expired`, or of a rejected response, such as `not_json`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
     /// Whether any part of the request may have left the node.
@@ -51,6 +51,78 @@ pub struct Attempt {
     pub generation: u64,
     /// The position of its result in the log of the task's group.
     pub log_index: u64,
+    /// The target's response, if `callback.capture` kept it. A task keeps those of its newest 20 attempts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub response: Option<AttemptResponse>,
+    /// Why there was no response, if `callback.capture` kept it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<AttemptError>,
+    /// The report that ended the long job, or else its latest heartbeat.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub report: Option<AttemptReport>,
+    /// A final report that arrived after the run had its outcome. It did not change the verdict.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub late_report: Option<AttemptReport>,
+}
+
+/// A target's response, with secrets replaced by `***`. The body requires the scope `write`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AttemptResponse {
+    /// The HTTP status.
+    pub status: u16,
+    /// The `content-type` header, if there was one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content_type: Option<String>,
+    /// The first 1 KiB of the body, if it is UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub body: Option<String>,
+    /// The first 1 KiB of any other body, in base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub body_base64: Option<String>,
+    /// Whether the body was longer than what is kept. Nothing is kept of a compressed body.
+    pub truncated: bool,
+}
+
+/// Why an attempt got no response.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AttemptError {
+    /// The cause, in words. It requires the scope `write`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+    /// The address that was tried, such as `192.0.2.1:443`. Several are separated by commas. Absent if the host name had none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+}
+
+/// What a long job has reported. The message and the output require the scope `write`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct AttemptReport {
+    /// When the report arrived.
+    pub at: Timestamp,
+    /// The state that the job reported.
+    pub status: ReportedStatus,
+    /// How much of the job was done, from 0 to 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub progress: Option<f64>,
+    /// The job's message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+    /// The job's output.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output: Option<String>,
+}
+
+// JSON has no NaN.
+impl Eq for AttemptReport {}
+
+named_enum! {
+    /// The state that a long job has reported.
+    pub enum ReportedStatus {
+        Running = "running",
+        Succeeded = "succeeded",
+        Failed = "failed",
+        _ => Unknown,
+    }
 }
 
 /// Selects failed runs.

@@ -10,7 +10,10 @@ mod outcome;
 mod retry;
 mod schedule;
 
-pub use callback::{Callback, CallbackPatch, Method, NotifyOn, OnResult, OnResultPatch, StatusPattern};
+pub use callback::{
+    Callback, CallbackPatch, Capture, Completion, CompletionPatch, Method, NotifyOn, OnResult, OnResultPatch,
+    StatusPattern, SuccessIf, SuccessIfPatch,
+};
 pub use declare::{ID_PATTERN, NAMESPACE_PATTERN};
 pub use definition::{
     BatchItem, Definition, DefinitionPatch, DeleteTask, Delivery, History, HistoryPatch, Misfire, MisfirePatch,

@@ -10,10 +10,10 @@ use clap::ValueEnum;
 use crate::cli::exit::usage;
 use crate::cli::task::body;
 use crate::cli::task::schedule::ScheduleFlags;
-use xcron_types::json::{Duration, Patch, is_default};
+use xcron_types::json::{Duration, Patch, RawJson, is_default};
 use xcron_types::task::{
-    CallbackPatch, Definition, DefinitionPatch, Delivery, HistoryPatch, Method, MisfirePatch, MisfirePolicy, NotifyOn,
-    OnResultPatch, Overlap, RetryPreset,
+    CallbackPatch, Capture, CompletionPatch, Definition, DefinitionPatch, Delivery, HistoryPatch, Method, MisfirePatch,
+    MisfirePolicy, NotifyOn, OnResultPatch, Overlap, RetryPreset, SuccessIfPatch,
 };
 
 #[derive(Debug, clap::Args)]
@@ -68,6 +68,21 @@ struct CallbackFlags {
     /// Timeout of each attempt, such as 30s
     #[arg(long, value_name = "DURATION")]
     timeout: Option<Duration>,
+    /// Count a response as success only if its JSON body has one of these values, such as '/code=0,200'
+    #[arg(long, value_name = "POINTER=VALUES", value_parser = success_if)]
+    success_if: Option<SuccessIfPatch>,
+    /// Which attempts keep their response in the history: `failures`, `always` or `never`
+    #[arg(long, value_name = "WHEN")]
+    capture: Option<Capture>,
+    /// Make each run a long job that responds with 202, and must report its result within this time, such as 2h
+    #[arg(long, value_name = "DURATION")]
+    job_timeout: Option<Duration>,
+    /// Fail a long job that sends no report for this long, such as 5m
+    #[arg(long, value_name = "DURATION")]
+    job_heartbeat: Option<Duration>,
+    /// Retry a long job that was accepted and has failed
+    #[arg(long)]
+    job_rerun: bool,
     /// Sign callbacks with this named secret (see 'xcron secret NAME')
     #[arg(long, value_name = "NAME")]
     sign_with: Option<String>,
@@ -93,6 +108,11 @@ pub(super) enum Reset {
     SignWith,
     Timeout,
     Header,
+    SuccessIf,
+    Capture,
+    Job,
+    JobHeartbeat,
+    JobRerun,
 }
 
 impl Reset {
@@ -103,8 +123,9 @@ impl Reset {
             (true, None) => Ok(Patch::Reset),
             (true, Some(_)) => {
                 let value = self.to_possible_value().unwrap_or_default();
+                let any = if self == Self::Job { "-*" } else { "" };
                 Err(usage(format!(
-                    "--reset {0} cannot be used with --{0}",
+                    "--reset {0} cannot be used with --{0}{any}",
                     value.get_name()
                 )))
             }
@@ -154,6 +175,11 @@ impl CallbackFlags {
             url: Patch::or_keep(self.on_result),
             when: Patch::or_keep(given(self.on_result_when)),
         };
+        let completion = CompletionPatch {
+            timeout: Patch::or_keep(self.job_timeout),
+            heartbeat: Reset::JobHeartbeat.or(resets, self.job_heartbeat)?,
+            rerun: Reset::JobRerun.or(resets, self.job_rerun.then_some(true))?,
+        };
         Ok(CallbackPatch {
             url: Patch::or_keep(self.url),
             method: Patch::or_keep(self.method),
@@ -161,6 +187,9 @@ impl CallbackFlags {
             secret_headers: Patch::or_keep(given(self.secret_headers.iter().map(name).collect())),
             body: Patch::or_keep(self.body.as_deref().map(body::read).transpose()?),
             timeout: Reset::Timeout.or(resets, self.timeout)?,
+            success_if: Reset::SuccessIf.or(resets, self.success_if)?,
+            capture: Reset::Capture.or(resets, self.capture)?,
+            completion: Reset::Job.or(resets, given(completion))?,
             sign_with: Reset::SignWith.or(resets, self.sign_with)?,
             on_result: Reset::OnResult.or(resets, given(on_result))?,
             ..CallbackPatch::default()
@@ -178,6 +207,23 @@ fn policy<T: FromStr>(name: &str) -> Result<T, T::Err> {
     name.replace('-', "_").parse()
 }
 
+/// Reads `/code=0,200`. A value that is not JSON is a string, so `/status=ok` needs no quotes.
+fn success_if(text: &str) -> Result<SuccessIfPatch, &'static str> {
+    let split = text.split_once('=').filter(|(_, values)| !values.trim().is_empty());
+    let (pointer, values) = split.ok_or("must have the form POINTER=VALUES, such as /code=0,200")?;
+    let value = |text: &str| {
+        text.parse()
+            .unwrap_or_else(|_| serde_json::Value::from(text.trim()).into())
+    };
+    // As a whole first, because a quoted string may contain a comma.
+    let values: Vec<RawJson> =
+        serde_json::from_str(&format!("[{values}]")).unwrap_or_else(|_| values.split(',').map(value).collect());
+    Ok(SuccessIfPatch {
+        pointer: pointer.to_owned().into(),
+        values: values.into(),
+    })
+}
+
 /// Splits each argument into a name and a value.
 fn pairs<'a>(
     arguments: impl IntoIterator<Item = &'a String>,
@@ -190,4 +236,23 @@ fn pairs<'a>(
         None => Err(usage(format!("{flag} {argument:?} must have the form {form}"))),
     };
     arguments.into_iter().map(pair).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_values_of_success_if_are_json_or_bare_strings() {
+        for (flag, json) in [
+            ("/code=0,200", r#"{"pointer":"/code","in":[0,200]}"#),
+            ("/status=ok, 0,true", r#"{"pointer":"/status","in":["ok",0,true]}"#),
+            (r#"/a="200","x,y=z""#, r#"{"pointer":"/a","in":["200","x,y=z"]}"#),
+            ("=null", r#"{"pointer":"","in":[null]}"#),
+        ] {
+            let patch = success_if(flag).expect(flag);
+            assert_eq!(serde_json::to_string(&patch).expect("it encodes"), json);
+        }
+        assert!(success_if("/code").is_err() && success_if("/code=").is_err());
+    }
 }

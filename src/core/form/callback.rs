@@ -8,10 +8,10 @@ use http::HeaderValue;
 
 use crate::form::headers::header_fault;
 use crate::form::range::duration_within;
-use crate::form::{sizes, url};
+use crate::form::{handling, sizes, url};
 use crate::target::target_of;
 use crate::task::secret::{self, ASTERISKS};
-use crate::task::{BodyForm, Callback, HIDDEN, OnResult, Success, Verdicts};
+use crate::task::{BodyForm, Callback, HIDDEN, Handling, OnResult, Success, Verdicts};
 use xcron_types::id::TaskId;
 use xcron_types::json::{Fault, Invalid, malformed, must_be};
 use xcron_types::limits::{ATTEMPT_TIMEOUT_MS_MAX, BODY_BYTES_MAX, HEADERS_MAX};
@@ -30,6 +30,9 @@ pub fn read(given: api::Callback) -> Result<Callback, Invalid> {
         content_type,
         timeout,
         success,
+        success_if,
+        capture,
+        completion,
         sign_with,
         on_result,
     } = given;
@@ -52,16 +55,15 @@ pub fn read(given: api::Callback) -> Result<Callback, Invalid> {
         }
     };
     check_body_size(body.len())?;
-    if content_type
-        .as_ref()
-        .is_some_and(|text| text.is_empty() || HeaderValue::from_str(text).is_err())
-    {
-        return Err(must_be(
-            "callback.content_type",
-            r#"a media type, such as "application/json""#,
-        ));
-    }
+    check_content_type(content_type.as_deref())?;
     let headers = self::headers(headers)?;
+    let handling = Handling {
+        capture,
+        success_if: success_if
+            .map(|given| handling::success_if(given, method))
+            .transpose()?,
+        completion: completion.as_ref().map(handling::completion).transpose()?,
+    };
     let callback = Callback {
         url,
         method,
@@ -74,11 +76,22 @@ pub fn read(given: api::Callback) -> Result<Callback, Invalid> {
         success: success.as_deref().map_or(Ok(Success::default()), self::success)?,
         on_result: on_result.map(self::on_result).transpose()?,
         sign_with,
+        handling: handling.boxed(),
     };
     if let Some(name) = &callback.sign_with {
         check_name("callback.sign_with", name)?;
     }
     Ok(callback)
+}
+
+fn check_content_type(content_type: Option<&str>) -> Result<(), Invalid> {
+    if content_type.is_some_and(|text| text.is_empty() || HeaderValue::from_str(text).is_err()) {
+        return Err(must_be(
+            "callback.content_type",
+            r#"a media type, such as "application/json""#,
+        ));
+    }
+    Ok(())
 }
 
 /// Rejects a body of more bytes than a callback may have.

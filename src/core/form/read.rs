@@ -125,7 +125,8 @@ pub fn patch_needs_second_release(patch: &str) -> bool {
     let callback = member(patch, "callback").unwrap_or_default();
     let objects = [Some(callback), member(callback, "on_result")].into_iter().flatten();
     let mut urls = objects.filter_map(|object| serde_json::from_str::<String>(member(object, "url")?).ok());
-    member(callback, "secret_headers").is_some() || urls.any(|url| secret::has_hidden(&url))
+    let fields = ["secret_headers", "capture", "success_if", "completion"];
+    fields.iter().any(|name| member(callback, name).is_some()) || urls.any(|url| secret::has_hidden(&url))
 }
 
 /// Applies a merge patch (RFC 7396) to a definition. The schedule is replaced as a whole. Also returns whether the patch has one. Secret
@@ -227,6 +228,11 @@ fn definition(given: api::Definition, now_ms: u64) -> Result<Definition, Invalid
     let callback = callback::read(callback)?;
     let (schedule, bounds) = schedule::read(schedule, now_ms)?;
     check_url(&callback.url)?;
+    if callback.completion().is_some() && delivery == Some(api::Delivery::AtMostOnce) {
+        return Err(malformed(
+            "`callback.completion` cannot be combined with `delivery` \"at_most_once\": an accepted job is never sent again anyway",
+        ));
+    }
     Ok(Definition {
         name: self::name(name)?,
         labels: self::labels(labels.into_iter().collect())?,

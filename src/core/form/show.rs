@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
+use crate::form::handling::{show_completion, show_success_if};
 use crate::retry::RetryPolicy;
 use crate::task::{
     BodyForm, Bounds, Callback, Definition, Exclusion, HIDDEN, HistoryLimit, Method, Misfire, OnResult, Outcome,
@@ -79,6 +80,7 @@ fn callback(stored: &Callback, shown: impl Fn(&str) -> Cow<'_, str>) -> Result<a
         success,
         on_result,
         sign_with,
+        handling: _,
     } = stored;
     let is_json = *form == BodyForm::Json && !body.is_empty();
     let status = |status: &u16| match status {
@@ -96,6 +98,9 @@ fn callback(stored: &Callback, shown: impl Fn(&str) -> Cow<'_, str>) -> Result<a
         content_type: content_type.clone(),
         timeout: unless(*timeout_ms, &0).map(Duration::from_millis),
         success: unless(success.0.iter().map(status).collect(), &Vec::new()),
+        success_if: stored.success_if().map(show_success_if).transpose()?,
+        capture: stored.capture(),
+        completion: stored.completion().map(show_completion),
         sign_with: sign_with.clone(),
         on_result: on_result.as_ref().map(|OnResult { url, when }| api::OnResult {
             url: shown(url).into_owned(),

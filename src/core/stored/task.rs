@@ -13,10 +13,11 @@ use crate::stored::sections::{Sections, sections};
 use crate::stored::{RecordError, decode, raw_bytes, versioned};
 use crate::target::{flow_of, target_in};
 use crate::task::{
-    BodyForm, Bounds, Callback, Definition, Delivery, Extract, HistoryLimit, Method, Misfire, MisfirePolicy, OnResult,
-    Overlap, ResultCall, Success, Task, Verdicts,
+    BodyForm, Bounds, Callback, Definition, Delivery, Extract, Handling, HistoryLimit, Method, Misfire, MisfirePolicy,
+    OnResult, Overlap, ResultCall, Success, Task, Verdicts,
 };
 use xcron_types::id::TaskId;
+use xcron_types::task::Capture;
 
 const TASK_V1: u8 = 1;
 const WHAT: &str = "task";
@@ -46,6 +47,9 @@ sections! {
     ON_RESULT = 20 since FIRST,
     SIGN_WITH = 21 since FIRST,
     SECRET_HEADERS = 22 since SECOND,
+    CAPTURE = 23 since SECOND,
+    SUCCESS_IF = 24 since SECOND,
+    COMPLETION = 25 since SECOND,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -173,6 +177,7 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
             success,
             on_result,
             sign_with,
+            handling,
         } = callback;
         let mut sections = Sections::default();
         let at_most_once = *delivery != Delivery::default();
@@ -205,6 +210,7 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
         sections.put(ON_RESULT, on_result.map(|told| (&told.url, told.when)));
         sections.put(SIGN_WITH, sign_with.as_ref());
         sections.put(SECRET_HEADERS, (!secret_headers.is_empty()).then_some(secret_headers));
+        put_handling(&mut sections, handling.as_deref());
         Self {
             schedule: schedule.into(),
             url,
@@ -268,6 +274,7 @@ impl TryFrom<DefinitionRecord<'_>> for Definition {
                 success: Success(sections.get(WHAT, SUCCESS)?.unwrap_or_default()),
                 on_result: on_result.map(|(url, when)| OnResult { url, when }),
                 sign_with: sections.get(WHAT, SIGN_WITH)?,
+                handling: handling(sections)?,
             },
             retry: sections.get::<RetryV1>(WHAT, RETRY)?.map(Into::into),
             delivery: delivery.map_or(Delivery::default(), Into::into),
@@ -276,6 +283,29 @@ impl TryFrom<DefinitionRecord<'_>> for Definition {
             history: sections.get(WHAT, HISTORY)?.unwrap_or_default(),
         })
     }
+}
+
+fn put_handling(sections: &mut Sections<'_>, handling: Option<&Handling>) {
+    if let Some(Handling {
+        capture,
+        success_if,
+        completion,
+    }) = handling
+    {
+        sections.put(CAPTURE, capture.map(|capture| capture as u8));
+        sections.put(SUCCESS_IF, success_if.as_ref());
+        sections.put(COMPLETION, *completion);
+    }
+}
+
+fn handling(sections: &Sections<'_>) -> Result<Option<Box<Handling>>, RecordError> {
+    let capture = |stored| ordinal("capture", Some(stored), &Capture::ALL.map(|(_, capture)| capture));
+    let handling = Handling {
+        capture: sections.get(WHAT, CAPTURE)?.map(capture).transpose()?,
+        success_if: sections.get(WHAT, SUCCESS_IF)?,
+        completion: sections.get(WHAT, COMPLETION)?,
+    };
+    Ok(handling.boxed())
 }
 
 /// The value with this stored ordinal. `None`: the first one.

@@ -2,9 +2,10 @@
 
 use std::iter;
 
+use crate::task::handling::{Completion, Handling, SuccessIf};
 use crate::task::outcome::{GONE, Verdicts};
 use crate::task::secret::{self, HIDDEN};
-use xcron_types::task::Method;
+use xcron_types::task::{Capture, Method};
 
 /// The paths of the fields that have a URL.
 const URL_FIELD: &str = "callback.url";
@@ -31,6 +32,8 @@ pub struct Callback {
     pub on_result: Option<OnResult>,
     /// The name of the secret that signs the requests. `None`: they are not signed.
     pub sign_with: Option<String>,
+    /// Set it with [`Handling::boxed`].
+    pub handling: Option<Box<Handling>>,
 }
 
 /// A call that tells the client of the outcome of each fire.
@@ -42,6 +45,20 @@ pub struct OnResult {
 }
 
 impl Callback {
+    /// `None`: the setting `fire.capture`.
+    pub fn capture(&self) -> Option<Capture> {
+        self.handling.as_ref()?.capture
+    }
+
+    pub fn success_if(&self) -> Option<&SuccessIf> {
+        self.handling.as_ref()?.success_if.as_ref()
+    }
+
+    /// `Some` if its runs are long jobs.
+    pub fn completion(&self) -> Option<Completion> {
+        self.handling.as_ref()?.completion
+    }
+
     /// The header `content-type` of a request with a body.
     pub fn content_type(&self) -> &str {
         self.content_type.as_deref().unwrap_or(match self.form {
@@ -55,7 +72,9 @@ impl Callback {
     pub fn bytes(&self) -> usize {
         let urls = self.urls().map(|(_, url)| url.len());
         let others = self.content_type.iter().chain(&self.secret_headers).map(String::len);
-        self.body.len() + self.header_bytes() + urls.chain(others).sum::<usize>()
+        let condition = self.success_if().into_iter();
+        let condition = condition.flat_map(|condition| iter::once(&condition.pointer).chain(&condition.values));
+        self.body.len() + self.header_bytes() + urls.chain(others).chain(condition.map(String::len)).sum::<usize>()
     }
 
     /// Bytes of the names and values of the client's headers.
@@ -87,9 +106,11 @@ impl Callback {
         self.headers.iter().any(|(_, value)| value == HIDDEN) || self.urls().any(|(_, url)| secret::has_hidden(url))
     }
 
-    /// Whether the first release would misread it: that one knows no marks, and takes `***` in a URL for the value.
+    /// Whether the first release would misread it: that one knows no marks and no [`Handling`], and takes `***` in a URL for the value.
     pub fn needs_second_release(&self) -> bool {
-        !self.secret_headers.is_empty() || self.urls().any(|(_, url)| secret::has_hidden(url))
+        self.handling.is_some()
+            || !self.secret_headers.is_empty()
+            || self.urls().any(|(_, url)| secret::has_hidden(url))
     }
 
     /// Whether a header value is encrypted with a key that this node does not have.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::task::fire::FireKey;
+use crate::task::handling::Rejection;
 use xcron_types::id::TaskKey;
 
 /// Identifies an attempt within its task.
@@ -64,6 +65,8 @@ pub enum Captured {
         /// The start of the body.
         body: Bytes,
         is_truncated: bool,
+        /// Why the body did not meet `success_if`.
+        rejection: Option<Rejection>,
     },
     Error {
         /// The cause, in words.

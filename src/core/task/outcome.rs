@@ -58,7 +58,7 @@ impl Outcome {
     /// The HTTP status of the last attempt, if it had one.
     pub fn http_status(&self) -> Option<u16> {
         match (self.verdict, self.reason) {
-            (_, Reason::Http(status)) => Some(status),
+            (_, Reason::Http(status) | Reason::Rejected(status)) => Some(status),
             (Verdict::Failed, Reason::Gone) => Some(GONE),
             _ => None,
         }

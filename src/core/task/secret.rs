@@ -73,6 +73,11 @@ fn secrets(url: &str) -> Vec<Secret> {
     found
 }
 
+/// The values of a URL's secret parameters, as they are written.
+pub fn values(url: &str) -> impl Iterator<Item = &str> {
+    secrets(url).into_iter().map(|secret| &url[secret.value])
+}
+
 fn is_hidden(value: &str) -> bool {
     value == HIDDEN || value.eq_ignore_ascii_case(HIDDEN_ENCODED)
 }

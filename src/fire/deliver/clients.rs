@@ -6,7 +6,7 @@
 //!
 //! Owns the settings of the clients (redirects, limits of the parser), and the highest age of a connection.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ use xcron_core::origin::origin_of;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
 use xcron_types::limits::{
-    ANSWER_HEADERS_MAX, KEPT_CONNECTION_IDLE_MS, KEPT_CONNECTION_MS_MAX, KEPT_CONNECTION_MS_MIN,
+    ANSWER_HEADERS_MAX, CAPTURED_ADDRESSES_MAX, KEPT_CONNECTION_IDLE_MS, KEPT_CONNECTION_MS_MAX, KEPT_CONNECTION_MS_MIN,
 };
 
 /// Clients with the same settings. They share TLS sessions.
@@ -197,6 +197,24 @@ impl Clients {
             Some(name) => self.names().is_settled(&name, namespace).await,
             None => true,
         }
+    }
+
+    /// The first addresses that attempts at this URL try, as far as they are known without a lookup.
+    pub(super) fn addresses_of(&self, url: &str) -> Option<String> {
+        let url = origin_of(url).ok()?;
+        let port = url.port_or_known_default()?;
+        let addresses: Vec<IpAddr> = match url.host()? {
+            Host::Ipv4(address) => vec![address.into()],
+            Host::Ipv6(address) => vec![address.into()],
+            Host::Domain(name) => self.names().addresses(name).now_or_never()?.ok()?.to_vec(),
+        };
+        // A blocked address is not tried, and would tell a task's owner about a network that it may not reach.
+        let rules = &self.parts.connector.names.rules;
+        let host = url.host_str().unwrap_or_default();
+        let tried = addresses.into_iter().filter(|address| rules.permits(host, *address));
+        let tried = tried.map(|address| SocketAddr::new(address, port).to_string());
+        let tried: Vec<String> = tried.take(CAPTURED_ADDRESSES_MAX).collect();
+        (!tried.is_empty()).then(|| tried.join(", "))
     }
 
     /// No server was reachable at the known address of this host: look it up again soon.

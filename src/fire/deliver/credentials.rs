@@ -86,7 +86,7 @@ pub(super) struct Credential {
     /// Scheme, host and port.
     target: String,
     namespaces: Vec<Namespace>,
-    headers: HeaderMap,
+    pub(super) headers: HeaderMap,
     /// `None`: it needs no TLS of its own.
     pub(super) clients: Option<Clients>,
     pub(super) tokens: Option<Arc<Tokens>>,

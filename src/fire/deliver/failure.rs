@@ -67,6 +67,24 @@ impl Failure {
         Self { fault, text }
     }
 
+    /// The cause for the task's history: what happened, and then what the libraries said.
+    pub(super) fn in_words(&self) -> String {
+        let what = match self.fault {
+            Fault::Failed(NoAnswer::Dns) => "cannot resolve the host name",
+            Fault::Failed(NoAnswer::Refused) => "connection refused",
+            Fault::Failed(NoAnswer::Unreachable) | Fault::Lacks(LocalLimit::Route) => "no route to the host",
+            Fault::Failed(NoAnswer::Reset) => "the connection was closed before a response",
+            Fault::Failed(NoAnswer::BadAnswer) => "the response is not valid HTTP",
+            Fault::Failed(NoAnswer::Caused(cause)) if cause.of() == NoAnswer::Tls => "the TLS handshake failed",
+            _ => "",
+        };
+        // The HTTP clients wrap every error in these.
+        let is_noise = |part: &&str| *part == "error sending request" || part.starts_with("client error (");
+        let parts = [what].into_iter().chain(self.text.split(": "));
+        let parts: Vec<&str> = parts.filter(|part| !part.is_empty() && !is_noise(part)).collect();
+        parts.join(": ")
+    }
+
     /// Whether the server may have moved, if nothing was sent: nothing accepted the request at the known addresses.
     pub(super) fn doubts_the_address(&self) -> bool {
         match self.fault {

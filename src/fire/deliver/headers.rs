@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 
-use crate::deliver::Attempt;
+use crate::deliver::{Attempt, ReportTo};
 use xcron_runtime::secret::ClusterSecret;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::webhook;
@@ -24,6 +24,8 @@ const ATTEMPT: HeaderName = HeaderName::from_static(webhook::ATTEMPT);
 const RUN: HeaderName = HeaderName::from_static(webhook::RUN);
 const GENERATION: HeaderName = HeaderName::from_static(webhook::GENERATION);
 const TRACEPARENT: HeaderName = HeaderName::from_static(webhook::TRACEPARENT);
+const REPORT_URL: HeaderName = HeaderName::from_static("xcron-report-url");
+const REPORT_ORIGINS: HeaderName = HeaderName::from_static("xcron-report-origins");
 
 /// All headers of this attempt, except those that the client adds itself (host, length, user agent).
 pub(super) fn callback_headers(attempt: &Attempt, secret: &ClusterSecret) -> HeaderMap {
@@ -64,6 +66,11 @@ pub(super) fn callback_headers(attempt: &Attempt, secret: &ClusterSecret) -> Hea
     headers.insert(RUN, HeaderValue::from(attempt.run));
     headers.insert(GENERATION, HeaderValue::from(attempt.generation));
     headers
+}
+
+pub(super) fn add_report_headers(headers: &mut HeaderMap, to: &ReportTo) {
+    headers.insert(REPORT_URL, text(to.url.clone()));
+    headers.insert(REPORT_ORIGINS, text(to.origins.clone()));
 }
 
 /// Text that is not valid in a header becomes empty. This never happens to a task id, which the API has checked.

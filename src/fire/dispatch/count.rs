@@ -30,6 +30,7 @@ impl Dispatcher {
         let reason = match *answer {
             TargetAnswer::Status { code, .. } => Reason::Http(code),
             TargetAnswer::None { kind } => Reason::None(kind),
+            TargetAnswer::Rejected { code, .. } => Reason::Rejected(code),
         };
         let (now_ms, lateness_ms) = (parts.trusted_clock.best_ms(), (attempt == 1).then_some(lateness_ms));
         let mut recorder = self.0.recorder.lock();
@@ -45,7 +46,7 @@ fn reaction(answer: &TargetAnswer, attempt: u16) -> Option<Reaction> {
     };
     match answer {
         TargetAnswer::Status { code: 429 | 503, .. } => Some(Reaction::TooMuch),
-        TargetAnswer::Status { .. } => Some(Reaction::Answer),
+        TargetAnswer::Status { .. } | TargetAnswer::Rejected { .. } => Some(Reaction::Answer),
         TargetAnswer::None { kind: Timeout } if attempt > 1 => Some(Reaction::RetryTimeout),
         TargetAnswer::None {
             kind: Dns | Refused | Unreachable | Tls | ConnectTimeout | Connect | Timeout | NoAnswer::Caused(_),
@@ -58,7 +59,7 @@ fn reaction(answer: &TargetAnswer, attempt: u16) -> Option<Reaction> {
 
 fn class(answer: &TargetAnswer) -> AnswerClass {
     match answer {
-        TargetAnswer::Status { code, .. } => AnswerClass::of_status(*code),
+        TargetAnswer::Status { code, .. } | TargetAnswer::Rejected { code, .. } => AnswerClass::of_status(*code),
         TargetAnswer::None { kind } => match kind {
             NoAnswer::Dns
             | NoAnswer::Refused

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::deliver::Reading;
 use xcron_core::due::DueAttempt;
 use xcron_core::flow::flow_key_of;
 use xcron_core::form::result_body;
+use xcron_core::op::Settle;
 use xcron_core::retry::{RetryPolicy, TargetAnswer};
 use xcron_core::schedule::Timetable;
-use xcron_core::task::{FireKey, Method, Overlap, Success, TaskState, Trigger};
+use xcron_core::task::{Captured, FireKey, Method, Overlap, Success, TaskState, Trigger};
 use xcron_types::id::TaskId;
 
 /// A task that is being fired: the parts of its definition that this needs, and its state.
@@ -29,6 +31,7 @@ pub(super) struct Fired {
     pub(super) body: Bytes,
     pub(super) timeout_ms: u64,
     pub(super) success: Success,
+    pub(super) reading: Reading,
     pub(super) retry: RetryPolicy,
     pub(super) at_most_once: bool,
     /// The name of the secret that signs the requests.
@@ -54,6 +57,10 @@ impl Fired {
             headers: [json].into(),
             body: body.unwrap_or_default().into(),
             success: Success::default(),
+            reading: Reading {
+                capture: self.reading.capture,
+                ..Reading::default()
+            },
             retry: RetryPolicy::QUICK,
             at_most_once: false,
             ..self
@@ -82,4 +89,16 @@ pub(super) struct Ended {
     /// When it ended, in milliseconds since the Unix epoch.
     pub(super) at_ms: u64,
     pub(super) took_ms: u64,
+}
+
+/// What the log is told of an attempt.
+pub(super) struct Settled {
+    pub(super) settle: Settle,
+    pub(super) captured: Option<Box<Captured>>,
+}
+
+impl From<Settle> for Settled {
+    fn from(settle: Settle) -> Self {
+        Self { settle, captured: None }
+    }
 }

@@ -70,6 +70,10 @@ fn attempt(attempt: &AttemptRecord) -> Attempt {
         node: NodeHex(attempt.node).to_string(),
         generation: attempt.generation,
         log_index: attempt.log_index,
+        response: None,
+        error: None,
+        report: None,
+        late_report: None,
     }
 }
 

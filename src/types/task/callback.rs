@@ -9,7 +9,7 @@ use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::json::{Duration, RawJson};
-use crate::limits::{BODY_BYTES_MAX, HEADERS_MAX, URL_BYTES_MAX};
+use crate::limits::{BODY_BYTES_MAX, HEADERS_MAX, POINTER_BYTES_MAX, SUCCESS_VALUES_MAX, URL_BYTES_MAX};
 use crate::named_enum;
 use crate::task::declare::{ID_PATTERN, object};
 
@@ -46,6 +46,14 @@ object! {
         /// The response statuses that count as delivered, such as `["2xx", 409]`. Default: `["2xx"]`.
         #[schemars(length(min = 1))]
         success: Option<Vec<StatusPattern>> => Vec<StatusPattern>,
+        /// A condition on the response's JSON body, checked after the status has passed. If it is not met, the attempt fails with the
+        /// reason `rejected`, and is retried like a 500.
+        success_if: Option<SuccessIf> => SuccessIfPatch,
+        /// Which attempts keep their response or error in the history. Default: the setting `fire.capture`.
+        capture: Option<Capture> => Capture,
+        /// Makes each run a long job: the receiver responds with 202, and reports the result later. Cannot be combined with
+        /// `at_most_once`.
+        completion: Option<Completion> => CompletionPatch,
         /// The name of the secret that signs each request, following Standard Webhooks. `xcron secret` prints it. Default: unsigned.
         #[schemars(pattern(ID_PATTERN))]
         sign_with: Option<String> => String,
@@ -78,6 +86,51 @@ impl Callback {
     pub fn with_header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.headers.insert(name.into(), value.into());
         self
+    }
+}
+
+object! {
+    /// A condition on the JSON body of a response.
+    #[schemars(extend("required" = ["pointer", "in"]))]
+    pub struct SuccessIf {
+        /// The JSON Pointer (RFC 6901) of a value in the body, such as `/code`. The empty pointer selects the whole body.
+        #[schemars(length(max = POINTER_BYTES_MAX), pattern("^(/([^~]|~[01])*)?$"))]
+        pointer: Option<String> => String,
+        /// The values that count as success: strings, numbers, booleans or `null`. `200` equals `200.0`, but not `"200"`.
+        #[serde(rename = "in")]
+        #[schemars(length(min = 1, max = SUCCESS_VALUES_MAX))]
+        values: Vec<RawJson> => Vec<RawJson>,
+    }
+
+    /// A merge patch of `callback.success_if`.
+    pub struct SuccessIfPatch {}
+}
+
+object! {
+    /// The limits of a long job.
+    #[schemars(extend("required" = ["timeout"]))]
+    pub struct Completion {
+        /// How long the job may run before it fails with `job_timeout`: from `1s` to `7d`.
+        timeout: Option<Duration> => Duration,
+        /// How long the job may go without a report before it fails with `heartbeat_lost`: from `1s` to `timeout`. Default: no limit.
+        heartbeat: Option<Duration> => Duration,
+        /// Whether a job that was accepted and has failed is tried again, according to the task's `retry`. Default: `false`.
+        rerun: Option<bool> => bool,
+    }
+
+    /// A merge patch of `callback.completion`.
+    pub struct CompletionPatch {}
+}
+
+// The ordinals are stored: append only.
+named_enum! {
+    /// Which attempts keep their response or error: those that failed, all, or none.
+    #[derive(Default)]
+    pub enum Capture {
+        #[default]
+        Failures = "failures",
+        Always = "always",
+        Never = "never",
     }
 }
 

@@ -1,0 +1,82 @@
+//! Checks and shows `callback.success_if` and `callback.completion`.
+
+use serde_json::Value;
+
+use crate::form::range::duration_within;
+use crate::task::{Completion, Method, SuccessIf};
+use xcron_types::json::{Duration, Invalid, RawJson, malformed, must_be};
+use xcron_types::limits::{
+    JOB_INTERVAL_MS_MIN, JOB_TIMEOUT_MS_MAX, POINTER_BYTES_MAX, SUCCESS_VALUE_BYTES_MAX, SUCCESS_VALUES_MAX,
+};
+use xcron_types::task as api;
+
+pub(super) fn success_if(given: api::SuccessIf, method: Method) -> Result<SuccessIf, Invalid> {
+    let api::SuccessIf { pointer, values } = given;
+    if method == Method::Head {
+        return Err(malformed(
+            "`callback.success_if` cannot be combined with the method HEAD, whose response has no body",
+        ));
+    }
+    let pointer = pointer.filter(|pointer| is_pointer(pointer)).ok_or_else(|| {
+        let what = format!(
+            r#"a JSON Pointer of at most {POINTER_BYTES_MAX} bytes, such as "/code" or "/data/0/ok"; write ~0 for ~ and ~1 for / in a name"#
+        );
+        must_be("callback.success_if.pointer", what)
+    })?;
+    if !(1..=SUCCESS_VALUES_MAX).contains(&values.len()) {
+        let what = format!("an array of 1 to {SUCCESS_VALUES_MAX} values");
+        return Err(must_be("callback.success_if.in", what));
+    }
+    let scalar = |(at, value): (usize, RawJson)| match serde_json::from_str(value.as_str()) {
+        Ok(Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_))
+            if value.as_str().len() <= SUCCESS_VALUE_BYTES_MAX =>
+        {
+            Ok(value.into_string())
+        }
+        _ => Err(must_be(
+            format_args!("callback.success_if.in[{at}]"),
+            format_args!("a string, a number, a boolean or null, of at most {SUCCESS_VALUE_BYTES_MAX} bytes"),
+        )),
+    };
+    let values = values.into_iter().enumerate().map(scalar).collect::<Result<_, _>>()?;
+    Ok(SuccessIf { pointer, values })
+}
+
+fn is_pointer(text: &str) -> bool {
+    let mut escapes = text.split('~').skip(1);
+    text.len() <= POINTER_BYTES_MAX
+        && (text.is_empty() || text.starts_with('/'))
+        && escapes.all(|rest| rest.starts_with(['0', '1']))
+}
+
+pub(super) fn completion(given: &api::Completion) -> Result<Completion, Invalid> {
+    let range_ms = JOB_INTERVAL_MS_MIN..=JOB_TIMEOUT_MS_MAX;
+    let timeout_ms = duration_within("callback.completion.timeout", given.timeout, range_ms)?;
+    let timeout_ms =
+        timeout_ms.ok_or_else(|| malformed(r#"`callback.completion.timeout` is required, such as "2h""#))?;
+    let range_ms = JOB_INTERVAL_MS_MIN..=timeout_ms;
+    Ok(Completion {
+        timeout_ms,
+        heartbeat_ms: duration_within("callback.completion.heartbeat", given.heartbeat, range_ms)?,
+        rerun: given.rerun.unwrap_or(false),
+    })
+}
+
+pub(super) fn show_success_if(stored: &SuccessIf) -> Result<api::SuccessIf, serde_json::Error> {
+    Ok(api::SuccessIf {
+        pointer: Some(stored.pointer.clone()),
+        values: stored
+            .values
+            .iter()
+            .map(|value| value.parse())
+            .collect::<Result<_, _>>()?,
+    })
+}
+
+pub(super) fn show_completion(stored: Completion) -> api::Completion {
+    api::Completion {
+        timeout: Some(Duration::from_millis(stored.timeout_ms)),
+        heartbeat: stored.heartbeat_ms.map(Duration::from_millis),
+        rerun: stored.rerun.then_some(true),
+    }
+}

@@ -1,0 +1,149 @@
+//! How a task handles responses beyond their status: what is kept of them, what their body must say, and whether a 202 starts a long job.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Number, Value};
+
+use xcron_types::task::Capture;
+
+/// Some frameworks begin JSON with it, and RFC 8259 lets a parser ignore it.
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// The fields of a callback that few tasks set.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Handling {
+    /// `None`: the setting `fire.capture`.
+    pub capture: Option<Capture>,
+    pub success_if: Option<SuccessIf>,
+    pub completion: Option<Completion>,
+}
+
+impl Handling {
+    /// `None` for the default, so that equal tasks are equal.
+    pub fn boxed(self) -> Option<Box<Self>> {
+        (self != Self::default()).then(|| Box::new(self))
+    }
+}
+
+/// The limits of a long job. Stored: frozen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Completion {
+    pub timeout_ms: u64,
+    /// The longest time between two reports.
+    pub heartbeat_ms: Option<u64>,
+    /// Whether an accepted job that has failed is retried.
+    pub rerun: bool,
+}
+
+/// A condition on the JSON body of a response. Stored: frozen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SuccessIf {
+    /// RFC 6901.
+    pub pointer: String,
+    /// JSON texts, none of an array or an object.
+    pub values: Vec<String>,
+}
+
+/// Why a body does not meet a [`SuccessIf`]. Stored: append-only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Rejection {
+    OtherValue,
+    NoValue,
+    NotJson,
+    TooLarge,
+    /// The connection or the attempt's time ended before the body did.
+    Incomplete,
+    Compressed,
+}
+
+impl Rejection {
+    /// The name in the API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::OtherValue => "other_value",
+            Self::NoValue => "no_value",
+            Self::NotJson => "not_json",
+            Self::TooLarge => "body_too_large",
+            Self::Incomplete => "body_incomplete",
+            Self::Compressed => "body_compressed",
+        }
+    }
+}
+
+impl SuccessIf {
+    /// Checks a whole body.
+    pub fn check(&self, body: &[u8]) -> Result<(), Rejection> {
+        let body = body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body);
+        // A message in a legacy encoding must not hide the code beside it.
+        let json: Value = serde_json::from_str(&String::from_utf8_lossy(body)).map_err(|_| Rejection::NotJson)?;
+        let found = json.pointer(&self.pointer).ok_or(Rejection::NoValue)?;
+        let is_found = |text: &String| match (serde_json::from_str(text), found) {
+            (Ok(Value::Number(wanted)), Value::Number(found)) => is_same_number(&wanted, found),
+            (wanted, found) => wanted.is_ok_and(|wanted| wanted == *found),
+        };
+        self.values.iter().any(is_found).then_some(()).ok_or(Rejection::OtherValue)
+    }
+}
+
+/// Two integers are compared exactly: beyond 2^53, different ones share a float.
+fn is_same_number(one: &Number, other: &Number) -> bool {
+    match (one.as_i128(), other.as_i128()) {
+        (Some(one), Some(other)) => one == other,
+        _ => one.as_f64() == other.as_f64(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(pointer: &str, value: &str, body: &[u8]) -> Result<(), Rejection> {
+        let values = vec!["-7".to_owned(), value.to_owned()];
+        let pointer = pointer.to_owned();
+        SuccessIf { pointer, values }.check(body)
+    }
+
+    #[test]
+    fn numbers_are_compared_by_value_and_never_equal_strings() {
+        for (value, body, is_met) in [
+            ("200", "200", true),
+            ("200", "200.0", true),
+            ("2e2", "200", true),
+            ("0", "-0", true),
+            ("200", r#""200""#, false),
+            (r#""200""#, "200", false),
+            (r#""ok""#, r#""\u006fk""#, true),
+            (r#""ok""#, r#""OK""#, false),
+            ("0", "false", false),
+            ("null", "null", true),
+            ("9007199254740993", "9007199254740992", false),
+            ("0", "[0]", false),
+        ] {
+            let expected = if is_met { Ok(()) } else { Err(Rejection::OtherValue) };
+            assert_eq!(check("", value, body.as_bytes()), expected, "{value} {body}");
+        }
+    }
+
+    #[test]
+    fn the_pointer_follows_rfc_6901() {
+        let body = br#"{"foo":["bar",1],"":2,"a/b":3,"m~n":4}"#;
+        for (pointer, value) in [("/foo/1", "1"), ("/", "2"), ("/a~1b", "3"), ("/m~0n", "4")] {
+            assert_eq!(check(pointer, value, body), Ok(()), "{pointer}");
+        }
+        for pointer in ["/foo/01", "/foo/-", "/foo/2", "/a/b", "/code"] {
+            assert_eq!(check(pointer, "null", body), Err(Rejection::NoValue), "{pointer}");
+        }
+    }
+
+    #[test]
+    fn a_byte_order_mark_and_a_legacy_encoding_do_not_hide_the_value() {
+        assert_eq!(check("/code", "0", b"\xef\xbb\xbf{\"code\":0}\n"), Ok(()));
+        assert_eq!(check("/code", "0", b"{\"msg\":\"\xb3\xc9\xb9\xa6\",\"code\":0}"), Ok(()));
+    }
+
+    #[test]
+    fn anything_but_one_json_value_is_rejected() {
+        for body in ["", "ok", r#"{"code":0"#, r#"{"code":0}{}"#, &"[".repeat(60_000)] {
+            assert_eq!(check("/code", "0", body.as_bytes()), Err(Rejection::NotJson));
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Reads the body of a response as far as its task asks: to check it against `success_if`, and to keep its start for the history.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use reqwest::Response;
+use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use tokio::time::Sleep;
+
+use crate::deliver::answer::read_and_drop;
+use crate::deliver::redact::Secrets;
+use xcron_core::retry::TargetAnswer;
+use xcron_core::task::{Callback, Captured, Rejection, Success, SuccessIf};
+use xcron_types::limits::{ANSWER_BYTES_MAX, CAPTURED_BYTES_MAX, CAPTURED_TYPE_BYTES_MAX};
+use xcron_types::task::Capture;
+
+/// The status by which a receiver accepts a long job.
+const ACCEPTED: u16 = 202;
+
+/// What is done with the body of a response.
+#[derive(Clone, Debug)]
+pub struct Reading {
+    pub capture: Capture,
+    /// The statuses that are no failure.
+    pub success: Success,
+    pub success_if: Option<Arc<SuccessIf>>,
+    /// A 202 accepts a long job, whatever its body says.
+    pub is_job: bool,
+    /// The headers that are secret by the client's mark.
+    pub secret_headers: Vec<String>,
+}
+
+impl Default for Reading {
+    /// The body is dropped.
+    fn default() -> Self {
+        Self::of(&Callback::default(), Capture::Never)
+    }
+}
+
+impl Reading {
+    /// `default` applies if the callback does not set `capture`.
+    pub fn of(callback: &Callback, default: Capture) -> Self {
+        Self {
+            capture: callback.capture().unwrap_or(default),
+            success: callback.success.clone(),
+            success_if: callback.success_if().cloned().map(Arc::new),
+            is_job: callback.completion().is_some(),
+            secret_headers: callback.secret_headers.clone(),
+        }
+    }
+
+    fn accepts_job(&self, status: u16) -> bool {
+        self.is_job && status == ACCEPTED
+    }
+
+    /// The condition that the body of a response with this status must meet.
+    pub fn condition(&self, status: u16) -> Option<&SuccessIf> {
+        let applies = self.success.includes(status) && !self.accepts_job(status);
+        self.success_if.as_deref().filter(|_| applies)
+    }
+
+    /// Whether a response is kept for the history.
+    pub fn keeps(&self, status: u16, is_rejected: bool) -> bool {
+        match self.capture {
+            Capture::Always => true,
+            Capture::Failures => is_rejected || !(self.success.includes(status) || self.accepts_job(status)),
+            Capture::Never => false,
+        }
+    }
+
+    /// Whether the status alone does not settle a response.
+    pub(super) fn needs_body(&self, status: u16) -> bool {
+        self.keeps(status, false) || self.condition(status).is_some()
+    }
+
+    /// Reads a body until `time` is over. Returns the answer in the light of the body, and what is kept of the response.
+    pub(super) async fn read(
+        &self,
+        mut response: Response,
+        answer: TargetAnswer,
+        secrets: &Secrets,
+        mut time: Pin<&mut Sleep>,
+    ) -> (TargetAnswer, Option<Box<Captured>>) {
+        let status = response.status().as_u16();
+        let condition = self.condition(status);
+        let room = condition.map_or(CAPTURED_BYTES_MAX + secrets.longest(), |_| ANSWER_BYTES_MAX);
+        let mut body = Vec::new();
+        let end = tokio::select! {
+            biased;
+            end = read_into(&mut body, &mut response, room) => end,
+            () = time.as_mut() => Err(Rejection::Incomplete),
+        };
+        // The search for secrets cannot look into it, and xcron does not ask for it.
+        let mut encodings = response.headers().get_all(CONTENT_ENCODING).into_iter();
+        let is_compressed = !body.is_empty() && encodings.any(|name| is_compression(name.as_bytes()));
+        let (body, end) = if is_compressed {
+            (Vec::new(), Err(Rejection::Compressed))
+        } else {
+            (body, end)
+        };
+        let rejection = condition.and_then(|condition| end.and_then(|()| condition.check(&body)).err());
+        let captured = self.keeps(status, rejection.is_some()).then(|| {
+            let content_type = response.headers().get(CONTENT_TYPE);
+            let (body, is_truncated) = secrets.redact(&body, CAPTURED_BYTES_MAX, end.is_ok());
+            Box::new(Captured::Response {
+                status,
+                content_type: content_type.map(|text| secrets.redact_text(text.as_bytes(), CAPTURED_TYPE_BYTES_MAX)),
+                body: body.into(),
+                is_truncated,
+                rejection,
+            })
+        });
+        if end == Err(Rejection::TooLarge) && condition.is_none() {
+            tokio::select! {
+                biased;
+                () = read_and_drop(response) => {}
+                () = time => {}
+            }
+        }
+        (rejection.map_or(answer, |_| answer.rejected()), captured)
+    }
+}
+
+/// Some servers put a charset into `content-encoding`, so only known codings count.
+fn is_compression(codings: &[u8]) -> bool {
+    let codings = String::from_utf8_lossy(codings).to_ascii_lowercase();
+    let known = ["br", "compress", "deflate", "gzip", "x-compress", "x-gzip", "zstd"];
+    codings.split(',').any(|coding| known.contains(&coding.trim()))
+}
+
+/// Reads up to `room` bytes. The error says why they are not the whole body.
+async fn read_into(body: &mut Vec<u8>, response: &mut Response, room: usize) -> Result<(), Rejection> {
+    while let Some(chunk) = response.chunk().await.map_err(|_| Rejection::Incomplete)? {
+        let fits = chunk.len().min(room - body.len());
+        body.extend_from_slice(&chunk[..fits]);
+        if fits < chunk.len() {
+            return Err(Rejection::TooLarge);
+        }
+    }
+    Ok(())
+}

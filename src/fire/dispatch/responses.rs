@@ -1,0 +1,33 @@
+//! Decides whether responses are kept, and by which operation an attempt enters the log.
+
+use crate::deliver::{Extras, Reading};
+use crate::dispatch::Dispatcher;
+use crate::dispatch::fired::{Fired, Settled};
+use xcron_core::op::{Op, Settle};
+use xcron_core::reason::Reason;
+use xcron_core::release::SECOND;
+use xcron_types::task::Capture;
+
+impl Dispatcher {
+    pub(super) fn extras(&self, task: &Fired) -> Extras {
+        // The disk's reserve is for outcomes and deletes.
+        let has_room = self.0.parts.space.takes_more();
+        let reading = Reading {
+            capture: if has_room { task.reading.capture } else { Capture::Never },
+            ..task.reading.clone()
+        };
+        Extras { reading, report_to: None }
+    }
+
+    /// The operation that records an attempt, in a form that every node can read.
+    pub(super) fn attempted(&self, Settled { settle, captured }: &Settled) -> Op<'static> {
+        if self.0.parts.nodes.release() >= SECOND {
+            return Op::Attempted(settle.clone(), captured.clone());
+        }
+        let reason = match settle.reason {
+            Reason::Rejected(status) => Reason::Http(status),
+            reason => reason,
+        };
+        Op::Settle(Settle { reason, ..settle.clone() })
+    }
+}
