@@ -104,6 +104,8 @@ pub struct ReportTo {
     pub url: String,
     /// The header `xcron-report-origins`.
     pub origins: String,
+    /// Further headers for the job, with names in lower case.
+    pub others: Vec<(&'static str, String)>,
 }
 
 /// The result of an attempt, and what is kept of it for the history.
@@ -395,7 +397,7 @@ impl Sender {
         let secrets = secrets(attempt, extras, None, None);
         Box::new(Captured::Error {
             message: secrets.redact_text(failure.in_words().as_bytes(), CAPTURED_BYTES_MAX),
-            address: self.clients.addresses_of(&attempt.url),
+            address: failure.is_of_the_target().then(|| self.clients.addresses_of(&attempt.url)).flatten(),
         })
     }
 

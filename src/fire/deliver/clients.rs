@@ -206,7 +206,7 @@ impl Clients {
         let addresses: Vec<IpAddr> = match url.host()? {
             Host::Ipv4(address) => vec![address.into()],
             Host::Ipv6(address) => vec![address.into()],
-            Host::Domain(name) => self.names().addresses(name).now_or_never()?.ok()?.to_vec(),
+            Host::Domain(name) => self.names().last_known(name),
         };
         // A blocked address is not tried, and would tell a task's owner about a network that it may not reach.
         let rules = &self.parts.connector.names.rules;

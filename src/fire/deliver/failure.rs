@@ -85,6 +85,13 @@ impl Failure {
         parts.join(": ")
     }
 
+    /// Whether an address of the target was tried.
+    pub(super) fn is_of_the_target(&self) -> bool {
+        let Fault::Failed(kind) = self.fault else { return true };
+        let is_before = matches!(kind, NoAnswer::Caused(Cause::TokenFailed | Cause::TokenRefused | Cause::ProxyUnreachable));
+        !is_before && self.doubts_the_address()
+    }
+
     /// Whether the server may have moved, if nothing was sent: nothing accepted the request at the known addresses.
     pub(super) fn doubts_the_address(&self) -> bool {
         match self.fault {

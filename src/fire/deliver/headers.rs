@@ -71,6 +71,9 @@ pub(super) fn callback_headers(attempt: &Attempt, secret: &ClusterSecret) -> Hea
 pub(super) fn add_report_headers(headers: &mut HeaderMap, to: &ReportTo) {
     headers.insert(REPORT_URL, text(to.url.clone()));
     headers.insert(REPORT_ORIGINS, text(to.origins.clone()));
+    for (name, value) in &to.others {
+        headers.insert(*name, text(value.clone()));
+    }
 }
 
 /// Text that is not valid in a header becomes empty. This never happens to a task id, which the API has checked.

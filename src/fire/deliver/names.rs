@@ -215,6 +215,13 @@ impl Names {
         running.ends_within(prompt).await.is_some() || old.is_some_and(|(_, left)| left <= prompt)
     }
 
+    /// The addresses that the name had when it was last resolved. Starts no lookup.
+    pub(super) fn last_known(&self, name: &str) -> Vec<IpAddr> {
+        let mut names = self.0.names.lock();
+        let found = names.get_mut(name).and_then(|known| known.found.as_ref());
+        found.map(|found| found.addresses.to_vec()).unwrap_or_default()
+    }
+
     /// No server was reachable at the addresses of this name: the next caller starts a new lookup, but at most once in
     /// [`NAME_FRESH_MS_MIN`].
     pub(super) fn look_up_again_soon(&self, name: &str) {
