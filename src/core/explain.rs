@@ -283,14 +283,19 @@ fn outcome(outcome: &Outcome, language: Language) -> String {
     with_advice(told, outcome.reason, language).into()
 }
 
-/// Names the settings, if they are why an attempt has failed.
+/// Names the settings or fields, if they are why an attempt has failed.
 fn with_advice(told: Phrase<'static>, reason: Reason, language: Language) -> Phrase<'static> {
-    if reason != Reason::None(NoAnswer::NotAllowed) {
-        return told;
-    }
-    language
-        .t("{} The address is blocked: see the settings fire.allow_targets and fire.private_targets.")
-        .with(told)
+    let advice = match reason {
+        Reason::None(NoAnswer::NotAllowed) => {
+            language.t("{} The address is blocked: see the settings fire.allow_targets and fire.private_targets.")
+        }
+        Reason::Rejected(_) => language.t("{} The response's body did not meet callback.success_if."),
+        Reason::JobFailed => language.t("{} The job reported a failure."),
+        Reason::JobTimeout => language.t("{} The job reported no result within callback.completion.timeout."),
+        Reason::HeartbeatLost => language.t("{} The job sent no report within callback.completion.heartbeat."),
+        _ => return told,
+    };
+    advice.with(told)
 }
 
 /// Why a fire had no result.
@@ -306,7 +311,11 @@ fn why(reason: Reason, language: Language) -> Phrase<'static> {
         Reason::Deleted => language.t("{}: cancelled because the task was deleted."),
         Reason::Updated => language.t("{}: cancelled because the task was replaced."),
         Reason::Gone => language.t("{}: cancelled because the target ended the task (410 Gone)."),
-        Reason::Http(_) | Reason::None(_) => language.t("{}: ended by its last response."),
+        Reason::Cancelled => language.t("{}: cancelled at a client's request."),
+        Reason::Http(_) | Reason::None(_) | Reason::Rejected(_) => language.t("{}: ended by its last response."),
+        Reason::JobSucceeded | Reason::JobFailed | Reason::JobTimeout | Reason::HeartbeatLost => {
+            language.t("{}: ended with its job.")
+        }
     }
 }
 

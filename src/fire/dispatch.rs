@@ -21,17 +21,20 @@ use crate::throttle::CreatePace;
 use crate::window::{Ticket, Work};
 use crate::windows::Windows;
 use xcron_cluster::raft::{Group, Groups};
+use xcron_cluster::router::LeaderHints;
 use xcron_core::activity::{FlowActivity, NodeActivity};
 use xcron_core::flow::target_of_flow;
 use xcron_core::retry::RetryPolicy;
 use xcron_core::target::Target;
 use xcron_runtime::clock::Clock;
+use xcron_runtime::disk::Space;
 use xcron_runtime::entropy::Entropy;
 use xcron_runtime::events::Events;
 use xcron_runtime::failure::Failure;
 use xcron_runtime::searches::Searches;
 use xcron_runtime::trusted_clock::TrustedClock;
 use xcron_types::id::{GroupId, TaskKey};
+use xcron_types::task::Capture;
 
 use self::throttle::Throttle;
 
@@ -51,6 +54,7 @@ mod count;
 mod enqueue;
 mod fired;
 mod record;
+mod responses;
 mod slot;
 mod throttle;
 
@@ -108,6 +112,11 @@ pub struct DispatchParts {
     /// Open files limit the callbacks in flight. One that connects may need two.
     pub lacks_files: bool,
     pub deliver: Arc<dyn Deliver>,
+    /// For tasks that do not set `capture`.
+    pub capture: Capture,
+    pub space: Space,
+    /// Knows the oldest release in the cluster.
+    pub nodes: Arc<dyn LeaderHints>,
     /// For tasks without a policy of their own.
     pub retry: RetryPolicy,
     /// How long a finished task is kept, in milliseconds.

@@ -26,6 +26,7 @@ use xcron_runtime::networks::Networks;
 use xcron_runtime::open_files::Shares;
 use xcron_types::id::GroupCount;
 use xcron_types::limits::{CLOCK_HOLD_SECS_DEFAULT, FAILED_MS_MAX, GROUPS_DEFAULT, REPLICAS_DEFAULT};
+use xcron_types::task::Capture;
 
 pub use check::InvalidSetting;
 pub use cluster::{OptionalAddress, Seeds, parse_groups};
@@ -147,6 +148,8 @@ settings! {
         timeout_ms: u64 = 10_000, "MS", in 1..=TIMEOUT_MS_MAX;
         /// Connection timeout for one attempt
         connect_timeout_ms: u64 = 3_000, "MS", up to timeout_ms;
+        /// Which attempts keep their response or error, unless the task sets `callback.capture`: failures, always or never
+        capture: Capture = Capture::Failures, "WHEN";
         /// Whether callbacks may go to private addresses and this machine. auto: only if the API requires no token
         private_targets: PrivateTargets = PrivateTargets::Auto, "CHOICE";
         /// Networks and hosts (api.example, .example) allowed even if private or denied. Denied ports and link-local or

@@ -186,6 +186,20 @@ pub const RESULTS_MAX: usize = 8;
 pub const ATTEMPTS_KEPT: usize = 32;
 /// Most attempts of a task whose responses and job reports are kept.
 pub const ATTEMPT_DETAILS_KEPT: usize = 20;
+/// Bytes that are kept of a response's body or of an error's text, and of a `content-type`.
+pub const CAPTURED_BYTES_MAX: usize = 1 << 10;
+pub const CAPTURED_TYPE_BYTES_MAX: usize = 128;
+/// Most addresses that the error of an attempt names.
+pub const CAPTURED_ADDRESSES_MAX: usize = 4;
+/// A page of a history ends once its responses and reports have this many bytes.
+pub const HISTORY_DETAIL_BYTES_MAX: usize = 256 << 10;
+/// Longest pointer of `success_if` in bytes, the most values in its list, and the longest of them.
+pub const POINTER_BYTES_MAX: usize = 256;
+pub const SUCCESS_VALUES_MAX: usize = 32;
+pub const SUCCESS_VALUE_BYTES_MAX: usize = 256;
+/// Shortest timeout or heartbeat interval of a long job, and its longest timeout, in milliseconds: one week.
+pub const JOB_INTERVAL_MS_MIN: u64 = 1_000;
+pub const JOB_TIMEOUT_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1_000;
 /// Most failed fires of a task that can be listed and sent again: the newest.
 pub const FAILED_KEPT: usize = 32;
 /// How long a failed fire can be listed and sent again, in milliseconds: two weeks. It ends with the next failed fire of the task.

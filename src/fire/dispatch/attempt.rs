@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::deliver::{Attempt, Delivered, LocalLimit, MaySend};
-use crate::dispatch::fired::{Ended, Fired};
+use crate::deliver::{Attempt, Delivered, Exchanged, LocalLimit, MaySend, Reading};
+use crate::dispatch::fired::{Ended, Fired, Settled};
 use crate::dispatch::{Dispatcher, Queued, REQUEUE_MS};
 use crate::window::Window;
 use xcron_cluster::raft::{FireGuard, Group};
 use xcron_core::apply::{DueEntry, TimerKind, View, timers_of};
 use xcron_core::due::{DueAttempt, DueNow, Rules, due_attempts, due_results};
-use xcron_core::op::Settle;
 use xcron_core::reason::NoAnswer;
 use xcron_core::retry::TargetAnswer;
 use xcron_core::task::{Delivery, MisfirePolicy, TaskState};
@@ -44,7 +43,7 @@ impl Dispatcher {
             if let Some(claim) = task.state.claimed().filter(|_| !fire.is_result) {
                 // The attempt of this claim has ended without a report: otherwise the task would be busy here.
                 return Ok(Made {
-                    settle: Some(self.unknown(fire, &task, claim)),
+                    settle: Some(self.unknown(fire, &task, claim).into()),
                     then: Then::Requeue,
                     _claim: None,
                 });
@@ -72,7 +71,7 @@ impl Dispatcher {
                 None
             };
             let settle = match attempt.skip {
-                Some(reason) => self.skip(fire, &task, *attempt, reason),
+                Some(reason) => self.skip(fire, &task, *attempt, reason).into(),
                 None => match self.attempt(group, fire, &task, *attempt).await {
                     Ok(settle) => settle,
                     Err(then) => return Ok(Made::nothing(then)),
@@ -80,7 +79,7 @@ impl Dispatcher {
             };
             // The target may have ended the task. Then nothing else is due.
             let is_last = due.len() == 1 && waits_until_ms.is_none() && !task.is_each;
-            if is_last || settle.result.ends_task() {
+            if is_last || settle.settle.result.ends_task() {
                 return Ok(Made {
                     settle: Some(settle),
                     then: Then::Nothing,
@@ -123,7 +122,7 @@ impl Dispatcher {
                 Ok(now_ms) => return Ok(now_ms),
                 Err(Blocked::Ended) => {
                     // Without effect if another node leads now, or if the task was deleted or replaced.
-                    self.report(group, fire, Some(&self.released(fire, task, attempt)))
+                    self.report(group, fire, Some(&self.released(fire, task, attempt).into()))
                         .await;
                     return Err(Then::Nothing);
                 }
@@ -184,7 +183,7 @@ impl Dispatcher {
     }
 
     /// Makes one attempt if it is allowed. Returns the report for the log, or what happens to the task instead.
-    async fn attempt(&self, group: &Group, fire: Queued, task: &Fired, attempt: DueAttempt) -> Result<Settle, Then> {
+    async fn attempt(&self, group: &Group, fire: Queued, task: &Fired, attempt: DueAttempt) -> Result<Settled, Then> {
         // This comes before the claim. While a name server has not answered, the task leaves its permit to others and comes back
         // later.
         if !self.0.parts.deliver.is_ready_for(&task.id, &task.url).await {
@@ -194,7 +193,8 @@ impl Dispatcher {
         loop {
             let began = self.0.parts.clock.monotonic();
             let may_send = self.may_send(group, fire, task, attempt);
-            match self.deliver(fire, task, attempt, now_ms, may_send).await {
+            let (delivered, captured) = self.deliver(fire, task, attempt, now_ms, may_send).await;
+            match delivered {
                 Delivered::Ended { answer, is_sent } => {
                     let parts = &self.0.parts;
                     let lateness_ms = now_ms.saturating_sub(attempt.since_ms(&task.state, now_ms));
@@ -208,7 +208,8 @@ impl Dispatcher {
                         at_ms: now_ms + took_ms,
                         took_ms,
                     };
-                    return Ok(self.settle(group, fire, task, attempt, ended));
+                    let settle = self.settle(group, fire, task, attempt, ended);
+                    return Ok(Settled { settle, captured });
                 }
                 Delivered::NotTried(limit) => {
                     self.log_not_tried(limit);
@@ -235,7 +236,7 @@ impl Dispatcher {
         attempt: DueAttempt,
         now_ms: u64,
         may_send: MaySend,
-    ) -> Delivered {
+    ) -> Exchanged {
         let parts = &self.0.parts;
         let request = Attempt {
             url: task.url.clone(),
@@ -257,14 +258,14 @@ impl Dispatcher {
         let began = parts.clock.monotonic();
         self.0.recorder.lock().begin(now_ms, fire.target, || task.flow_key());
         self.0.calling.fetch_add(1, Ordering::SeqCst);
-        let delivered = parts.deliver.deliver(request, may_send).await;
+        let (delivered, captured) = parts.deliver.exchange(request, self.extras(task), may_send).await;
         self.0.calling.fetch_sub(1, Ordering::SeqCst);
         parts
             .metrics
             .callback
             .observe(parts.clock.monotonic().saturating_sub(began));
         let waited_ms = (now_ms - attempt.not_before_ms).min(parts.clock.monotonic_ms() - self.0.started_ms);
-        match delivered {
+        let delivered = match delivered {
             Delivered::NotTried(LocalLimit::Ports | LocalLimit::Route) if waited_ms >= LOCAL_GRACE_MS => {
                 Delivered::Ended {
                     answer: TargetAnswer::None {
@@ -274,7 +275,8 @@ impl Dispatcher {
                 }
             }
             other => other,
-        }
+        };
+        (delivered, captured)
     }
 
     /// Reads the task and its due attempts; `None` if the task was deleted.
@@ -325,6 +327,7 @@ impl Dispatcher {
         }
         let task = Fired {
             id: stored.id,
+            reading: Reading::of(&definition.callback, parts.capture),
             is_each: rules.misfire.policy == MisfirePolicy::All,
             overlap: rules.overlap,
             timetable: rules.timetable,
@@ -353,7 +356,7 @@ pub(super) struct Requeue;
 #[derive(Default)]
 pub(super) struct Made {
     /// The last outcome, which is not reported yet.
-    pub(super) settle: Option<Settle>,
+    pub(super) settle: Option<Settled>,
     pub(super) then: Then,
     /// Held until the outcome is recorded.
     _claim: Option<FireGuard>,

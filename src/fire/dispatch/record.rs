@@ -6,7 +6,7 @@ use std::time::Duration;
 use url::Url;
 
 use crate::deliver::{LocalLimit, traceparent};
-use crate::dispatch::fired::{Ended, Fired};
+use crate::dispatch::fired::{Ended, Fired, Settled};
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::{Group, ProposeError};
 use xcron_core::apply::View;
@@ -171,11 +171,11 @@ impl Dispatcher {
 
     /// Writes the outcome to the log, if there is one. `false` if it may not be in the log. The task is then tried again, and a
     /// fire that is still open is repeated with the same id.
-    pub(super) async fn report(&self, group: &Group, fire: Queued, settle: Option<&Settle>) -> bool {
-        let Some(settle) = settle else { return true };
-        let is_recorded = self.record(group, fire, &Op::Settle(settle.clone())).await.is_some();
+    pub(super) async fn report(&self, group: &Group, fire: Queued, settled: Option<&Settled>) -> bool {
+        let Some(settled) = settled else { return true };
+        let is_recorded = self.record(group, fire, &self.attempted(settled)).await.is_some();
         if is_recorded && self.0.events.is_heard() {
-            self.tell(group, settle);
+            self.tell(group, &settled.settle);
         }
         is_recorded
     }

@@ -47,11 +47,11 @@ impl Node {
         let founds_cluster = world.identity.stage == Stage::Founding;
         let (groups, hosted) = Groups::start(parts, founds_cluster).await?;
         mark_settled(&world)?;
-        let dispatcher = dispatcher(&config, &world, &groups, &windows, &trusted_clock, &failure);
-        let firing = firing_parts(&config, &world, &windows, &dispatcher, &trusted_clock, &failure);
-        let firing = Firing::start(firing, hosted);
         let mut watches = std::mem::take(&mut world.loops);
         let space = watch_disk(&world, &failure, &mut watches);
+        let dispatcher = dispatcher(&config, &world, &groups, &windows, &space, &trusted_clock, &failure);
+        let firing = firing_parts(&config, &world, &windows, &dispatcher, &trusted_clock, &failure);
+        let firing = Firing::start(firing, hosted);
         compact_logs(&groups, space.clone(), &mut watches);
         watches.spawn(trim::trim_history(&groups, &space, &world.view, &failure));
         let verify_interval = Duration::from_secs(config.store.verify_interval_secs);
@@ -338,6 +338,7 @@ fn dispatcher<P>(
     world: &World<P>,
     groups: &Groups,
     windows: &Windows,
+    space: &Space,
     trusted_clock: &TrustedClock,
     failure: &Failure,
 ) -> Dispatcher {
@@ -350,6 +351,9 @@ fn dispatcher<P>(
         },
         lacks_files: config.fire.in_flight_max > config.files.in_flight,
         deliver: world.deliver.clone(),
+        capture: config.fire.capture,
+        space: space.clone(),
+        nodes: Arc::new(Nodes(world.view.clone())),
         retry: config.retry.into(),
         retention_ms: config.retention_secs * 1_000,
         failed_retention_ms: config.failed_retention_secs * 1_000,
