@@ -397,7 +397,10 @@ impl Sender {
         let secrets = secrets(attempt, extras, None, None);
         Box::new(Captured::Error {
             message: secrets.redact_text(failure.in_words().as_bytes(), CAPTURED_BYTES_MAX),
-            address: failure.is_of_the_target().then(|| self.clients.addresses_of(&attempt.url)).flatten(),
+            address: failure
+                .is_of_the_target()
+                .then(|| self.clients.addresses_of(&attempt.url))
+                .flatten(),
         })
     }
 

@@ -80,7 +80,11 @@ impl SuccessIf {
             (Ok(Value::Number(wanted)), Value::Number(found)) => is_same_number(&wanted, found),
             (wanted, found) => wanted.is_ok_and(|wanted| wanted == *found),
         };
-        self.values.iter().any(is_found).then_some(()).ok_or(Rejection::OtherValue)
+        self.values
+            .iter()
+            .any(is_found)
+            .then_some(())
+            .ok_or(Rejection::OtherValue)
     }
 }
 
@@ -137,7 +141,10 @@ mod tests {
     #[test]
     fn a_byte_order_mark_and_a_legacy_encoding_do_not_hide_the_value() {
         assert_eq!(check("/code", "0", b"\xef\xbb\xbf{\"code\":0}\n"), Ok(()));
-        assert_eq!(check("/code", "0", b"{\"msg\":\"\xb3\xc9\xb9\xa6\",\"code\":0}"), Ok(()));
+        assert_eq!(
+            check("/code", "0", b"{\"msg\":\"\xb3\xc9\xb9\xa6\",\"code\":0}"),
+            Ok(())
+        );
     }
 
     #[test]

@@ -88,7 +88,10 @@ impl Failure {
     /// Whether an address of the target was tried.
     pub(super) fn is_of_the_target(&self) -> bool {
         let Fault::Failed(kind) = self.fault else { return true };
-        let is_before = matches!(kind, NoAnswer::Caused(Cause::TokenFailed | Cause::TokenRefused | Cause::ProxyUnreachable));
+        let is_before = matches!(
+            kind,
+            NoAnswer::Caused(Cause::TokenFailed | Cause::TokenRefused | Cause::ProxyUnreachable)
+        );
         !is_before && self.doubts_the_address()
     }
 

@@ -16,7 +16,10 @@ impl Dispatcher {
             capture: if has_room { task.reading.capture } else { Capture::Never },
             ..task.reading.clone()
         };
-        Extras { reading, report_to: None }
+        Extras {
+            reading,
+            report_to: None,
+        }
     }
 
     /// The operation that records an attempt, in a form that every node can read.
@@ -28,6 +31,9 @@ impl Dispatcher {
             Reason::Rejected(status) => Reason::Http(status),
             reason => reason,
         };
-        Op::Settle(Settle { reason, ..settle.clone() })
+        Op::Settle(Settle {
+            reason,
+            ..settle.clone()
+        })
     }
 }
