@@ -14,6 +14,7 @@ pub mod flows;
 pub mod forecast;
 pub mod id;
 pub mod instant;
+pub mod jobs;
 pub mod json;
 pub mod language;
 pub mod limits;

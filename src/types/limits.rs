@@ -200,6 +200,25 @@ pub const SUCCESS_VALUE_BYTES_MAX: usize = 256;
 /// Shortest timeout or heartbeat interval of a long job, and its longest timeout, in milliseconds: one week.
 pub const JOB_INTERVAL_MS_MIN: u64 = 1_000;
 pub const JOB_TIMEOUT_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1_000;
+/// Longest `message` and `output` of a job's report, in bytes.
+pub const JOB_MESSAGE_BYTES_MAX: usize = 1 << 10;
+pub const JOB_OUTPUT_BYTES_MAX: usize = 16 << 10;
+/// Largest request with a report, in bytes. JSON needs up to six bytes for each byte of text.
+pub const REPORT_BYTES_MAX: usize = 128 << 10;
+/// How much of its last message a running job keeps in the state of its task, in bytes.
+pub const RUNNING_MESSAGE_BYTES_MAX: usize = 256;
+/// Shortest time between two stored heartbeats of a job, in milliseconds.
+pub const HEARTBEAT_STORED_EVERY_MS: u64 = 1_000;
+/// Most heartbeats, and most final reports, that a node accepts for one report URL in a second.
+pub const REPORTS_PER_SECOND_MAX: u32 = 100;
+/// How long a report URL stays valid after the timeout of its job, in milliseconds: one week.
+pub const REPORT_LATE_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1_000;
+/// Most origins in `public_url`, and in the header that lists them.
+pub const REPORT_ORIGINS_MAX: usize = 16;
+/// How long a new leader waits for the final report of a job whose timeout has passed, in milliseconds.
+pub const JOB_TAKEOVER_MS: u64 = 10_000;
+/// Ended jobs that a task remembers, to answer their late reports. Those of runs that are being retried may exceed it.
+pub const JOBS_ENDED_KEPT: usize = 16;
 /// Most failed fires of a task that can be listed and sent again: the newest.
 pub const FAILED_KEPT: usize = 32;
 /// How long a failed fire can be listed and sent again, in milliseconds: two weeks. It ends with the next failed fire of the task.

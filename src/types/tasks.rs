@@ -53,6 +53,9 @@ pub struct Task {
     pub retrying: Vec<RetryingRun>,
     /// The at-most-once run that is in progress, if any.
     pub claimed: Option<ClaimedRun>,
+    /// Long jobs that are running. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub running: Vec<crate::jobs::RunningJob>,
     /// The latest outcomes, oldest first.
     pub outcomes: Vec<Outcome>,
 }

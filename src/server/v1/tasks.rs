@@ -21,6 +21,7 @@ use xcron_types::task::{Definition, DefinitionPatch, NewTask};
 use xcron_types::tasks::{ReadQuery, Task, TaskDeleted, TaskRevision, WriteQuery, WriteResponse};
 
 mod dry_run;
+mod running;
 mod sizes;
 pub(super) mod view;
 

@@ -73,6 +73,12 @@ codes! {
     ForeignHost: 403 "foreign_host" "Host not allowed"
         "The node listens on loopback, and `Host` names another machine."
         "Use `127.0.0.1` or `localhost`, or add the name to the `allowed_hosts` setting.";
+    BadReportUrl: 403 "bad_report_url" "Invalid report URL"
+        "The report URL was changed, belongs to another cluster, or was signed with a key that has been removed from the cluster secret."
+        "Do not retry. Use the `xcron-report-url` of the callback as it is.";
+    ReportUrlExpired: 403 "report_url_expired" "Report URL has expired"
+        "The job's timeout passed more than a week ago."
+        "Do not retry. The run already has its outcome.";
     TaskNotFound: 404 "task_not_found" "Task not found"
         "No task has this id, or the task was deleted."
         "Check the id and the namespace. A finished task is kept only until its retention ends.";
@@ -109,6 +115,9 @@ codes! {
     Firing: 409 "firing" "Task is running"
         "The task is due within 100 ms, or its current run has no outcome yet."
         "Read the task again in a moment, then retry.";
+    NotRunning: 409 "not_running" "No run to cancel"
+        "The task has no run that is running or waiting for a retry, or none with this `fire_id`."
+        "Read the task: the run may have ended, or its first request may still be in progress.";
     NotFailed: 409 "not_failed" "Failed run not found"
         "The task has no failed run with this id, or the run was already redriven."
         "`GET /v1/fires` lists the failed runs that can be redriven.";
@@ -151,6 +160,9 @@ codes! {
     BadUrl: 422 "bad_url" "Invalid callback URL"
         "`callback.url` is missing, invalid or not allowed."
         "Use an `http://` or `https://` URL without a user name or password.";
+    NoPublicUrl: 422 "no_public_url" "No address for reports"
+        "The task has `callback.completion`, but the node does not know at which address receivers can reach the cluster."
+        "Set `public_url` on every node.";
     OtherNamespace: 422 "other_namespace" "Namespace mismatch"
         "`namespace` in the body differs from the one in the query string, which defaults to `default`."
         "Put the namespace in the query string: `?namespace=billing`.";

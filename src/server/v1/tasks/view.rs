@@ -43,6 +43,7 @@ pub(crate) fn task(TaskView { task, state }: &TaskView, sight: Sight) -> Result<
         queued: state.live.iter().filter_map(queued).collect(),
         retrying: state.live.iter().filter_map(retrying).collect(),
         claimed: state.live.iter().rev().find_map(claimed),
+        running: crate::v1::tasks::running::jobs(state, key, sight),
         outcomes: state.outcomes.iter().map(|ended| show::outcome(ended, key)).collect(),
     })
 }
