@@ -5,7 +5,7 @@
 use crate::reason::{NoAnswer, Reason};
 use crate::schedule::{Cron, Seed, Timetable};
 use crate::task::{
-    Bounds, Exclusion, FireKey, Life, LiveFire, Outcome, Phase, Schedule, TaskState, TaskView, Trigger, Verdict,
+    Bounds, Exclusion, FireKey, Job, Life, LiveFire, Outcome, Phase, Schedule, TaskState, TaskView, Trigger, Verdict,
 };
 use xcron_types::instant::{duration, rfc3339_ms};
 use xcron_types::language::{Language, Phrase};
@@ -31,7 +31,7 @@ pub fn explain(view: &TaskView, now_ms: u64, language: Language) -> Vec<String> 
     }
     told.extend(pause(state, definition.schedule.is_periodic(), language));
     told.push(next(state, now_ms, language));
-    told.extend(state.live.iter().map(|open| live(open, state.is_held(open), language)));
+    told.extend(state.live.iter().map(|open| live(open, state, language)));
     let latest = state.outcomes.iter().rev().take(OUTCOMES_TOLD);
     told.extend(latest.map(|ended| outcome(ended, language)));
     told
@@ -51,7 +51,7 @@ pub fn explain_due(view: &TaskView, history: &[Outcome], due_ms: u64, language: 
         is_known && timetable.as_ref().is_some_and(is_among)
     };
     let open = state.live.iter().filter(|open| open.fire.due_ms == due_ms);
-    let mut told: Vec<String> = open.map(|open| live(open, state.is_held(open), language)).collect();
+    let mut told: Vec<String> = open.map(|open| live(open, state, language)).collect();
     let several = history
         .iter()
         .find(|ended| ended.count > 1 && ended.fire.due_ms < due_ms);
@@ -237,14 +237,14 @@ fn named(fire: FireKey, language: Language) -> Phrase<'static> {
     .with(rfc3339_ms(fire.due_ms))
 }
 
-/// `is_held`: by a pause.
-fn live(live: &LiveFire, is_held: bool, language: Language) -> String {
+fn live(live: &LiveFire, state: &TaskState, language: Language) -> String {
     let fire = named(live.fire, language);
     match live.phase {
         Phase::Queued { .. } => language.t("{} is waiting for its first attempt.").with(fire),
         Phase::Claimed { .. } => language.t("{} is in progress (at most once).").with(fire),
+        Phase::Running { .. } => job(fire, state.jobs.get(live.fire), language),
         Phase::Retrying { at_ms, reason, .. } => {
-            let next = if is_held {
+            let next = if state.is_held(live) {
                 language.t("It will be retried when the task is resumed.")
             } else {
                 language.t("It will be retried at {}.").with(rfc3339_ms(at_ms))
@@ -255,6 +255,27 @@ fn live(live: &LiveFire, is_held: bool, language: Language) -> String {
         }
     }
     .into()
+}
+
+/// The job's message is left out: an explanation needs only the scope `read`.
+fn job(fire: Phrase<'static>, job: Option<&Job>, language: Language) -> Phrase<'static> {
+    let Some(job) = job else { return fire };
+    let told = language
+        .t("{} has been running since {}, and times out at {}.")
+        .with(fire);
+    let mut told = told
+        .with(rfc3339_ms(job.accepted_ms))
+        .with(rfc3339_ms(job.deadline_ms()));
+    if let Some(millionths) = job.progress {
+        told = language.t("{} It is {}% done.").with(told).with(millionths / 10_000);
+    }
+    if let Some(heard_ms) = job.heard_ms {
+        told = language
+            .t("{} Its last heartbeat was at {}.")
+            .with(told)
+            .with(rfc3339_ms(heard_ms));
+    }
+    told
 }
 
 fn attempts(count: u16, language: Language) -> Phrase<'static> {

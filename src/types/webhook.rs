@@ -30,6 +30,15 @@ headers! {
 }
 
 headers! {
+    /// The names and descriptions of the additional request headers of a callback with `completion`.
+    JOB_HEADERS:
+    REPORT_URL "xcron-report-url" "Where to POST the job's heartbeats and outcome. It needs no token, so keep it secret.";
+    REPORT_ORIGINS "xcron-report-origins" "All origins that accept the path of the report URL, separated by commas.";
+    JOB_TIMEOUT "xcron-job-timeout" "`completion.timeout` in seconds, rounded up.";
+    JOB_HEARTBEAT "xcron-job-heartbeat" "`completion.heartbeat` in seconds, rounded down, if the task has one.";
+}
+
+headers! {
     /// The names and descriptions of the response headers with which a receiver controls xcron.
     RESPONSE_HEADERS:
     STOP "xcron-stop" "With `true`, the task ends after this attempt.";

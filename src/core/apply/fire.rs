@@ -70,7 +70,7 @@ impl<V: View> Batch<'_, V> {
         if let Some(held) = state.claimed() {
             let by = |phase| match phase {
                 Phase::Claimed { generation, .. } => Some(generation),
-                Phase::Queued { .. } | Phase::Retrying { .. } => None,
+                Phase::Queued { .. } | Phase::Retrying { .. } | Phase::Running { .. } => None,
             };
             let is_own = held.fire == of.fire && by(held.phase) == by(phase);
             return Ok(if is_own { Reply::Existed } else { Reply::Repeat });

@@ -144,6 +144,11 @@ pub enum Phase {
         /// When it was claimed, in milliseconds since the Unix epoch.
         at_ms: u64,
     },
+    /// The final report of its long job, which [`crate::task::TaskJobs`] has.
+    Running {
+        /// When the job is overdue without a report, in milliseconds since the Unix epoch.
+        at_ms: u64,
+    },
 }
 
 impl LiveFire {
@@ -152,10 +157,18 @@ impl LiveFire {
         matches!(self.phase, Phase::Claimed { .. })
     }
 
+    /// Whether a receiver has accepted it as a long job.
+    pub fn is_running(&self) -> bool {
+        matches!(self.phase, Phase::Running { .. })
+    }
+
     /// When the leader has to look at it.
     pub fn at_ms(&self) -> u64 {
         match self.phase {
-            Phase::Queued { at_ms } | Phase::Retrying { at_ms, .. } | Phase::Claimed { at_ms, .. } => at_ms,
+            Phase::Queued { at_ms }
+            | Phase::Retrying { at_ms, .. }
+            | Phase::Claimed { at_ms, .. }
+            | Phase::Running { at_ms } => at_ms,
         }
     }
 
@@ -164,7 +177,7 @@ impl LiveFire {
         match self.phase {
             Phase::Queued { .. } => false,
             Phase::Retrying { is_sent, .. } => is_sent,
-            Phase::Claimed { .. } => true,
+            Phase::Claimed { .. } | Phase::Running { .. } => true,
         }
     }
 }

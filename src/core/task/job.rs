@@ -1,7 +1,141 @@
-//! The long jobs of a task that a receiver has accepted.
+//! The long jobs of a task: those that are running, and how the latest ones ended.
+//!
+//! A running job is a live fire in [`Phase::Running`] together with a [`Job`]. All types in here are stored: frozen.
 
 use serde::{Deserialize, Serialize};
 
-/// Stored: frozen.
+use crate::reason::Reason;
+use crate::task::fire::{FireKey, LiveFire, Phase};
+use crate::task::state::TaskState;
+use xcron_types::limits::{HEARTBEAT_STORED_EVERY_MS, JOBS_ENDED_KEPT};
+
+/// `None` for a task that has never had a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TaskJobs {}
+pub struct TaskJobs(Option<Box<Jobs>>);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Jobs {
+    running: Vec<Job>,
+    /// Oldest first. The outcomes cannot replace it: they leave the state soon, and a job that is run again has none.
+    ended: Vec<EndedJob>,
+}
+
+/// The limits that the receiver was told of. An update of the task does not change them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobTerms {
+    pub timeout_ms: u64,
+    pub heartbeat_ms: Option<u64>,
+}
+
+/// A job that a receiver has accepted. Instants are in milliseconds since the Unix epoch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Job {
+    pub fire: FireKey,
+    /// The revision of the task that was fired. It is part of the `webhook-id`.
+    pub revision: u32,
+    pub terms: JobTerms,
+    pub accepted_ms: u64,
+    /// When the last stored heartbeat arrived.
+    pub heard_ms: Option<u64>,
+    /// In millionths.
+    pub progress: Option<u32>,
+    /// The start of the last message.
+    pub message: String,
+}
+
+/// A job that is not running any more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EndedJob {
+    pub fire: FireKey,
+    /// The revision of the task when the job ended.
+    pub revision: u32,
+    /// The last attempt that belongs to the job. Later ones start another job.
+    pub attempt: u16,
+    pub reason: Reason,
+}
+
+impl Job {
+    pub fn deadline_ms(&self) -> u64 {
+        self.accepted_ms.saturating_add(self.terms.timeout_ms)
+    }
+
+    /// When the job is lost without another heartbeat.
+    pub fn silent_ms(&self) -> Option<u64> {
+        // Heartbeats that came shortly after the stored one were dropped, and must count too.
+        let heard_ms = self
+            .heard_ms
+            .map(|at_ms| at_ms.saturating_add(HEARTBEAT_STORED_EVERY_MS));
+        let since_ms = heard_ms.unwrap_or(self.accepted_ms);
+        Some(since_ms.saturating_add(self.terms.heartbeat_ms?))
+    }
+
+    /// The phase of its fire, which says when the leader must look at the job.
+    pub fn phase(&self) -> Phase {
+        let at_ms = self.deadline_ms().min(self.silent_ms().unwrap_or(u64::MAX));
+        Phase::Running { at_ms }
+    }
+}
+
+impl TaskJobs {
+    /// In the order in which they were accepted.
+    pub fn running(&self) -> &[Job] {
+        self.0.as_ref().map_or(&[], |jobs| &jobs.running)
+    }
+
+    /// Oldest first.
+    pub fn ended(&self) -> &[EndedJob] {
+        self.0.as_ref().map_or(&[], |jobs| &jobs.ended)
+    }
+
+    pub fn get(&self, fire: FireKey) -> Option<&Job> {
+        self.running().iter().find(|job| job.fire == fire)
+    }
+
+    pub fn get_mut(&mut self, fire: FireKey) -> Option<&mut Job> {
+        self.0.as_mut()?.running.iter_mut().find(|job| job.fire == fire)
+    }
+
+    /// Adds a job. Its fire must be live, in the job's phase.
+    pub fn begin(&mut self, job: Job) {
+        self.0.get_or_insert_default().running.push(job);
+    }
+}
+
+impl TaskState {
+    /// Whether a long job of the task is running.
+    pub fn is_running(&self) -> bool {
+        !self.jobs.running().is_empty()
+    }
+
+    /// The running jobs, each with its fire, in the order of their due times.
+    pub fn running_jobs(&self) -> impl Iterator<Item = (&LiveFire, &Job)> {
+        (self.live.iter()).filter_map(|live| Some((live, self.jobs.get(live.fire)?)))
+    }
+
+    /// Whether a job of this fire has ended recently.
+    pub fn was_job(&self, fire: FireKey) -> bool {
+        self.jobs.ended().iter().any(|ended| ended.fire == fire)
+    }
+
+    /// Ends the job of a fire, if it has one.
+    pub fn end_job(&mut self, live: &LiveFire, reason: Reason) -> Option<Job> {
+        let jobs = self.jobs.0.as_mut()?;
+        let place = jobs.running.iter().position(|job| job.fire == live.fire)?;
+        // A fire that is run again must remember its last job, or a report of that one would end the next.
+        let is_needed = |place: usize, old: &EndedJob| {
+            let is_last = jobs.ended[place + 1..].iter().all(|later| later.fire != old.fire);
+            is_last && old.fire != live.fire && self.live.iter().any(|open| open.fire == old.fire)
+        };
+        let oldest = (jobs.ended.iter().enumerate()).position(|(place, old)| !is_needed(place, old));
+        if let Some(oldest) = oldest.filter(|_| jobs.ended.len() >= JOBS_ENDED_KEPT) {
+            jobs.ended.remove(oldest);
+        }
+        jobs.ended.push(EndedJob {
+            fire: live.fire,
+            revision: self.revision,
+            attempt: live.attempts,
+            reason,
+        });
+        Some(jobs.running.remove(place))
+    }
+}

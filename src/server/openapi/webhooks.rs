@@ -4,13 +4,16 @@ use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 
 use crate::http::signature::JSON;
-use xcron_types::webhook::{REQUEST_HEADERS, RESPONSE_HEADERS, ResultNotification, SIGNATURE};
+use xcron_types::webhook::{JOB_HEADERS, REQUEST_HEADERS, RESPONSE_HEADERS, ResultNotification, SIGNATURE};
 
 pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
-    let parameters = REQUEST_HEADERS.iter().map(|(name, description)| {
-        json!({"name": name, "in": "header", "required": *name != SIGNATURE, "description": description, "schema": {"type": "string"}})
-    });
+    let parameter = |(name, description): &(&str, &str), is_required: bool| json!({"name": name, "in": "header", "required": is_required, "description": description, "schema": {"type": "string"}});
+    let parameters = REQUEST_HEADERS
+        .iter()
+        .map(|header| parameter(header, header.0 != SIGNATURE));
     let parameters: Vec<_> = parameters.collect();
+    let of_jobs = JOB_HEADERS.iter().map(|header| parameter(header, false));
+    let of_callbacks: Vec<_> = parameters.iter().cloned().chain(of_jobs).collect();
     let headers = RESPONSE_HEADERS.iter().map(|(name, description)| {
         let header = json!({"description": description, "schema": {"type": "string"}});
         ((*name).to_owned(), header)
@@ -22,10 +25,11 @@ pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
             "summary": "A task is due",
             "description": "Sent to `callback.url`. The task chooses the method, the body and further headers. By default it is a `POST` of \
                             JSON, delivered at least once.",
-            "parameters": parameters,
+            "parameters": of_callbacks,
             "requestBody": {"description": "`callback.body`, byte for byte.", "content": {JSON: {"schema": {}}}},
             "responses": {
                 "2XX": {"description": "The run is delivered. `callback.success` can list other statuses.", "headers": headers},
+                "202": {"description": "With `callback.completion`, the job is running. Otherwise like `2XX`.", "headers": headers},
                 "410": {"description": "The run has failed, and the task ends."},
                 "default": {"description": "The attempt is retried, honouring `Retry-After`.", "headers": headers},
             },

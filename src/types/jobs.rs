@@ -1,0 +1,103 @@
+//! Long jobs: the reports of a receiver, a running job as clients see it, and the request that cancels a run.
+//!
+//! A callback with `completion` carries a report URL ([`crate::webhook::REPORT_URL`]). Its path is [`REPORTS_PATH`], the run's
+//! `webhook-id`, a dot, and an opaque signed part.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::json::Timestamp;
+use crate::limits::{JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX};
+use crate::named_enum;
+use crate::task::Trigger;
+
+/// The start of the path of every report URL.
+pub const REPORTS_PATH: &str = "/v1/reports/";
+
+named_enum! {
+    /// `running`: a heartbeat. `succeeded` and `failed`: the outcome of the job.
+    pub enum ReportStatus {
+        /// The job is still running.
+        Running = "running",
+        /// The job has succeeded.
+        Succeeded = "succeeded",
+        /// The job has failed.
+        Failed = "failed",
+    }
+}
+
+/// A heartbeat of a long job, or its outcome.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub struct ReportRequest {
+    /// Whether the job is running, has succeeded or has failed.
+    pub status: ReportStatus,
+    /// How much of the job is done, from 0 to 1. If omitted, the last value stays.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 1))]
+    pub progress: Option<f64>,
+    /// A line for people, of at most 1 KiB. If a heartbeat omits it, the last one stays.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = JOB_MESSAGE_BYTES_MAX))]
+    pub message: Option<String>,
+    /// The job's output, at most 16 KiB. Not allowed in a heartbeat.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = JOB_OUTPUT_BYTES_MAX))]
+    pub output: Option<String>,
+}
+
+impl ReportRequest {
+    /// A report with nothing but its status.
+    pub fn new(status: ReportStatus) -> Self {
+        Self {
+            status,
+            progress: None,
+            message: None,
+            output: None,
+        }
+    }
+}
+
+/// The response to a report.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ReportResponse {
+    /// The job should stop: its run was cancelled, or has exceeded its timeout.
+    pub cancel: bool,
+    /// The job had already ended in another way, which this report does not change. Absent if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub late: bool,
+}
+
+/// A run whose job a receiver has accepted, and that has no outcome yet.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RunningJob {
+    /// The run's `webhook-id`.
+    pub fire_id: String,
+    /// When the run was due.
+    pub due_at: Timestamp,
+    /// What started the run.
+    pub trigger: Trigger,
+    /// The run's number, as in its `xcron-run` header.
+    pub run: u64,
+    /// The number of attempts so far.
+    pub attempts: u16,
+    /// When the receiver accepted the job.
+    pub accepted_at: Timestamp,
+    /// When the last stored heartbeat arrived; null if there was none.
+    pub heartbeat_at: Option<Timestamp>,
+    /// When the job times out.
+    pub deadline: Timestamp,
+    /// The last reported progress, from 0 to 1; null if there was none.
+    pub progress: Option<f64>,
+    /// The start of the last reported message; null if there was none, or the token lacks the scope `write`.
+    pub message: Option<String>,
+}
+
+/// Cancels runs of a task.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub struct CancelRunRequest {
+    /// The `webhook-id` of the run. By default, every run that is running or waiting for a retry is cancelled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fire_id: Option<String>,
+}
