@@ -27,6 +27,10 @@ pub enum Facet {
     Paused,
     /// It is pending, in this namespace ([`Facet::pending`]). Only counted.
     Pending(u64),
+    /// A long job of it is running. Only for `release::SECOND` and later, as are all that follow.
+    Running,
+    /// A run of it waits for its next attempt.
+    Retrying,
 }
 
 /// What a list reads instead of all tasks.
@@ -97,6 +101,8 @@ pub fn facets_of(state: &TaskState) -> impl Iterator<Item = Facet> {
         .chain(failed)
         .chain(paused)
         .chain(pending)
+        .chain(state.is_running().then_some(Facet::Running))
+        .chain(state.is_retry_indexed.then_some(Facet::Retrying))
         .chain(instants);
     all.filter(move |_| is_listed)
 }

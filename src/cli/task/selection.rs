@@ -11,16 +11,16 @@ use crate::cli::online::Api;
 use crate::cli::{complain, print, terminal};
 use xcron_types::common::Label;
 use xcron_types::operations::{BulkAction, BulkPreview, BulkRequest, Operation, OperationStatus};
-use xcron_types::tasks::{Filter, PauseRequest, StatusFilter};
+use xcron_types::tasks::{Filter, Health, PauseRequest, StatusFilter};
 use xcron_types::text::escaped;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
-#[command(group(ArgGroup::new("tasks").required(true).multiple(true).args(["ids", "labels", "prefix", "status"])))]
+#[command(group(ArgGroup::new("tasks").required(true).multiple(true).args(["ids", "labels", "prefix", "status", "health"])))]
 pub(super) struct Selection {
-    /// Task ids; or select tasks with --label, --prefix and --status
-    #[arg(value_name = "ID", conflicts_with_all = ["labels", "prefix", "status"])]
+    /// Task ids; or select tasks with --label, --prefix, --status and --health
+    #[arg(value_name = "ID", conflicts_with_all = ["labels", "prefix", "status", "health"])]
     pub(super) ids: Vec<String>,
     /// All tasks with this label, such as team=billing; can be repeated
     #[arg(long = "label", value_name = "NAME=VALUE")]
@@ -31,6 +31,9 @@ pub(super) struct Selection {
     /// All `pending`, `paused` or `finished` tasks
     #[arg(long)]
     status: Option<StatusFilter>,
+    /// All tasks with this health, such as `failing` or `retrying`
+    #[arg(long)]
+    health: Option<Health>,
     /// Do not ask for confirmation
     #[arg(long, conflicts_with = "ids")]
     yes: bool,
@@ -50,6 +53,7 @@ impl Selection {
         });
         Filter {
             status,
+            health: self.health,
             id_prefix: self.prefix.clone(),
             label: self.labels.clone(),
             ..Filter::default()

@@ -1,8 +1,62 @@
 //! The health of a task, and its streak of failed runs.
 
-use crate::task::{Outcome, TaskState, Trigger, Verdict};
+use crate::reason::Reason;
+use crate::secondary_index;
+use crate::task::{Life, LiveFire, Outcome, Phase, TaskState, Trigger, Verdict};
+use xcron_types::tasks::Health;
 
 impl TaskState {
+    /// If several values apply, the first of running, paused, failing and retrying wins. A task that fails every time thus stays
+    /// failing while its next run is retried.
+    pub fn health(&self) -> Health {
+        if self.life != Life::Pending {
+            self.final_health()
+        } else if self.is_running() {
+            Health::Running
+        } else if self.pause.is_some() {
+            Health::Paused
+        } else if self.is_recurring() && self.consecutive_failures() > 0 {
+            Health::Failing
+        } else if self.retrying().next().is_some() {
+            Health::Retrying
+        } else {
+            Health::Scheduled
+        }
+    }
+
+    fn final_health(&self) -> Health {
+        // When a target ends its task, the other runs are cancelled after the one that has decided it.
+        let is_cut_off = |run: &Outcome| run.verdict == Verdict::Cancelled && run.reason == Reason::Gone;
+        let mut runs = self.outcomes.iter().rev();
+        let last = runs.find(|run| run.fire.trigger != Trigger::Result && !is_cut_off(run));
+        match last.map(|run| run.verdict) {
+            Some(Verdict::Delivered) => Health::Succeeded,
+            Some(Verdict::Failed) => Health::Failed,
+            // The last run has moved into the history.
+            None if self.consecutive_failures() > 0 => Health::Failed,
+            None if self.counts.delivered > 0 => Health::Succeeded,
+            Some(Verdict::Skipped | Verdict::Cancelled) | None => Health::Skipped,
+        }
+    }
+
+    pub fn is_recurring(&self) -> bool {
+        let labels = &self.extract.labels;
+        !labels.is_empty() && labels.contains(&secondary_index::periodic())
+    }
+
+    /// The runs that wait for their next attempt. A notification of `on_result` is not a run.
+    pub fn retrying(&self) -> impl Iterator<Item = &LiveFire> {
+        let is_retrying = |live: &&LiveFire| matches!(live.phase, Phase::Retrying { .. });
+        (self.live.iter().filter(is_retrying)).filter(|live| live.fire.trigger != Trigger::Result)
+    }
+
+    /// Gives the task [`secondary_index::Facet::Retrying`] for as long as it applies. Release 0.1.0 has no such index, so it cannot
+    /// follow from the live fires alone.
+    pub(crate) fn index_retries(&mut self) {
+        let is_retrying = self.retrying().next().is_some();
+        self.is_retry_indexed = is_retrying;
+    }
+
     /// How many of the latest runs have failed in a row. Skipped and cancelled runs neither count nor end the streak.
     pub fn consecutive_failures(&self) -> u32 {
         self.failure_streak.max(trailing_failures(&self.outcomes))
@@ -11,16 +65,14 @@ impl TaskState {
     /// Updates the streak for the outcome at this index.
     pub(crate) fn count_streak(&mut self, index: usize) {
         let outcome = &self.outcomes[index];
-        match outcome.verdict {
-            _ if outcome.fire.trigger == Trigger::Result => {}
-            Verdict::Delivered => self.failure_streak = 0,
-            // Failures from before the upgrade are only in the outcomes.
-            Verdict::Failed => {
-                let before = self.failure_streak.max(trailing_failures(&self.outcomes[..index]));
-                self.failure_streak = before.saturating_add(1);
-            }
-            Verdict::Skipped | Verdict::Cancelled => {}
-        }
+        // Failures from before the upgrade are only in the outcomes, which later ones push out.
+        let before = || self.failure_streak.max(trailing_failures(&self.outcomes[..index]));
+        self.failure_streak = match outcome.verdict {
+            _ if outcome.fire.trigger == Trigger::Result => before(),
+            Verdict::Delivered => 0,
+            Verdict::Failed => before().saturating_add(1),
+            Verdict::Skipped | Verdict::Cancelled => before(),
+        };
     }
 }
 

@@ -1,5 +1,6 @@
 //! `GET /v1/tasks`: pages of tasks from the whole cluster, in stored order, by next run, or by creation time.
 
+use std::fmt;
 use std::time::Duration;
 
 use axum::extract::State;
@@ -19,10 +20,10 @@ use xcron_core::target::Target;
 use xcron_core::task::{Definition, Life, TaskView};
 use xcron_types::common::PageQuery;
 use xcron_types::id::{GroupId, Namespace, TaskId};
-use xcron_types::json::Timestamp;
+use xcron_types::json::{Timestamp, one_of};
 use xcron_types::limits::LIST_PAGE_BYTES_MAX;
 use xcron_types::problem::Code;
-use xcron_types::tasks::{self, KindFilter, ListOrder, StatusFilter, TaskPage};
+use xcron_types::tasks::{self, Health, KindFilter, ListOrder, StatusFilter, TaskPage};
 
 mod created;
 
@@ -44,8 +45,7 @@ static LIST: Operation = Operation {
     ..Operation::get("/v1/tasks")
 };
 
-/// A checked filter with its order. Page tokens depend on its `Debug` output, so its name and fields are frozen.
-#[derive(Debug)]
+/// A checked filter with its order.
 struct Filter {
     namespace: Namespace,
     status: Option<StatusFilter>,
@@ -60,6 +60,29 @@ struct Filter {
     order: ListOrder,
     due_after_ms: Option<u64>,
     due_before_ms: Option<u64>,
+    health: Option<Health>,
+}
+
+/// Page tokens depend on this text, so it is frozen. A newer field appears only if it is set.
+impl fmt::Debug for Filter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut text = f.debug_struct("Filter");
+        text.field("namespace", &self.namespace)
+            .field("status", &self.status)
+            .field("is_periodic", &self.is_periodic)
+            .field("has_failed", &self.has_failed)
+            .field("target", &self.target)
+            .field("flow", &self.flow)
+            .field("id_prefix", &self.id_prefix)
+            .field("labels", &self.labels)
+            .field("order", &self.order)
+            .field("due_after_ms", &self.due_after_ms)
+            .field("due_before_ms", &self.due_before_ms);
+        if let Some(health) = &self.health {
+            text.field("health", health);
+        }
+        text.finish()
+    }
 }
 
 /// The position where a page begins.
@@ -207,7 +230,12 @@ impl Filter {
         if given.failed == Some(false) {
             return Err(ApiError::malformed("`failed` must be true, or omitted"));
         }
+        if given.health == Some(Health::Unknown) {
+            let names = one_of(&Health::ALL.map(|(name, _)| name));
+            return Err(ApiError::malformed(format!("invalid `health`: must be {names}")));
+        }
         Ok(Self {
+            health: given.health,
             status: given.status,
             is_periodic: given.kind.map(|kind| kind == KindFilter::Periodic),
             has_failed: given.failed.is_some(),
@@ -234,6 +262,7 @@ impl Filter {
             labels, schedule, flow, ..
         } = &view.task.definition;
         has_status
+            && self.health.is_none_or(|wanted| state.health() == wanted)
             && view.task.id.namespace() == self.namespace.as_str()
             && self.is_periodic.is_none_or(|wanted| schedule.is_periodic() == wanted)
             && (!self.has_failed || !state.failed.is_empty())
@@ -255,7 +284,15 @@ impl Filter {
         let namespace = Some(self.namespace.as_str()).filter(|_| !self.namespace.is_default());
         let flow = (self.flow.as_deref()).map(|name| Facet::Label(secondary_index::flow(name)));
         let periodic = (self.is_periodic == Some(true)).then(|| Facet::Label(secondary_index::periodic()));
-        let rare = failed.or(paused);
+        let by_health = self.health.and_then(|health| match health {
+            Health::Running => Some(Facet::Running),
+            Health::Retrying => Some(Facet::Retrying),
+            Health::Failing => Some(Facet::Label(secondary_index::periodic())),
+            Health::Paused => Some(Facet::Paused),
+            Health::Failed => Some(Facet::Failed),
+            Health::Scheduled | Health::Succeeded | Health::Skipped | Health::Unknown => None,
+        });
+        let rare = by_health.or(failed).or(paused);
         if rare.is_none() && !self.id_prefix.is_empty() {
             return Some(FoundBy::Ids(secondary_index::id_text(namespace, &self.id_prefix)));
         }

@@ -111,7 +111,9 @@ impl GroupStore {
         let (mut writes, mut counted): (Vec<Write>, BTreeMap<Facet, Vec<FacetChange>>) = Default::default();
         for change in changes {
             match change.facet {
-                Facet::Label(_) | Facet::FailedAt(_) | Facet::Paused => writes.push(self.facet_row(change)),
+                Facet::Label(_) | Facet::FailedAt(_) | Facet::Paused | Facet::Running | Facet::Retrying => {
+                    writes.push(self.facet_row(change));
+                }
                 Facet::Target(_) if common.contains(&change.facet) => {}
                 Facet::Target(_) | Facet::Failed | Facet::Pending(_) => {
                     counted.entry(change.facet).or_default().push(*change);

@@ -122,6 +122,8 @@ fn facet_parts(facet: Facet) -> (u8, u64) {
         Facet::Paused => (5, 0),
         // 6 is that of the ids.
         Facet::Pending(namespace) => (7, namespace),
+        Facet::Running => (8, 0),
+        Facet::Retrying => (9, 0),
     }
 }
 
@@ -163,9 +165,13 @@ pub fn facet(group: GroupId, facet: Facet, of: TaskKey) -> Vec<u8> {
     let start = facet_start(group, facet);
     match facet {
         Facet::FailedAt(_) => [&start[..], &of.0].concat(),
-        Facet::Label(_) | Facet::Target(_) | Facet::Failed | Facet::Paused | Facet::Pending(_) => {
-            [&start[..], &task(of)].concat()
-        }
+        Facet::Label(_)
+        | Facet::Target(_)
+        | Facet::Failed
+        | Facet::Paused
+        | Facet::Pending(_)
+        | Facet::Running
+        | Facet::Retrying => [&start[..], &task(of)].concat(),
     }
 }
 

@@ -127,7 +127,9 @@ impl RowCheck {
         }
         for facet in facets_of(state).collect::<BTreeSet<_>>() {
             let (has_row, is_counted) = match facet {
-                Facet::Label(_) | Facet::FailedAt(_) | Facet::Paused => (true, false),
+                Facet::Label(_) | Facet::FailedAt(_) | Facet::Paused | Facet::Running | Facet::Retrying => {
+                    (true, false)
+                }
                 Facet::Target(_) if self.is_common(view, facet)? => (false, false),
                 Facet::Target(_) | Facet::Failed => (true, true),
                 Facet::Pending(_) => (false, true),

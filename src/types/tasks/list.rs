@@ -17,6 +17,10 @@ pub struct Filter {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = &"pending")]
     pub status: Option<StatusFilter>,
+    /// Only tasks with this health.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = &"scheduled")]
+    pub health: Option<Health>,
     /// Only tasks whose id starts with this.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = TASK_ID_BYTES_MAX), example = &"order-")]
@@ -69,6 +73,38 @@ named_enum! {
         Paused = "paused",
         /// Every run has an outcome.
         Finished = "finished",
+    }
+}
+
+named_enum! {
+    /// How a task is doing. A pending task has the first that applies of `running` (a long job), `paused`, `failing` (it is recurring
+    /// and its last finished run failed), `retrying` and `scheduled`. A finished task is `succeeded`, `failed` or `skipped`, by its
+    /// last run.
+    pub enum Health {
+        /// The task is waiting for its next run.
+        Scheduled = "scheduled",
+        /// A long job of the task is running.
+        Running = "running",
+        /// An attempt has failed, and its run is waiting for the next one.
+        Retrying = "retrying",
+        /// The task is recurring, and its last finished run failed.
+        Failing = "failing",
+        /// The task is paused.
+        Paused = "paused",
+        /// The task has finished, and its last run was delivered.
+        Succeeded = "succeeded",
+        /// The task has finished, and its last run failed.
+        Failed = "failed",
+        /// The task has finished, and its last run was skipped or cancelled.
+        Skipped = "skipped",
+        _ => Unknown,
+    }
+}
+
+impl Health {
+    /// The health of a task that a node of release 0.1.0 has returned.
+    pub(crate) fn unknown() -> Self {
+        Self::Unknown
     }
 }
 

@@ -2,10 +2,11 @@
 
 use crate::events::Event;
 use crate::explain::Explanation;
-use crate::tasks::{Task, TaskRevision, TaskStatus, WriteResponse};
+use crate::tasks::{Health, Task, TaskRevision, TaskStatus, WriteResponse};
 
 const TASK: &str = concat!(
-    r#"{"id":"t","namespace":"default","revision":1,"status":"pending","schedule":{"every":"1h"},"#,
+    r#"{"id":"t","namespace":"default","revision":1,"status":"pending","health":"scheduled","consecutive_failures":0,"#,
+    r#""schedule":{"every":"1h"},"#,
     r#""callback":{"url":"http://h/","body":{ "b": 12345678901234567890.10, "a":1 }},"delivery":"at_least_once","#,
     r#""created_at":"2026-03-01T00:00:00.000Z","next_due_at":null,"counts":{"delivered":0,"failed":0,"skipped":0,"cancelled":0},"#,
     r#""paused":null,"queued":[],"retrying":[],"claimed":null,"outcomes":[]}"#,
@@ -22,6 +23,13 @@ fn a_task_from_a_later_release_is_read() {
     let later = TASK.replace(r#""status":"pending""#, r#""status":"archived","owner":{"name":"x"}"#);
     let task: Task = serde_json::from_str(&later).expect("a task");
     assert_eq!((task.status, task.status.name()), (TaskStatus::Unknown, "unknown"));
+}
+
+#[test]
+fn a_task_from_the_first_release_has_an_unknown_health() {
+    let first = TASK.replace(r#""health":"scheduled","consecutive_failures":0,"#, "");
+    let task: Task = serde_json::from_str(&first).expect("a task");
+    assert_eq!((task.health, task.consecutive_failures), (Health::Unknown, 0));
 }
 
 #[test]

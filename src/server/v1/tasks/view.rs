@@ -25,6 +25,8 @@ pub(crate) fn task(TaskView { task, state }: &TaskView, sight: Sight) -> Result<
             // A deleted task has no definition, so no read returns one.
             Life::Finished | Life::Deleted => TaskStatus::Finished,
         },
+        health: state.health(),
+        consecutive_failures: state.consecutive_failures(),
         definition,
         created_at: at(task.created_ms),
         next_due_at: state.next_due_ms.map(at),
