@@ -73,7 +73,8 @@ pub fn flow(name: &str) -> u64 {
 
 /// The hash by which periodic tasks are found. No label has a control character.
 pub fn periodic() -> u64 {
-    label("\u{1}", "periodic")
+    // `label("\u{1}", "periodic")`. Each outcome asks for it.
+    9_808_653_934_513_325_415
 }
 
 /// The text by which ids are sorted: those of a namespace are together. `namespace`: `None` for `default`. It is stored, so it is
@@ -115,7 +116,7 @@ mod tests {
     fn the_hash_of_a_label_is_frozen_and_knows_name_and_value() {
         assert_eq!(label("team", "billing"), LABEL);
         assert_ne!(label("a", "bc"), label("ab", "c"));
-        assert_eq!(periodic(), PERIODIC);
+        assert_eq!((periodic(), label("\u{1}", "periodic")), (PERIODIC, PERIODIC));
     }
 
     #[test]

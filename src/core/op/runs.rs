@@ -2,15 +2,45 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::auxiliary::AuxKey;
+use crate::task::Verdict;
 use xcron_types::id::TaskKey;
 
 /// Logs contain it: append-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RunsOp {}
+pub enum RunsOp {
+    /// Makes the group start recording, and does nothing else.
+    Start,
+    RemoveRuns(Box<RemoveRuns>),
+    RemoveCounts(Box<RemoveCounts>),
+}
+
+/// Removes the oldest runs of one list.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemoveRuns {
+    pub namespace: String,
+    pub verdict: Verdict,
+    /// [`crate::runs::ListUsage::removals`] before the leader's scan. Nothing is done if there was another removal since.
+    pub removals: u64,
+    pub keys: Vec<AuxKey>,
+    /// The scan has found no other run that ended before this instant, in milliseconds since the Unix epoch.
+    pub before_ms: u64,
+}
+
+/// Removes the oldest counts of a namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemoveCounts {
+    pub namespace: String,
+    pub keys: Vec<AuxKey>,
+    /// The scan has found no other counts before this hour.
+    pub first_hour: u64,
+}
 
 impl RunsOp {
     /// The task of which this operation may end fires.
     pub fn ends_fires_of(&self) -> Option<TaskKey> {
-        match *self {}
+        match self {
+            Self::Start | Self::RemoveRuns(_) | Self::RemoveCounts(_) => None,
+        }
     }
 }

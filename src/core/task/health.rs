@@ -40,8 +40,7 @@ impl TaskState {
     }
 
     pub fn is_recurring(&self) -> bool {
-        let labels = &self.extract.labels;
-        !labels.is_empty() && labels.contains(&secondary_index::periodic())
+        self.extract.labels.contains(&secondary_index::periodic())
     }
 
     /// The runs that wait for their next attempt. A notification of `on_result` is not a run.

@@ -1,0 +1,44 @@
+//! Counts the runs of a restored group. With another number of groups, a run follows its task, but the usage that counted it does not.
+
+use std::collections::BTreeMap;
+
+use crate::store::commits::GroupMeta;
+use crate::store::error::StoreError;
+use crate::store::group::GroupStore;
+use crate::store::key;
+use crate::store::snapshot::SCAN_ROWS;
+use xcron_core::apply::Batch;
+use xcron_core::auxiliary::{AuxKey, AuxRow};
+use xcron_core::runs::{HourCounts, RunRow, RunUsage, namespace_of};
+
+impl GroupStore {
+    /// Makes the usage of each namespace match the restored rows. Blocks.
+    pub fn recount_runs(&self, meta: &mut GroupMeta) -> Result<(), StoreError> {
+        let (mut old, mut new) = (Vec::new(), BTreeMap::<String, RunUsage>::new());
+        self.for_each_row(|key, row: RunRow| new.entry(namespace_of(&key)).or_default().add_run(&key, &row))?;
+        self.for_each_row(|key, row: HourCounts| new.entry(namespace_of(&key)).or_default().add_hour(row.hour))?;
+        self.for_each_row(|key, row: RunUsage| {
+            let usage = new.entry(namespace_of(&key)).or_default();
+            for (list, before) in usage.lists.iter_mut().zip(row.lists) {
+                list.truncated_ms = list.truncated_ms.max(before.truncated_ms);
+            }
+            old.push(key);
+        })?;
+        let mut batch = Batch::new(self, meta.state);
+        batch.restore_usage(old, new)?;
+        let (state, mut changes) = batch.finish();
+        meta.state = state;
+        self.commit(meta, &mut changes)
+    }
+
+    fn for_each_row<R: AuxRow>(&self, mut take: impl FnMut(AuxKey, R)) -> Result<(), StoreError> {
+        let mut next = Some(Vec::new());
+        while let Some(from) = next {
+            let mut rows = self.rows_bounded::<R>(&[], &from, SCAN_ROWS + 1)?;
+            let unread = rows.found.split_off(rows.found.len().min(SCAN_ROWS));
+            next = (unread.first().map(|(key, _)| key::auxiliary_position(key))).or(rows.stopped_at);
+            rows.found.into_iter().for_each(|(key, row)| take(key, row));
+        }
+        Ok(())
+    }
+}
