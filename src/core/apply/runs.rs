@@ -18,7 +18,7 @@ pub(super) struct OpenCounts(BTreeMap<String, Vec<HourCounts>>);
 /// Whether a run gets a row. The others are the bulk of a burst: one-shots that are delivered, or deleted before their time.
 fn is_listed(state: &TaskState, outcome: &Outcome) -> bool {
     match outcome.verdict {
-        Verdict::Delivered => state.extract.has_completion || state.is_recurring(),
+        Verdict::Delivered => state.was_job(outcome.fire) || state.is_recurring(),
         Verdict::Cancelled => outcome.attempts > 0 || state.is_recurring(),
         Verdict::Failed | Verdict::Skipped => true,
     }
