@@ -123,6 +123,7 @@ pub struct Batch<'v, V> {
     /// The directory before and after this batch, if it was read.
     directory: Option<(Directory, Directory)>,
     rows: BTreeMap<AuxKey, auxiliary::TouchedRow>,
+    counts: runs::OpenCounts,
     /// `None` until it is read.
     is_recording: Option<bool>,
     tally: Tally,
@@ -138,6 +139,7 @@ impl<'v, V: View> Batch<'v, V> {
             touched: BTreeMap::new(),
             directory: None,
             rows: BTreeMap::new(),
+            counts: runs::OpenCounts::default(),
             is_recording: None,
             tally: Tally::default(),
             log_index: 0,
@@ -223,6 +225,7 @@ impl<'v, V: View> Batch<'v, V> {
 
     /// Ends the batch. Returns the new state of the group and everything to write.
     pub fn finish(mut self) -> (GroupState, Changes) {
+        self.close_counts();
         let mut changes = Changes {
             tally: self.tally,
             ..Changes::default()

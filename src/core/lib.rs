@@ -29,6 +29,7 @@ pub mod reconcile;
 pub mod release;
 pub mod retry;
 pub mod rule;
+pub mod runs;
 pub mod schedule;
 pub mod secondary_index;
 pub mod share;

@@ -17,6 +17,7 @@ pub mod key;
 pub mod kv;
 pub mod overlay;
 mod receiving;
+mod runs;
 pub mod snapshot;
 pub mod spool;
 #[cfg(any(test, feature = "testing"))]

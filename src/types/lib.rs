@@ -22,6 +22,7 @@ pub mod namespaces;
 pub mod operations;
 pub mod problem;
 pub mod query;
+pub mod runs;
 pub mod signature;
 pub mod task;
 pub mod tasks;

@@ -362,6 +362,19 @@ pub const LIST_OWN_TASKS_MAX: usize = 2_048;
 /// Most tasks that are read for one page of a list in the order of creation.
 pub const SORTED_TASKS_MAX: usize = 10_000;
 
+/// How long a run stays in the list of runs and in the counts, in milliseconds: one week.
+pub const RUNS_KEPT_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
+/// Most listed runs of one namespace with one verdict, and their bytes. Each group has an equal share.
+pub const RUNS_KEPT_MAX: u64 = 2_000_000;
+pub const RUNS_KEPT_BYTES_MAX: u64 = 512 << 20;
+/// How much of its last response or output a listed run keeps, in bytes.
+pub const RUN_EXCERPT_BYTES_MAX: usize = 256;
+/// Most runs, or hours of counts, that one log entry removes.
+pub const RUNS_REMOVED_AT_ONCE: usize = 512;
+/// Rows of one verdict that all groups together read in one round of a filtered list of runs, and the most rounds for a page.
+pub const RUN_LIST_ROWS_MAX: usize = 32_768;
+pub const RUN_LIST_ROUNDS_MAX: usize = 16;
+
 /// Longest timeout of one attempt, in milliseconds.
 pub const ATTEMPT_TIMEOUT_MS_MAX: u64 = 600_000;
 /// Maximum number of idle connections to one target.

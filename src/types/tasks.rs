@@ -17,7 +17,7 @@ mod tests;
 
 pub use actions::{BackfillRequest, BackfillResponse, EmptyRequest, PauseRequest, TouchRequest};
 pub use batch::{BatchResponse, BatchResult};
-pub use list::{Filter, KindFilter, ListOrder, StatusFilter, TaskPage};
+pub use list::{Filter, Health, KindFilter, ListOrder, StatusFilter, TaskPage};
 
 /// A task with its definition, its state and its latest outcomes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -32,6 +32,14 @@ pub struct Task {
     pub revision: u32,
     /// Whether the task has runs left.
     pub status: TaskStatus,
+    /// How the task is doing. Absent from nodes of release 0.1.0.
+    #[serde(default = "Health::unknown")]
+    #[schemars(!default)]
+    pub health: Health,
+    /// How many of the latest runs have failed in a row. Skipped and cancelled runs neither count nor reset it.
+    #[serde(default)]
+    #[schemars(!default)]
+    pub consecutive_failures: u32,
     /// The definition. Secret values are hidden.
     #[serde(flatten, skip_deserializing)]
     #[schemars(!skip_deserializing)]

@@ -45,6 +45,9 @@ impl<V: View> Batch<'_, V> {
             self.list_run(key, &outcome)?;
             self.raise_alerts(key, &outcome)?;
         }
+        if let Some(state) = self.state_mut(key) {
+            state.index_retries();
+        }
         if self.state_mut(key).is_some_and(|state| state.life == Life::Deleted) {
             self.drop_details(key)?;
         }

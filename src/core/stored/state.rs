@@ -42,6 +42,7 @@ sections! {
     JOBS = 22,
     LIFECYCLE = 23,
     ALERTED = 24,
+    RETRY_INDEXED = 25,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -90,6 +91,7 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(JOBS, unless_default(&state.jobs));
     sections.put(LIFECYCLE, unless_default(&state.lifecycle));
     sections.put(ALERTED, unless_default(&state.alerted));
+    sections.put(RETRY_INDEXED, state.is_retry_indexed.then_some(()));
     let record = StateV1 {
         target: state.target,
         revision: state.revision,
@@ -147,6 +149,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
         expire_ms: record.expire_ms,
         details: sections.get(WHAT, DETAILS)?.unwrap_or_default(),
         failure_streak: sections.get(WHAT, FAILURE_STREAK)?.unwrap_or_default(),
+        is_retry_indexed: sections.get::<()>(WHAT, RETRY_INDEXED)?.is_some(),
         jobs: sections.get(WHAT, JOBS)?.unwrap_or_default(),
         lifecycle: sections.get(WHAT, LIFECYCLE)?.unwrap_or_default(),
         alerted: sections.get(WHAT, ALERTED)?.unwrap_or_default(),

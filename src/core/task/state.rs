@@ -130,6 +130,8 @@ pub struct TaskState {
     pub details: Vec<AttemptKey>,
     /// Read it through [`Self::consecutive_failures`].
     pub failure_streak: u32,
+    /// A run waits for its next attempt, and the index of such tasks has this one.
+    pub is_retry_indexed: bool,
     pub jobs: TaskJobs,
     pub lifecycle: Lifecycle,
     pub alerted: Alerted,
@@ -163,6 +165,7 @@ impl TaskState {
             expire_ms: None,
             details: Vec::new(),
             failure_streak: 0,
+            is_retry_indexed: false,
             jobs: TaskJobs::default(),
             lifecycle: Lifecycle::default(),
             alerted: Alerted::default(),

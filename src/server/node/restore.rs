@@ -122,6 +122,9 @@ impl Restoring {
         if check.finish()? != wanted {
             return Err(RestoreError::Differs);
         }
+        for (store, meta) in self.groups.values_mut() {
+            store.recount_runs(meta)?;
+        }
         // This also ends a hold that the backup has.
         let (store, meta) = self.groups.get_mut(&GroupId::DIRECTORY).expect("all groups are open");
         store.edit_restored(meta, Edit::HoldFiring(self.holds_firing.then_some(now_ms)))?;

@@ -25,14 +25,34 @@ impl GroupStore {
     ) -> Result<Scanned<(AuxKey, R), Vec<u8>>, StoreError> {
         let start = key::auxiliary_start(self.group(), R::KIND);
         let first = [&start[..], prefix.max(from)].concat();
-        let end = successor([&start[..], prefix].concat());
+        self.scan_rows(&first, &successor([&start[..], prefix].concat()), limit)
+    }
+
+    /// The same for the positions from `from` on and before `to`.
+    pub fn rows_between<R: AuxRow>(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        limit: usize,
+    ) -> Result<Scanned<(AuxKey, R), Vec<u8>>, StoreError> {
+        let start = key::auxiliary_start(self.group(), R::KIND);
+        self.scan_rows(&[&start[..], from].concat(), &[&start[..], to].concat(), limit)
+    }
+
+    fn scan_rows<R: AuxRow>(
+        &self,
+        first: &[u8],
+        end: &[u8],
+        limit: usize,
+    ) -> Result<Scanned<(AuxKey, R), Vec<u8>>, StoreError> {
+        let start = key::auxiliary_start(self.group(), R::KIND);
         if first >= end {
             return Ok(Scanned {
                 found: Vec::new(),
                 stopped_at: None,
             });
         }
-        let rows = self.kv().scan_bounded(Table::Facet, &first, &end, limit)?;
+        let rows = self.kv().scan_bounded(Table::Facet, first, end, limit)?;
         let parse = |(row, value): Row| Some((key::parse_auxiliary(&row)?, R::decode(&value).ok()?));
         let position = |row: Bytes| row.get(start.len()..).map(<[u8]>::to_vec);
         rows.parse(parse, position).ok_or_else(|| StoreError::Torn {
