@@ -4,6 +4,13 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+mod notification;
+mod reply;
+mod text;
+
+pub use notification::notification;
+pub use reply::ServiceReply;
+pub use text::{Rendered, render, text_bytes_max};
 pub use xcron_types::alerts::ChannelKind;
 
 /// A channel as the directory stores it. Frozen.

@@ -9,6 +9,7 @@ mod days;
 mod error;
 mod field;
 mod line;
+mod local;
 mod missed;
 mod mixed;
 mod notes;
@@ -28,6 +29,7 @@ mod zone;
 
 pub use error::{CronError, Field, Problem};
 pub use line::split_timezone;
+pub use local::local_time;
 pub use missed::Missed;
 pub use mixed::{Excluded, Mixed};
 pub use seed::Seed;

@@ -1,4 +1,4 @@
-//! Encrypts the secret header values of tasks, so that no log, store or snapshot has them in plain text.
+//! Encrypts the secret header values of tasks and the secrets of channels, so that no log, store or snapshot has them in plain text.
 //!
 //! A leader seals an operation before it proposes it (`router/`), and a task is opened when it is read (`store/`). The keys are
 //! not those of the cluster's secret: that is changed often and lies in the data directory by default, while a task may wait for
@@ -11,10 +11,12 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac::{self, HMAC_SHA256};
 
+use xcron_core::channel::Channel;
 use xcron_core::op::Op;
 use xcron_core::stored;
 use xcron_core::task::{SEALED, Task};
 use xcron_runtime::secret::{SecretError, derive, key_lines};
+use xcron_types::id::TaskKey;
 
 /// These values are part of the key derivation, and must never change.
 const CIPHER: &[u8] = b"task headers";
@@ -39,7 +41,7 @@ impl HeaderKeys {
 
     /// Encrypts the secret values in the task that this operation stores.
     pub fn seal(&self, op: &mut Op<'_>) {
-        let Some(((cipher, nonces), encoded)) = self.0.first().zip(op.task_mut()) else {
+        let Some((first, encoded)) = self.0.first().zip(op.task_mut()) else {
             return;
         };
         let mut task = stored::decode_task(encoded).expect("a release reads what it writes");
@@ -52,17 +54,7 @@ impl HeaderKeys {
             .iter_mut()
             .filter(|(name, value)| callback.is_secret(name) && !value.starts_with(SEALED))
         {
-            // A synthetic nonce, as in RFC 5297: it repeats only with the same value of the same task.
-            let digest = hmac::sign(nonces, &[&key, value.as_bytes()].concat());
-            let nonce: [u8; NONCE_LEN] = *digest.as_ref().first_chunk().expect("a digest is longer");
-            let mut bytes = std::mem::take(value).into_bytes();
-            let sealed =
-                cipher.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(key), &mut bytes);
-            sealed.expect("a header is short");
-            *value = format!(
-                "{SEALED}{}",
-                STANDARD_NO_PAD.encode([&nonce, bytes.as_slice()].concat())
-            );
+            *value = sealed(first, key, value);
         }
         callback.headers = headers;
         *encoded = stored::encode_task(&task).into();
@@ -81,15 +73,54 @@ impl HeaderKeys {
         task
     }
 
-    fn opened(&self, task: [u8; 16], sealed: &str) -> Option<String> {
+    /// Encrypts the secrets of the channel with this key in the directory.
+    pub fn seal_channel(&self, key: &str, mut channel: Channel) -> Channel {
+        if let Some(first) = self.0.first() {
+            for secret in channel.secrets_mut().filter(|secret| !secret.0.starts_with(SEALED)) {
+                secret.0 = sealed(first, owner_of(key), &secret.0);
+            }
+        }
+        channel
+    }
+
+    /// Decrypts the secrets that one of the keys has sealed. The others stay sealed.
+    pub fn open_channel(&self, key: &str, mut channel: Channel) -> Channel {
+        for secret in channel.secrets_mut() {
+            let sealed = secret.0.strip_prefix(SEALED);
+            if let Some(plain) = sealed.and_then(|sealed| self.opened(owner_of(key), sealed)) {
+                secret.0 = plain;
+            }
+        }
+        channel
+    }
+
+    fn opened(&self, owner: [u8; 16], sealed: &str) -> Option<String> {
         let bytes = STANDARD_NO_PAD.decode(sealed).ok()?;
         let (nonce, sealed) = bytes.split_first_chunk()?;
         self.0.iter().find_map(|(cipher, _)| {
             let mut bytes = sealed.to_vec();
-            let plain = cipher.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(task), &mut bytes);
+            let plain = cipher.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(owner), &mut bytes);
             String::from_utf8(plain.ok()?.to_vec()).ok()
         })
     }
+}
+
+/// Binds a channel's secrets to it, as a task's key does. No id of a task has a space.
+fn owner_of(channel_key: &str) -> [u8; 16] {
+    TaskKey::of(format!("channel {channel_key}").as_bytes()).0
+}
+
+fn sealed((cipher, nonces): &(LessSafeKey, hmac::Key), owner: [u8; 16], value: &str) -> String {
+    // A synthetic nonce, as in RFC 5297: it repeats only with the same value of the same owner.
+    let digest = hmac::sign(nonces, &[&owner, value.as_bytes()].concat());
+    let nonce: [u8; NONCE_LEN] = *digest.as_ref().first_chunk().expect("a digest is longer");
+    let mut bytes = value.as_bytes().to_vec();
+    let sealed = cipher.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(owner), &mut bytes);
+    sealed.expect("a secret is short");
+    format!(
+        "{SEALED}{}",
+        STANDARD_NO_PAD.encode([&nonce, bytes.as_slice()].concat())
+    )
 }
 
 #[cfg(test)]

@@ -14,6 +14,10 @@ use crate::limits::{
 use crate::named_enum;
 use crate::task::ID_PATTERN;
 
+mod notification;
+
+pub use notification::{AlertNotification, NotifiedCount, NotifiedEvent};
+
 // The ordinals are stored: append only.
 named_enum! {
     /// The service that a channel sends to.

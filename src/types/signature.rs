@@ -53,6 +53,11 @@ impl SigningSecret {
     }
 }
 
+/// The HMAC-SHA256 of a message in base64, with which chat services sign requests.
+pub fn hmac_sha256_base64(key: &[u8], message: &[u8]) -> String {
+    STANDARD.encode(ring::hmac::sign(&Key::new(HMAC_SHA256, key), message))
+}
+
 impl fmt::Debug for SigningSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("SigningSecret(not shown)")

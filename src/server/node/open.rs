@@ -25,6 +25,7 @@ use xcron_cluster::gossip::{Membership, UdpNetwork};
 use xcron_cluster::net::TcpDial;
 use xcron_cluster::raft;
 use xcron_cluster::router::LeaderHints;
+use xcron_fire::channels::NetworkMessenger;
 use xcron_fire::deliver::{DeliverBuildError, DeliverOptions, HttpDeliver};
 use xcron_fire::target_rules::TargetRules;
 use xcron_runtime::blocking::Threads;
@@ -80,6 +81,13 @@ impl World<TcpListener> {
         audit.write_to(sinks, config.audit_writes);
         let options = deliver_options(config)?;
         let deliver = HttpDeliver::new(&options, secret.clone(), clock.clone(), entropy.clone())?;
+        let messenger = Arc::new(NetworkMessenger {
+            deliver: deliver.clone(),
+            header_keys: header_keys.clone(),
+            secret: secret.clone(),
+            clock: clock.clone(),
+            dashboard: api.ip().is_loopback().then(|| format!("http://{api}")),
+        });
         let peer_access = listener.map(|listener| PeerAccess {
             listener,
             secret,
@@ -110,6 +118,7 @@ impl World<TcpListener> {
             entropy,
             metrics,
             deliver: Arc::new(deliver),
+            messenger,
             identity,
             log,
             kv: Arc::new(kv),

@@ -13,6 +13,7 @@ use xcron_cluster::admin::foreign::ForeignTraffic;
 use xcron_cluster::gossip::{ClusterView, Membership};
 use xcron_cluster::net::{Dial, Greeter};
 use xcron_cluster::raft::LogSteps;
+use xcron_fire::channels::Messenger;
 use xcron_fire::deliver::Deliver;
 use xcron_runtime::blocking::Blocking;
 use xcron_runtime::clock::{Clock, SystemClock};
@@ -59,11 +60,13 @@ pub struct World<P> {
     pub metrics: Arc<AllMetrics>,
     /// Sends the callbacks.
     pub deliver: Arc<dyn Deliver>,
+    /// Sends the messages of alert rules.
+    pub messenger: Arc<dyn Messenger>,
     pub identity: Identity,
     pub log: LogWorld,
     /// The store of the groups' state.
     pub kv: Arc<dyn Kv>,
-    /// Encrypt the secret headers of tasks.
+    /// Encrypt the secret headers of tasks, and the secrets of channels.
     pub header_keys: HeaderKeys,
     /// Storage for received snapshots.
     pub spools: Arc<dyn Spools>,

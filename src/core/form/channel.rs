@@ -1,0 +1,225 @@
+//! Checks the definition of a channel, and shows a stored one.
+
+use url::{Host, Url};
+
+use crate::channel::{Channel, ChannelKind, Mail, Secret, Security};
+use crate::form::callback::check_name;
+use crate::form::url::{UrlError, check};
+use crate::task::HIDDEN;
+use xcron_types::alerts::ChannelDefinition;
+use xcron_types::json::{Fault, Invalid, malformed, must_be};
+use xcron_types::limits::{CHANNEL_SECRET_BYTES_MAX, MAIL_RECIPIENTS_MAX};
+
+/// Limits of RFC 5321: bytes of an address, and of its part before the `@`.
+const ADDRESS_BYTES_MAX: usize = 254;
+const LOCAL_PART_BYTES_MAX: usize = 64;
+
+/// Reads a channel that replaces `old`, whose secrets are kept where the request has `***`. They may be encrypted.
+///
+/// Who may not read a secret may not send it elsewhere either, so it is kept only for the same kind and target. No error quotes a
+/// secret.
+pub fn read(given: ChannelDefinition, old: Option<&Channel>) -> Result<Channel, Invalid> {
+    refuse_foreign_fields(&given)?;
+    let kind = given.kind;
+    let old = old.filter(|old| old.kind == kind);
+    let (target, url) = if given.url == HIDDEN {
+        let old = old.ok_or_else(|| nothing_to_keep("url", "this name and kind"))?;
+        (old.target.clone(), old.url.clone())
+    } else {
+        (target_of(kind, &given.url)?, Secret(given.url.clone()))
+    };
+    let (field, secret) = match kind {
+        ChannelKind::Email => ("password", &given.password),
+        _ => ("secret", &given.secret),
+    };
+    let secret = match secret.as_deref() {
+        Some(HIDDEN) => {
+            let kept = old
+                .filter(|old| old.target == target)
+                .and_then(|old| old.secret.clone());
+            Some(kept.ok_or_else(|| nothing_to_keep(field, "this name, kind and host"))?)
+        }
+        Some(text) => Some(Secret(credential(field, text)?)),
+        None => None,
+    };
+    if let Some(name) = &given.sign_with {
+        check_name("sign_with", name)?;
+    }
+    Ok(Channel {
+        kind,
+        mail: (kind == ChannelKind::Email)
+            .then(|| mail(&given, &target))
+            .transpose()?,
+        target,
+        url,
+        secret,
+        sign_with: given.sign_with,
+    })
+}
+
+/// The channel with `***` for its secrets.
+pub fn show(channel: &Channel) -> ChannelDefinition {
+    with_secrets(channel, |_| HIDDEN.to_owned())
+}
+
+/// The channel with its secrets, which must be in plain text.
+pub fn reveal(channel: &Channel) -> ChannelDefinition {
+    with_secrets(channel, |secret| secret.0.clone())
+}
+
+fn with_secrets(channel: &Channel, text: impl Fn(&Secret) -> String) -> ChannelDefinition {
+    let (plain, secret) = (
+        ChannelDefinition::new(channel.kind, text(&channel.url)),
+        channel.secret.as_ref().map(text),
+    );
+    match channel.mail.clone() {
+        None => ChannelDefinition {
+            secret,
+            sign_with: channel.sign_with.clone(),
+            ..plain
+        },
+        Some(mail) => ChannelDefinition {
+            from: Some(mail.from),
+            to: mail.to,
+            username: mail.username,
+            password: secret,
+            starttls: (mail.security == Security::Plain).then_some(false),
+            ..plain
+        },
+    }
+}
+
+fn nothing_to_keep(field: &str, same: &str) -> Invalid {
+    malformed(format!(
+        "`{field}` is \"{HIDDEN}\", but no channel with {same} has a value to keep: send the value itself"
+    ))
+}
+
+fn refuse_foreign_fields(given: &ChannelDefinition) -> Result<(), Invalid> {
+    use ChannelKind::{Dingtalk, Email, Feishu, Webhook};
+    let fields: [(&str, bool, &[ChannelKind]); 7] = [
+        ("secret", given.secret.is_some(), &[Dingtalk, Feishu]),
+        ("sign_with", given.sign_with.is_some(), &[Webhook]),
+        ("from", given.from.is_some(), &[Email]),
+        ("to", !given.to.is_empty(), &[Email]),
+        ("username", given.username.is_some(), &[Email]),
+        ("password", given.password.is_some(), &[Email]),
+        ("starttls", given.starttls.is_some(), &[Email]),
+    ];
+    for (field, is_given, kinds) in fields {
+        if is_given && !kinds.contains(&given.kind) {
+            let kinds: Vec<_> = kinds.iter().map(|kind| kind.name()).collect();
+            let (kinds, kind) = (kinds.join(" and "), given.kind);
+            return Err(malformed(format!(
+                "`{field}` is only for {kinds} channels, not for {kind}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Checks the URL, and returns its scheme, host and port.
+fn target_of(kind: ChannelKind, url: &str) -> Result<String, Invalid> {
+    let bad = |why: &dyn std::fmt::Display| Invalid::new(Fault::BadUrl, format!("`url` {why}"));
+    let parse = |url: &str, login: &str| match check(url) {
+        Ok(()) => Url::parse(url).map_err(|error| bad(&UrlError::Syntax(error))),
+        Err(UrlError::UserInfo) => Err(bad(&format_args!("must not contain a user name or password{login}"))),
+        Err(error) => Err(bad(&error)),
+    };
+    if kind != ChannelKind::Email {
+        return Ok(parse(url, "")?.origin().ascii_serialization());
+    }
+    let form = || bad(&"must be smtp://host:port or smtps://host:port, without a path");
+    let (scheme, rest) = url.split_once("://").ok_or_else(form)?;
+    let default_port = match scheme {
+        "smtp" if !rest.is_empty() => 587,
+        "smtps" if !rest.is_empty() => 465,
+        _ => return Err(form()),
+    };
+    // Only hosts of the special schemes are normalized.
+    let server = parse(&format!("http://{rest}"), ": use `username` and `password`")?;
+    if server.path() != "/" || server.query().is_some() || server.fragment().is_some() {
+        return Err(form());
+    }
+    let port = Url::parse(url).map_err(|_| form())?.port().unwrap_or(default_port);
+    Ok(format!("{scheme}://{}:{port}", server.host_str().unwrap_or_default()))
+}
+
+fn credential(field: &str, text: &str) -> Result<String, Invalid> {
+    if !(1..=CHANNEL_SECRET_BYTES_MAX).contains(&text.len()) || text.contains(char::is_control) {
+        let what = format_args!("1 to {CHANNEL_SECRET_BYTES_MAX} bytes long, without control characters");
+        return Err(must_be(field, what));
+    }
+    Ok(text.to_owned())
+}
+
+fn mail(given: &ChannelDefinition, target: &str) -> Result<Mail, Invalid> {
+    let security = match (target.strip_prefix("smtp://"), given.starttls) {
+        (None, None) => Security::Implicit,
+        (None, Some(_)) => {
+            return Err(malformed(
+                "`starttls` is only for smtp://: smtps:// is always encrypted",
+            ));
+        }
+        (Some(_), None | Some(true)) => Security::StartTls,
+        (Some(server), Some(false)) if given.password.is_some() && !is_loopback(server) => {
+            return Err(malformed(
+                "`password` would be sent unencrypted: remove `starttls`, or use a server that needs no login",
+            ));
+        }
+        (Some(_), Some(false)) => Security::Plain,
+    };
+    if given.username.is_some() != given.password.is_some() {
+        return Err(malformed("`username` and `password` must be given together"));
+    }
+    if !(1..=MAIL_RECIPIENTS_MAX).contains(&given.to.len()) {
+        return Err(must_be(
+            "to",
+            format_args!("a list of 1 to {MAIL_RECIPIENTS_MAX} addresses"),
+        ));
+    }
+    let to = given.to.iter().enumerate();
+    Ok(Mail {
+        from: address("from", given.from.as_deref().unwrap_or_default())?,
+        to: to
+            .map(|(at, to)| address(&format!("to[{at}]"), to))
+            .collect::<Result<_, _>>()?,
+        username: given
+            .username
+            .as_deref()
+            .map(|name| credential("username", name))
+            .transpose()?,
+        security,
+    })
+}
+
+fn is_loopback(host_and_port: &str) -> bool {
+    match host_and_port.rsplit_once(':').map(|(host, _)| Host::parse(host)) {
+        Some(Ok(Host::Domain(name))) => name == "localhost",
+        Some(Ok(Host::Ipv4(address))) => address.is_loopback(),
+        Some(Ok(Host::Ipv6(address))) => address.is_loopback(),
+        _ => false,
+    }
+}
+
+/// Accepts the addresses that every server takes: a dot-atom and a host name (RFC 5321), in ASCII.
+fn address(field: &str, text: &str) -> Result<String, Invalid> {
+    let is_atom = |atom: &str| {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-/=?^_`{|}~".contains(c);
+        !atom.is_empty() && atom.chars().all(is_allowed)
+    };
+    let is_label = |label: &str| {
+        let is_inside = !label.starts_with('-') && !label.ends_with('-');
+        (1..64).contains(&label.len()) && is_inside && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+    };
+    let is_valid = text.split_once('@').is_some_and(|(local, domain)| {
+        local.len() <= LOCAL_PART_BYTES_MAX && local.split('.').all(is_atom) && domain.split('.').all(is_label)
+    });
+    if !is_valid || text.len() > ADDRESS_BYTES_MAX {
+        return Err(must_be(
+            field,
+            "an email address such as ops@example.com, without a display name",
+        ));
+    }
+    Ok(text.to_owned())
+}

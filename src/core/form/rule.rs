@@ -1,0 +1,85 @@
+//! Checks the definition of an alert rule, and shows a stored one.
+
+use std::collections::BTreeSet;
+
+use crate::form::callback::check_name;
+use crate::form::range::duration_within;
+use crate::form::read::labels;
+use crate::rule::{Rule, When};
+use xcron_types::alerts::{AlertDefinition, AlertMatch, AlertWhen, WhenFailed};
+use xcron_types::json::{Bounded, Duration, Invalid, malformed, must_be};
+use xcron_types::limits::{ALERT_CONDITION_MS_MAX, ALERT_DIGEST_MS_MAX, RULE_CHANNELS_MAX, RULE_TASKS_MAX};
+
+const SECOND_MS: u64 = 1_000;
+const DIGEST_MS: u64 = 60_000;
+
+/// Reads a rule that is made at `now_ms`.
+pub fn read(given: AlertDefinition, now_ms: u64) -> Result<Rule, Invalid> {
+    let AlertMatch { labels: wanted, tasks } = given.matches;
+    if tasks.is_some() && !wanted.is_empty() {
+        return Err(malformed("`match` must have either `labels` or `tasks`, not both"));
+    }
+    let tasks = tasks.map(|ids| names("match.tasks", ids, RULE_TASKS_MAX));
+    let failed = AlertWhen {
+        failed: Some(WhenFailed::default()),
+        ..AlertWhen::default()
+    };
+    Ok(Rule {
+        labels: labels(wanted.into_iter().collect())?.into_iter().collect(),
+        tasks: tasks.transpose()?.unwrap_or_default(),
+        channels: names("channels", given.channels, RULE_CHANNELS_MAX)?,
+        when: when(given.when.unwrap_or(failed))?,
+        digest_ms: duration_within("digest", given.digest, SECOND_MS..=ALERT_DIGEST_MS_MAX)?.unwrap_or(DIGEST_MS),
+        created_ms: now_ms,
+        revision: 0,
+    })
+}
+
+pub fn show(rule: &Rule) -> AlertDefinition {
+    let when = rule.when;
+    AlertDefinition {
+        matches: AlertMatch {
+            labels: rule.labels.clone(),
+            tasks: Some(rule.tasks.clone()).filter(|tasks| !tasks.is_empty()),
+        },
+        channels: rule.channels.clone(),
+        when: Some(AlertWhen {
+            failed: when.failed_after.map(|after| WhenFailed {
+                after: Some(Bounded(after.into())),
+            }),
+            skipped: when.skipped,
+            late: when.late_ms.map(Duration::from_millis),
+            running_longer_than: when.running_longer_than_ms.map(Duration::from_millis),
+            no_success_for: when.no_success_for_ms.map(Duration::from_millis),
+        }),
+        digest: Some(Duration::from_millis(rule.digest_ms)),
+    }
+}
+
+/// Sorted, and each once.
+fn names(field: &str, given: Vec<String>, most: usize) -> Result<Vec<String>, Invalid> {
+    if !(1..=most).contains(&given.len()) {
+        return Err(must_be(field, format_args!("a list of 1 to {most} names")));
+    }
+    for (at, name) in given.iter().enumerate() {
+        check_name(&format!("{field}[{at}]"), name)?;
+    }
+    Ok(BTreeSet::from_iter(given).into_iter().collect())
+}
+
+fn when(given: AlertWhen) -> Result<When, Invalid> {
+    if given == AlertWhen::default() {
+        return Err(malformed(
+            "`when` must have at least one of `failed`, `skipped`, `late`, `running_longer_than` and `no_success_for`",
+        ));
+    }
+    let within = |field: &str, given| duration_within(field, given, SECOND_MS..=ALERT_CONDITION_MS_MAX);
+    let after = |failed: WhenFailed| failed.after.map_or(1, |after| after.0.try_into().unwrap_or(u32::MAX));
+    Ok(When {
+        failed_after: given.failed.map(after),
+        skipped: given.skipped,
+        late_ms: within("when.late", given.late)?,
+        running_longer_than_ms: within("when.running_longer_than", given.running_longer_than)?,
+        no_success_for_ms: within("when.no_success_for", given.no_success_for)?,
+    })
+}

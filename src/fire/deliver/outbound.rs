@@ -1,0 +1,95 @@
+//! Requests and connections for alert channels. They obey the same rules for targets as callbacks, and use the same names, proxy and
+//! certificates. The credentials file is only for callbacks.
+
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
+use reqwest::{Method, Request};
+use rustls::pki_types::ServerName;
+use tokio::net::TcpStream;
+use tokio::time::sleep;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use url::Url;
+
+use crate::deliver::HttpDeliver;
+use crate::deliver::answer::retry_after_ms;
+use crate::deliver::failure::{Failure, Fault};
+use xcron_core::channel::{NotSent, ServiceReply};
+use xcron_core::reason::NoAnswer;
+use xcron_types::limits::CHANNEL_REPLY_BYTES_MAX;
+
+impl HttpDeliver {
+    /// The time of a callback that has no timeout of its own. Of the methods below, only connecting has a timeout.
+    pub(crate) fn attempt_time(&self) -> Duration {
+        self.0.clients.attempt_time()
+    }
+
+    /// Posts JSON on a new connection. `now_ms` is the wall clock.
+    pub(crate) async fn post(
+        &self,
+        url: Url,
+        mut headers: HeaderMap,
+        json: Vec<u8>,
+        now_ms: u64,
+    ) -> Result<ServiceReply, NotSent> {
+        self.check(&url)?;
+        headers.insert(
+            CONTENT_TYPE,
+            HeaderValue::from_static("application/json; charset=utf-8"),
+        );
+        let mut request = Request::new(Method::POST, url);
+        (*request.headers_mut(), *request.body_mut()) = (headers, Some(json.into()));
+        let sent = self.0.clients.execute(request, false).await;
+        let (mut response, _) = sent.map_err(|error| not_sent(Failure::of(&*error, false)))?;
+        let mut body = Vec::new();
+        // A body that breaks off is judged as far as it has come.
+        while body.len() < CHANNEL_REPLY_BYTES_MAX
+            && let Ok(Some(chunk)) = response.chunk().await
+        {
+            body.extend_from_slice(&chunk[..chunk.len().min(CHANNEL_REPLY_BYTES_MAX - body.len())]);
+        }
+        Ok(ServiceReply {
+            status: response.status().as_u16(),
+            retry_after_ms: retry_after_ms(response.headers(), now_ms),
+            body,
+        })
+    }
+
+    /// A connection to the host and port of an `http` URL, and the bytes that the server has already sent on it.
+    pub(crate) async fn connect(&self, server: &Url) -> Result<(TcpStream, Bytes), NotSent> {
+        self.check(server)?;
+        let connector = self.0.clients.connector();
+        let (host, port) = (server.host_str(), server.port_or_known_default());
+        let time = pin!(sleep(connector.time));
+        let opened = connector.open(host.unwrap_or_default(), port.unwrap_or_default(), time);
+        let (stream, early) = opened.await.map_err(not_sent)?;
+        Ok((stream.into_inner(), early))
+    }
+
+    /// Makes the TLS handshake with the host of `server`.
+    pub(crate) async fn encrypt(&self, server: &Url, stream: TcpStream) -> Result<TlsStream<TcpStream>, NotSent> {
+        let failed = |error: io::Error| NotSent::transient(format!("TLS failed: {error}"));
+        let host = server.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        let name = ServerName::try_from(host.to_owned()).map_err(|error| failed(io::Error::other(error)))?;
+        let tls = TlsConnector::from(self.0.clients.connector().tls.clone());
+        tls.connect(name, stream).await.map_err(failed)
+    }
+
+    fn check(&self, url: &Url) -> Result<(), NotSent> {
+        let refusal = || not_sent(Failure::new(NoAnswer::NotAllowed, ""));
+        self.0.clients.permits(url).then_some(()).ok_or_else(refusal)
+    }
+}
+
+fn not_sent(failure: Failure) -> NotSent {
+    match failure.fault {
+        Fault::Failed(NoAnswer::NotAllowed) => NotSent::permanent(
+            "the node's rules for targets do not allow this address or port: see fire.allow_targets and fire.deny_targets",
+        ),
+        _ => NotSent::transient(failure.text),
+    }
+}

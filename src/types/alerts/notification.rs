@@ -1,0 +1,78 @@
+//! The body that a channel of the kind `webhook` receives.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::json::Timestamp;
+use crate::task::Trigger;
+
+/// One message of an alert rule: its first events in full, and counts of all.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AlertNotification {
+    /// The same as the `webhook-id` header.
+    pub id: String,
+    /// The namespace of the rule and its tasks.
+    pub namespace: String,
+    /// The name of the rule. Null in a test message, which has no events.
+    pub alert: Option<String>,
+    /// When the message was composed.
+    pub created_at: Timestamp,
+    /// The message as plain text, with mentions and markup disarmed.
+    pub text: String,
+    /// The exact number of events of each kind.
+    pub totals: BTreeMap<String, u64>,
+    /// The events by kind, target and reason: the first 20 combinations.
+    pub counts: Vec<NotifiedCount>,
+    /// The first 10 events.
+    pub events: Vec<NotifiedEvent>,
+}
+
+/// The number of events that have the same kind, target and reason.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NotifiedCount {
+    /// As in an event.
+    pub kind: String,
+    /// The scheme, host and port of the callback.
+    pub target: String,
+    /// As in an event.
+    pub reason: Option<String>,
+    /// The number of events.
+    pub count: u64,
+}
+
+/// Something that happened to a task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NotifiedEvent {
+    /// `failed`, `skipped`, `late`, `running_longer_than`, `no_success_for` or `recovered`.
+    pub kind: String,
+    /// When it happened.
+    pub at: Timestamp,
+    /// The id of the task.
+    pub task: String,
+    /// The time zone of its schedule, if it has one.
+    pub timezone: Option<String>,
+    /// The scheme, host and port of its callback.
+    pub target: String,
+    /// The `webhook-id` of the run. Null for `no_success_for`, as are the next four fields.
+    pub fire_id: Option<String>,
+    /// When the run was due.
+    pub due_at: Option<Timestamp>,
+    /// What started the run.
+    pub trigger: Option<Trigger>,
+    /// The number of its attempts.
+    pub attempts: Option<u16>,
+    /// The reason for its outcome, such as `http_500`. Null while it has none.
+    pub reason: Option<String>,
+    /// How many runs the event covers. More than 1 only for skipped runs.
+    pub runs: u64,
+    /// The task's consecutive failed runs.
+    pub consecutive_failures: u32,
+    /// How late the run is, how long it has been running, or how long the task has had no success, in milliseconds.
+    pub elapsed_ms: Option<u64>,
+    /// The start of the response, the error, or a job's message and output. It comes from the receiver: escape it before you show it.
+    pub excerpt: String,
+    /// The run in the dashboard. Null if the nodes have no `public_url`.
+    pub link: Option<String>,
+}
