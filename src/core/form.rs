@@ -2,11 +2,13 @@
 //! a response. `/v1`, exports and imports use the same form.
 
 pub mod callback;
+pub mod channel;
 mod handling;
 pub mod headers;
 pub mod json;
 mod range;
 pub mod read;
+pub mod rule;
 pub mod schedule;
 pub mod show;
 pub mod sizes;

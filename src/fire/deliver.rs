@@ -49,6 +49,7 @@ mod headers;
 mod kept;
 mod last_look;
 mod names;
+mod outbound;
 mod race;
 mod redact;
 mod report;

@@ -260,7 +260,7 @@ fn name(name: Option<String>) -> Result<String, Invalid> {
     Ok(name)
 }
 
-fn labels(labels: Vec<(String, String)>) -> Result<Vec<(String, String)>, Invalid> {
+pub(super) fn labels(labels: Vec<(String, String)>) -> Result<Vec<(String, String)>, Invalid> {
     if labels.len() > LABELS_MAX {
         return Err(malformed(format!("`labels` must have at most {LABELS_MAX} entries")));
     }

@@ -32,7 +32,7 @@ fn wish(headers: &HeaderMap) -> Wish {
 }
 
 /// `Retry-After` in milliseconds from `now_ms`. A date in the past is 0; invalid text counts as absent.
-fn retry_after_ms(headers: &HeaderMap, now_ms: u64) -> Option<u64> {
+pub(super) fn retry_after_ms(headers: &HeaderMap, now_ms: u64) -> Option<u64> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     if text.is_empty() || !text.bytes().all(|b| b.is_ascii_digit()) {
         return Some(http_date_ms(text)?.saturating_sub(now_ms));

@@ -143,6 +143,10 @@ impl Clients {
         Duration::from_millis(self.parts.options.timeout_ms)
     }
 
+    pub(super) fn connector(&self) -> &Connector {
+        &self.parts.connector
+    }
+
     fn names(&self) -> &Names {
         &self.parts.connector.names.names
     }

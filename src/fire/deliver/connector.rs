@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::Uri;
 use http::uri::Scheme;
@@ -22,7 +23,7 @@ use tower_service::Service;
 use crate::deliver::failure::Failure;
 use crate::deliver::names::{NotAllowed, TargetNames};
 use crate::deliver::race::race;
-use crate::deliver::tunnel::{Proxy, Stream};
+use crate::deliver::tunnel::{Opened, Proxy, Stream};
 use xcron_core::reason::{Cause, NoAnswer};
 
 /// The interval of TCP keepalive probes, their number, and how long sent data may stay unacknowledged: the same as in reqwest.
@@ -59,12 +60,12 @@ impl Connector {
         let is_https = uri.scheme() == Some(&Scheme::HTTPS);
         let host = uri.host().unwrap_or_default();
         let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
-        let mut addresses = self.addresses(host, port).await?;
-        addresses.retain(|address| self.names.rules.permits(host, address.ip()));
-        if addresses.is_empty() {
-            return Err(Failure::of(&NotAllowed, false));
+        let (stream, early) = self.open(host, port, time.as_mut()).await?;
+        if !early.is_empty() {
+            // In HTTP and TLS the client speaks first, so these bytes are not of a receiver.
+            let text = "the proxy: it sent data before the request";
+            return Err(Failure::caused(Cause::ProxyFailed, text));
         }
-        let stream = self.reach(host, &addresses, time.as_mut()).await?;
         if !is_https {
             return Ok(MaybeHttpsStream::Http(stream));
         }
@@ -81,6 +82,16 @@ impl Connector {
         }
     }
 
+    /// A connection to one of the host's addresses that the rules allow.
+    pub(super) async fn open(&self, host: &str, port: u16, time: Pin<&mut Sleep>) -> Result<Opened, Failure> {
+        let mut addresses = self.addresses(host, port).await?;
+        addresses.retain(|address| self.names.rules.permits(host, address.ip()));
+        if addresses.is_empty() {
+            return Err(Failure::of(&NotAllowed, false));
+        }
+        self.reach(host, &addresses, time).await
+    }
+
     /// All addresses of a host as a URL writes it. A lookup gives up before the time to connect is over.
     async fn addresses(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, Failure> {
         if let Ok(address) = without_brackets(host).parse::<IpAddr>() {
@@ -92,11 +103,11 @@ impl Connector {
     }
 
     /// A TCP connection or a tunnel to one of these addresses. If some are exceptions from the proxy, only those are tried.
-    async fn reach(&self, host: &str, addresses: &[SocketAddr], mut time: Pin<&mut Sleep>) -> Result<Stream, Failure> {
+    async fn reach(&self, host: &str, addresses: &[SocketAddr], mut time: Pin<&mut Sleep>) -> Result<Opened, Failure> {
         let mut direct = addresses.to_vec();
         direct.retain(|address| (self.proxy.as_ref()).is_none_or(|proxy| proxy.is_exception(host, *address)));
         let Some(proxy) = self.proxy.as_deref().filter(|_| direct.is_empty()) else {
-            return Ok(race(&direct, time, tcp).await?.1);
+            return Ok((race(&direct, time, tcp).await?.1, Bytes::new()));
         };
         let name = proxy.server.host.to_string();
         let unreachable = |failure: Failure| {

@@ -20,6 +20,8 @@ use xcron_core::reason::Cause;
 use xcron_types::limits::PROXY_ANSWER_BYTES_MAX;
 
 pub(super) type Stream = TokioIo<TcpStream>;
+/// A connection, and the bytes that were read from it together with the proxy's response.
+pub(super) type Opened = (Stream, Bytes);
 
 #[derive(Debug)]
 pub(super) struct Proxy {
@@ -36,7 +38,7 @@ impl Proxy {
     }
 
     /// Turns a connection to the proxy into one to this address.
-    pub(super) async fn tunnel(&self, stream: Stream, address: SocketAddr) -> Result<Stream, Failure> {
+    pub(super) async fn tunnel(&self, stream: Stream, address: SocketAddr) -> Result<Opened, Failure> {
         let broken = |error: BoxError| Failure::caused(Cause::ProxyFailed, format!("the proxy: {}", chain(&*error)));
         self.ask(stream, address).await.map_err(broken)?.map_err(|status| {
             let cause = match status.as_u16() {
@@ -49,7 +51,7 @@ impl Proxy {
     }
 
     /// The tunnel, or the status with which the proxy has refused it.
-    async fn ask(&self, stream: Stream, address: SocketAddr) -> Result<Result<Stream, StatusCode>, BoxError> {
+    async fn ask(&self, stream: Stream, address: SocketAddr) -> Result<Result<Opened, StatusCode>, BoxError> {
         let authority = address.to_string();
         let mut request = Request::connect(&authority)
             .header(HOST, &authority)
@@ -67,11 +69,9 @@ impl Proxy {
             if !response.status().is_success() {
                 return Ok(Err(response.status()));
             }
-            // In HTTP and TLS the client speaks first, so bytes behind the head are not of a receiver.
-            match hyper::upgrade::on(response).await?.downcast::<Stream>() {
-                Ok(parts) if parts.read_buf.is_empty() => Ok(Ok(parts.io)),
-                _ => Err("it sent data before the request".into()),
-            }
+            let parts = hyper::upgrade::on(response).await?.downcast::<Stream>();
+            let parts = parts.map_err(|_| "the tunnel is not a TCP connection")?;
+            Ok(Ok((parts.io, parts.read_buf)))
         };
         let driving = async {
             // The request gets its error too.
