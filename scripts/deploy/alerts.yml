@@ -168,6 +168,14 @@ groups:
         annotations:
           summary: No backup was completed in the last 26 hours
           runbook_url: doc/runbooks/backup-old.md
+      - alert: XcronAlertChannelFailing
+        expr: sum by (job) (xcron_alert_channels_failing) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Alert messages are not reaching a channel
+          runbook_url: doc/runbooks/alert-channel-failing.md
       - alert: XcronReplicaDamaged
         expr: xcron_replicas_damaged > 0 or increase(xcron_replica_faults_total[1h]) > 0
         labels:

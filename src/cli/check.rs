@@ -11,7 +11,7 @@ use xcron_types::instant::duration_ms;
 const CODES: &str = "\
 Exit codes:
   0 OK
-  1 WARNING   tasks run, but 'xcron cluster status' shows a problem, or lateness exceeds --late-p99
+  1 WARNING   tasks run, but 'xcron cluster status' shows a problem, an alert channel is failing, or lateness exceeds --late-p99
   2 CRITICAL  the node is unreachable or not ready, or some groups have no leader
   3 UNKNOWN   the request was rejected, for example for lack of a token";
 
@@ -60,6 +60,7 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
     if args.late_p99.is_some_and(|most_ms| late_ms > most_ms) {
         problems.push(format!("Callbacks are late: p99 is {late_ms} ms"));
     }
+    problems.extend(of_namespaces(api).await);
     let (level, text) = if status.groups.iter().any(GroupStatus::is_leaderless) {
         (Level::Critical, problems.join("; "))
     } else if problems.is_empty() {
@@ -73,4 +74,16 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
         level,
         format!("{text} | nodes={nodes} pending={pending} waiting={waiting} late_p99={late_ms}ms"),
     ))
+}
+
+/// The failing alert channels. If namespaces cannot be listed, the cluster's status says why.
+async fn of_namespaces(api: &Api) -> Vec<String> {
+    let list = api.sdk().list_namespaces().await.unwrap_or_default();
+    let mut problems = Vec::new();
+    for namespace in list.namespaces {
+        // A problem quotes a service's reply, which may hold the `|` that begins the performance data.
+        let lines = namespace.problems.iter().map(|problem| problem.replace('|', "/"));
+        problems.extend(lines.map(|line| format!("Namespace {}: {line}", namespace.name)));
+    }
+    problems
 }

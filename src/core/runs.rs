@@ -49,7 +49,9 @@ impl RunSummary {
     pub fn new(state: &TaskState, fire: FireKey, task: Option<&Task>, excerpt: &str) -> Option<Self> {
         // An earlier revision may have had a run with the same key, and a run with many attempts has lost its first ones.
         let attempts = || state.attempts.iter().filter(|attempt| attempt.fire == fire);
-        let first = attempts().rfind(|attempt| attempt.number == 1).or_else(|| attempts().next());
+        let first = attempts()
+            .rfind(|attempt| attempt.number == 1)
+            .or_else(|| attempts().next());
         let origin = task.and_then(|task| origin_of(&task.definition.callback.url).ok());
         Some(Self {
             task: state.extract.id.clone()?,
@@ -170,14 +172,22 @@ impl RunUsage {
 
     /// Counts a new row of counts.
     pub fn add_hour(&mut self, hour: u64) {
-        self.first_hour = if self.hours == 0 { hour } else { self.first_hour.min(hour) };
+        self.first_hour = if self.hours == 0 {
+            hour
+        } else {
+            self.first_hour.min(hour)
+        };
         self.hours += 1;
     }
 
     /// Counts a new run.
     pub fn add_run(&mut self, key: &AuxKey, row: &RunRow) {
         let (list, at_ms) = (&mut self.lists[row.outcome.verdict as usize], row.outcome.at_ms);
-        list.oldest_ms = if list.runs == 0 { at_ms } else { list.oldest_ms.min(at_ms) };
+        list.oldest_ms = if list.runs == 0 {
+            at_ms
+        } else {
+            list.oldest_ms.min(at_ms)
+        };
         list.oldest_added_ms = Some(list.oldest_added_ms.map_or(at_ms, |oldest_ms| oldest_ms.min(at_ms)));
         list.runs += 1;
         list.bytes += row.bytes(key);

@@ -40,6 +40,10 @@ declare! {
         firing_held: Gauge = "firing_held";
         /// Unix time of the last completed cluster backup, or 0 if none is recorded.
         last_backup: Gauge = "last_backup_timestamp_seconds";
+        /// Alert channels with a message that this node has failed to send and is retrying.
+        alert_channels_failing: Gauge = "alert_channels_failing";
+        /// Attempts to send an alert message, by result.
+        alert_messages: Counters = "alert_messages", "result";
 
         /// Tasks with an upcoming run or retry.
         tasks_pending: Gauge = "tasks_pending";

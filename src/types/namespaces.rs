@@ -58,6 +58,9 @@ pub struct NamespaceStatus {
     pub effective: Option<Quota>,
     /// The number of pending tasks, about a second ago. Null unless a quota limits them.
     pub pending: Option<u64>,
+    /// Its alert channels that are failing, in words. The wording may change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<String>,
 }
 
 impl NamespaceStatus {
@@ -67,7 +70,7 @@ impl NamespaceStatus {
     }
 }
 
-/// The namespaces that have a quota.
+/// The namespaces that have a quota or a problem.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NamespaceList {
     /// Sorted by name.

@@ -85,7 +85,7 @@ pub struct EventCount {
 /// Any number of events, in bounded space.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digest {
-    /// The first `ALERT_SAMPLES_MAX` events. Those of one task are in the order in which they happened.
+    /// At most `ALERT_SAMPLES_MAX` events. Those of one task are in the order in which they happened.
     pub samples: Vec<AlertEvent>,
     /// The first `ALERT_COUNTS_MAX` combinations of kind, target and reason. They include the samples.
     pub counts: Vec<EventCount>,
@@ -139,8 +139,12 @@ impl Digest {
         }
         self.first_ms = self.first_ms.min(later.first_ms);
         self.last_ms = self.last_ms.max(later.last_ms);
-        let room = ALERT_SAMPLES_MAX.saturating_sub(self.samples.len());
-        self.samples.extend(later.samples.into_iter().take(room));
+        for event in later.samples {
+            self.samples.push(event);
+            if self.samples.len() > ALERT_SAMPLES_MAX {
+                self.samples.remove(least_telling(&self.samples));
+            }
+        }
         for (kind, count) in later.totals {
             let total = self.totals.entry(kind).or_default();
             *total = total.saturating_add(count);
@@ -154,6 +158,26 @@ impl Digest {
             }
         }
     }
+}
+
+/// The sample to drop. One that a later event of its task and kind repeats goes first, so that a task's latest event stays. Otherwise
+/// it is the newest of the most frequent kind, so that failures do not crowd out a recovery.
+fn least_telling(samples: &[AlertEvent]) -> usize {
+    let is_repeated = |index: &usize| {
+        let (event, later) = (&samples[*index], &samples[index + 1..]);
+        later
+            .iter()
+            .any(|later| later.kind == event.kind && later.task == event.task)
+    };
+    let frequency = |index: &usize| {
+        samples
+            .iter()
+            .filter(|other| other.kind == samples[*index].kind)
+            .count()
+    };
+    let indexes = || 0..samples.len();
+    let found = indexes().find(is_repeated).or_else(|| indexes().max_by_key(frequency));
+    found.unwrap_or_default()
 }
 
 /// One message of a rule.

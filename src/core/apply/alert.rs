@@ -1,18 +1,205 @@
-//! The effect of the operations on alerts.
+//! The effect of the operations on alerts: raises events here, and moves them towards a channel in `alert/relay.rs`.
 
-use crate::apply::{Batch, View};
+use std::sync::Arc;
+
+use crate::alert::conditions::{self, Finding, Look};
+use crate::alert::event;
+use crate::alert::message::{AlertEvent, EventKind, EventRun};
+use crate::alert::rows::{Outbox, OutboxId};
+use crate::alert::rules::{GroupRule, RuleSet};
+use crate::apply::{Batch, TaskChange, View};
 use crate::op::Reply;
 use crate::op::alert::AlertOp;
-use crate::task::Outcome;
+use crate::rule::When;
+use crate::stored::decode_task;
+use crate::task::{Alerted, FireKey, Life, Outcome, Overdue, RuleId, Task, TaskState, Verdict};
 use xcron_types::id::TaskKey;
+
+mod relay;
+#[cfg(test)]
+mod tests;
 
 impl<V: View> Batch<'_, V> {
     pub(super) fn alert(&mut self, op: &AlertOp) -> Result<Reply, V::Error> {
-        match *op {}
+        let is_done = match op {
+            AlertOp::SetRules { rules, replaces } => self.set_rules(rules, *replaces)?,
+            AlertOp::Inspect(key, look) => self.inspect(*key, *look)?,
+            AlertOp::Seal(outbox) => self.seal_events(*outbox)?,
+            AlertOp::Collect(outbox, batch) => self.collect_events(*outbox, batch)?,
+            AlertOp::Acknowledge(outbox, number) => self.acknowledge_events(*outbox, *number)?,
+            AlertOp::Compose { mailbox, at_ms } => self.compose_message(mailbox, *at_ms)?,
+            AlertOp::Sent {
+                mailbox,
+                message,
+                at_ms,
+            } => self.end_send(mailbox, *message, Ok(*at_ms))?,
+            AlertOp::NotSent {
+                mailbox,
+                message,
+                failure,
+            } => self.end_send(mailbox, *message, Err(failure))?,
+            AlertOp::Discard { row, version } => {
+                self.alert_rules()?.version == *version && self.remove_row(row.clone())?
+            }
+        };
+        Ok(if is_done { Reply::Done } else { Reply::Changed })
     }
 
     /// Writes the events of a new outcome for the rules that match its task.
-    pub(super) fn raise_alerts(&mut self, _key: TaskKey, _outcome: &Outcome) -> Result<(), V::Error> {
+    pub(super) fn raise_alerts(&mut self, key: TaskKey, outcome: &Outcome) -> Result<(), V::Error> {
+        let is_eventful = |state: &&mut TaskState| !conditions::is_uneventful(state, outcome);
+        let Some(state) = self.state_mut(key).filter(is_eventful) else {
+            return Ok(());
+        };
+        if state.life == Life::Deleted {
+            state.alerted = Alerted::default();
+            return Ok(());
+        }
+        let rules = self.alert_rules()?;
+        let find = |rule: &GroupRule, state: &TaskState, created_ms| {
+            // A rule that no longer matches still owes its recovery.
+            let when = if rule.matches(key, state) {
+                rule.when
+            } else {
+                When::default()
+            };
+            conditions::at_outcome(&when, state.alerted.by(rule.id), state, outcome, created_ms)
+        };
+        let mut raised = Vec::new();
+        if let Some((task, found)) = self.findings(key, &rules, find)? {
+            let detail = self.detail(key, outcome.fire, outcome.attempts)?;
+            let excerpt = detail.as_ref().map(event::excerpt).unwrap_or_default();
+            let run = EventRun {
+                id: outcome.fire.id(key, outcome.revision),
+                fire: outcome.fire,
+                attempts: outcome.attempts,
+                reason: Some(outcome.reason),
+            };
+            for (rule, finding) in found {
+                let Some(state) = self.state_mut(key) else { break };
+                let event = AlertEvent {
+                    count: if finding.kind == EventKind::Skipped {
+                        outcome.count
+                    } else {
+                        1
+                    },
+                    excerpt: excerpt.clone(),
+                    ..event::describe(finding, outcome.at_ms, &task, state, Some(run))
+                };
+                self.add_event(rule, event)?;
+                raised.push((rule, finding.kind));
+            }
+        }
+        if let Some(state) = self.state_mut(key) {
+            remember(key, state, outcome, &rules, &raised);
+        }
         Ok(())
     }
+
+    /// The group's copy of the rules. It is decoded once for each batch.
+    fn alert_rules(&mut self) -> Result<Arc<RuleSet>, V::Error> {
+        if let Some(rules) = &self.alert_rules {
+            return Ok(rules.clone());
+        }
+        let rules = self.row(&RuleSet::row(self.view.home()))?.unwrap_or_default();
+        Ok(self.alert_rules.insert(Arc::new(rules)).clone())
+    }
+
+    fn set_rules(&mut self, rules: &RuleSet, replaces: Option<u64>) -> Result<bool, V::Error> {
+        let version = self.alert_rules()?.version;
+        if rules.version <= version && replaces != Some(version) {
+            return Ok(false);
+        }
+        self.alert_rules = None;
+        self.put_row(RuleSet::row(self.view.home()), rules)?;
+        Ok(true)
+    }
+
+    fn inspect(&mut self, key: TaskKey, look: Look) -> Result<bool, V::Error> {
+        self.touch(key)?;
+        let rules = self.alert_rules()?;
+        let find = |rule: &GroupRule, state: &TaskState, created_ms| rule.overdue(key, state, look, created_ms);
+        let Some((task, found)) = self.findings(key, &rules, find)? else {
+            return Ok(false);
+        };
+        let is_any = !found.is_empty();
+        for (rule, (overdue, elapsed_ms)) in found {
+            let Some(state) = self.state_mut(key) else { break };
+            let run = overdue.fire().map(|fire| open_run(key, state, fire));
+            let event = event::describe(Finding::lasting(overdue, elapsed_ms), look.at_ms, &task, state, run);
+            // A client may have moved a due time that was marked.
+            let is_current = |mark: &Overdue| mark.fire().is_none_or(|fire| conditions::is_open(state, fire));
+            let marks = state.alerted.by(rule).into_iter().flatten().copied();
+            let marks = marks.filter(is_current).chain([overdue]).collect();
+            state.alerted.edit(|all| drop(all.rules.insert(rule, marks)));
+            self.add_event(rule, event)?;
+        }
+        Ok(is_any)
+    }
+
+    /// What `find` reports for each rule, with the task's definition. That is read only if there is something to report.
+    #[expect(clippy::type_complexity, reason = "it is taken apart at once")]
+    fn findings<F>(
+        &self,
+        key: TaskKey,
+        rules: &RuleSet,
+        find: impl Fn(&GroupRule, &TaskState, u64) -> Vec<F>,
+    ) -> Result<Option<(Task, Vec<(RuleId, F)>)>, V::Error> {
+        let Some((touched, Some(state))) = self.touched.get(&key).map(|touched| (touched, &touched.after)) else {
+            return Ok(None);
+        };
+        let Some(first) = rules.rules.iter().position(|rule| !find(rule, state, 0).is_empty()) else {
+            return Ok(None);
+        };
+        let task = match &touched.task {
+            TaskChange::Keep => self.view.task(key)?,
+            TaskChange::Put(bytes) => decode_task(bytes).ok(),
+            TaskChange::Drop => None,
+        };
+        Ok(task.map(|task| {
+            let of_rule = |rule: &GroupRule| std::iter::repeat(rule.id).zip(find(rule, state, task.created_ms));
+            let found = rules.rules[first..].iter().flat_map(of_rule).collect();
+            (task, found)
+        }))
+    }
+
+    fn add_event(&mut self, rule: RuleId, event: AlertEvent) -> Result<(), V::Error> {
+        let source = self.view.home();
+        let row = OutboxId { rule, source }.row();
+        let mut outbox: Outbox = self.row(&row)?.unwrap_or_default();
+        outbox.open.merge(event.into());
+        self.put_row(row, &outbox)
+    }
+}
+
+fn open_run(key: TaskKey, state: &TaskState, fire: FireKey) -> EventRun {
+    let live = state.live.iter().find(|live| live.fire == fire);
+    EventRun {
+        id: fire.id(key, state.jobs.get(fire).map_or(state.revision, |job| job.revision)),
+        fire,
+        attempts: live.map_or(0, |live| live.attempts),
+        reason: None,
+    }
+}
+
+/// Updates what the task remembers, after an outcome that has `raised` these events.
+fn remember(key: TaskKey, state: &mut TaskState, outcome: &Outcome, rules: &RuleSet, raised: &[(RuleId, EventKind)]) {
+    let is_success = outcome.verdict == Verdict::Delivered;
+    let counts_time = |rule: &GroupRule| rule.when.no_success_for_ms.is_some() && rule.matches(key, state);
+    let is_timed = !is_success && state.is_recurring() && rules.rules.iter().any(counts_time);
+    let since_ms = is_timed.then(|| conditions::no_success_since_ms(state));
+    state.alerted.edit(|marks| {
+        marks.no_success_since_ms = since_ms;
+        marks.rules.retain(|rule, _| rules.get(*rule).is_some());
+        for reported in marks.rules.values_mut() {
+            reported.retain(|mark| mark.fire().map_or(!is_success, |fire| fire != outcome.fire));
+        }
+        for (rule, kind) in raised {
+            if *kind == EventKind::Recovered {
+                marks.rules.remove(rule);
+            } else {
+                marks.rules.entry(*rule).or_default();
+            }
+        }
+    });
 }

@@ -1,16 +1,45 @@
-//! The operations on alerts.
+//! The operations on alerts. Each may be applied any number of times.
 
 use serde::{Deserialize, Serialize};
 
-use xcron_types::id::TaskKey;
+use crate::alert::conditions::Look;
+use crate::alert::rows::{BatchNumber, EventBatch, MailboxId, OutboxId, SendFailure};
+use crate::alert::rules::RuleSet;
+use crate::auxiliary::AuxKey;
+use xcron_types::id::{FireId, TaskKey};
 
-/// Logs contain it: append-only.
+/// Logs contain it: append-only. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AlertOp {}
+pub enum AlertOp {
+    /// Sets the group's copy of the rules, if theirs is a higher version or the copy has the version that it `replaces`.
+    SetRules { rules: RuleSet, replaces: Option<u64> },
+    /// Raises the events of the time-based conditions that a task meets.
+    Inspect(TaskKey, Look),
+    /// Makes a batch of an outbox's open events, unless it has one.
+    Seal(OutboxId),
+    /// Adds a batch to the mailboxes of its rule, unless they have it. Only in the home of the rule's namespace.
+    Collect(OutboxId, EventBatch),
+    /// Removes a batch that was collected.
+    Acknowledge(OutboxId, BatchNumber),
+    /// Makes a message of a mailbox's pending events, if one is due.
+    Compose { mailbox: MailboxId, at_ms: u64 },
+    Sent {
+        mailbox: MailboxId,
+        message: FireId,
+        at_ms: u64,
+    },
+    NotSent {
+        mailbox: MailboxId,
+        message: FireId,
+        failure: SendFailure,
+    },
+    /// Removes a row that the rules of this version do not need.
+    Discard { row: AuxKey, version: u64 },
+}
 
 impl AlertOp {
-    /// The task of which this operation may end fires.
+    /// The task of which this operation may end fires: none does.
     pub fn ends_fires_of(&self) -> Option<TaskKey> {
-        match *self {}
+        None
     }
 }

@@ -10,8 +10,12 @@ use crate::config::Config;
 use crate::node::error::NodeError;
 use crate::node::recover::open_log;
 use xcron_cluster::raft::{StartError, recover};
+use xcron_core::alert::rules::RuleSet;
+use xcron_core::apply::View;
 use xcron_core::backup::{BackupCheck, BackupPart, BackupRow, BrokenBackup, Inventory, restored_generation};
 use xcron_core::directory::Edit;
+use xcron_core::op::Op;
+use xcron_core::op::alert::AlertOp;
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::entropy::SystemEntropy;
 use xcron_storage::identity::{DataDirectory, Identity, IdentityError, IdentityStore, SECRET_FILE, Stage};
@@ -128,9 +132,24 @@ impl Restoring {
         // This also ends a hold that the backup has.
         let (store, meta) = self.groups.get_mut(&GroupId::DIRECTORY).expect("all groups are open");
         store.edit_restored(meta, Edit::HoldFiring(self.holds_firing.then_some(now_ms)))?;
+        let rules = RuleSet::of(&store.directory()?);
+        self.set_alert_rules(&rules)?;
         self.kv.persist().await?;
         self.identity.stage = Stage::Settled;
         self.data.save(&self.identity)?;
         Ok(self.data.mark_restoring(false)?)
+    }
+
+    /// Gives each group the rules of the restored directory, so that they hold for its first run. A group may be new, or have been
+    /// backed up at another moment.
+    fn set_alert_rules(&mut self, rules: &RuleSet) -> Result<(), StoreError> {
+        for (_, (store, meta)) in self.groups.range_mut(..GroupId::DIRECTORY) {
+            let copy: Option<RuleSet> = store.row(&RuleSet::row(store.home()))?;
+            if copy.is_some() || !rules.rules.is_empty() {
+                let (rules, replaces) = (rules.clone(), copy.map(|copy| copy.version));
+                store.apply_restored(meta, &Op::Alert(Box::new(AlertOp::SetRules { rules, replaces })))?;
+            }
+        }
+        Ok(())
     }
 }

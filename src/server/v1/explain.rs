@@ -101,6 +101,7 @@ pub(super) async fn explanation(
     usual.retain(|sentence| !text.contains(sentence));
     text.append(&mut usual);
     text.extend(limits(api, view, language));
+    text.extend(alert_rules(api, view, language));
     let timetable = view.task.timetable().map_err(|error| unreadable(&error))?;
     let runs_left = match view.task.definition.bounds.runs_max {
         0 => DUES_SHOWN,
@@ -144,6 +145,21 @@ fn limits(api: &ApiState, view: &TaskView, language: Language) -> Option<String>
         .into_iter()
         .chain(of_quota)
         .reduce(|flow, quota| format!("{flow} {quota}"))
+}
+
+/// Names the alert rules that match the task.
+fn alert_rules(api: &ApiState, view: &TaskView, language: Language) -> Option<String> {
+    let (directory, task) = (api.directory.known()?, &view.task);
+    let rules = directory.rules_of(task.id.namespace());
+    let matching = rules.filter(|(_, rule)| rule.matches(task.id.id(), &task.definition.labels));
+    let names = matching.map(|(name, rule)| format!("{name} ({})", rule.channels.join(", ")));
+    let names = names.reduce(|names, name| format!("{names}, {name}"))?;
+    Some(
+        language
+            .t("Matching alert rules, with their channels: {}.")
+            .with(names)
+            .into(),
+    )
 }
 
 /// How clock changes affect the schedule.

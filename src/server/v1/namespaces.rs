@@ -1,12 +1,17 @@
 //! `/v1/namespaces` and `/v1/default-quota`: quotas and their usage. `core/quota.rs` has their meaning.
 
+use std::collections::BTreeSet;
+
 use axum::extract::State;
+use futures_util::future::join_all;
 
 use crate::auth::audit::Change;
 use crate::http::{ApiError, Context, Extended, Json, Operation, Path, PathParameter, Routes};
 use crate::v1::directory::{edit_for, known};
 use crate::{ApiState, Shared};
+use xcron_core::alert::rows::Delivery;
 use xcron_core::directory::{Directory, Edit};
+use xcron_core::flow::parts_of;
 use xcron_core::quota::FullQuota;
 use xcron_types::id::Namespace;
 use xcron_types::namespaces::{DefaultQuota, NamespaceList, NamespaceStatus, Quota, SetQuota};
@@ -34,17 +39,21 @@ impl PathParameter for Namespace {
 static LIST: Operation = Operation {
     id: "namespaces",
     summary: "List namespaces with quotas",
-    description: "With `namespace`, lists only that one, even if it has no quota of its own.",
+    description: "Also lists namespaces with a failing alert channel. With `namespace`, lists only that one, even if it has no quota of its own.",
     ..Operation::get("/v1/namespaces")
 };
 
 async fn list(State(api): Shared, only: Option<Namespace>) -> Result<Json<NamespaceList>, ApiError> {
     let directory = known(&api)?;
-    let status = |name: &str| status(&api, &directory, name);
-    let namespaces = match only {
-        Some(only) => vec![status(only.as_str())],
-        None => directory.with_quotas().into_iter().map(|name| status(name)).collect(),
-    };
+    if let Some(only) = only {
+        let namespaces = vec![status(&api, &directory, only.as_str()).await];
+        return Ok(Json(NamespaceList { namespaces }));
+    }
+    let with_quotas = directory.with_quotas();
+    let with_rules = directory.rules.keys().map(|key| parts_of(key).0);
+    let names: BTreeSet<&str> = with_rules.chain(with_quotas.iter().map(|name| name.as_str())).collect();
+    let mut namespaces = join_all(names.into_iter().map(|name| status(&api, &directory, name))).await;
+    namespaces.retain(|namespace| with_quotas.contains(&namespace.name) || !namespace.problems.is_empty());
     Ok(Json(NamespaceList { namespaces }))
 }
 
@@ -64,7 +73,7 @@ async fn get(
         let message = format!("the request is restricted to namespace {only}, but its path names {name}");
         return Err(ApiError::new(Code::NotAllowed, message));
     }
-    Ok(Json(status(&api, &*known(&api)?, name.as_str())))
+    Ok(Json(status(&api, &*known(&api)?, name.as_str()).await))
 }
 
 static PUT: Operation = Operation {
@@ -88,7 +97,7 @@ async fn put(
     Json(quota): Json<SetQuota>,
 ) -> Result<Extended<Json<NamespaceStatus>, Change>, ApiError> {
     let change = set(&api, &context, Some(&name), quota).await?;
-    let status = status(&api, &*known(&api)?, name.as_str());
+    let status = status(&api, &*known(&api)?, name.as_str()).await;
     Ok(Extended(Json(status), Some(change)))
 }
 
@@ -143,12 +152,23 @@ async fn set(
     Ok(Change::of("quota", &wanted))
 }
 
-fn status(api: &ApiState, directory: &Directory, name: &str) -> NamespaceStatus {
+async fn status(api: &ApiState, directory: &Directory, name: &str) -> NamespaceStatus {
     NamespaceStatus {
         name: name.to_owned(),
         quota: public(directory.own_quota(name)),
         effective: Some(public(directory.quota(name))),
         pending: api.tasks.pending_of(name),
+        problems: problems(api, directory, name).await,
+    }
+}
+
+async fn problems(api: &ApiState, directory: &Directory, name: &str) -> Vec<String> {
+    if directory.rules_of(name).next().is_none() {
+        return Vec::new();
+    }
+    match api.alerts.deliveries(name).await {
+        Ok(deliveries) => deliveries.iter().filter_map(Delivery::problem).collect(),
+        Err(_) => vec!["Alerts may be delayed: the group that sends them is unavailable".to_owned()],
     }
 }
 

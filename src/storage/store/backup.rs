@@ -124,8 +124,13 @@ impl GroupStore {
 
     /// Edits a restored directory before its log begins, so that every replica gets the edit with the rows. Blocks.
     pub fn edit_restored(&self, meta: &mut GroupMeta, edit: Edit) -> Result<(), StoreError> {
+        self.apply_restored(meta, &Op::Edit(edit))
+    }
+
+    /// The same for any operation.
+    pub fn apply_restored(&self, meta: &mut GroupMeta, op: &Op<'_>) -> Result<(), StoreError> {
         let mut batch = Batch::new(self, meta.state);
-        batch.apply(&Op::Edit(edit))?;
+        batch.apply(op)?;
         let (state, mut changes) = batch.finish();
         meta.state = state;
         self.commit(meta, &mut changes)
