@@ -126,6 +126,8 @@ pub struct Batch<'v, V> {
     counts: runs::OpenCounts,
     /// `None` until it is read.
     is_recording: Option<bool>,
+    /// Likewise.
+    alert_rules: Option<std::sync::Arc<crate::alert::rules::RuleSet>>,
     tally: Tally,
     /// The log entry whose operations are applied next.
     pub log_index: u64,
@@ -141,6 +143,7 @@ impl<'v, V: View> Batch<'v, V> {
             rows: BTreeMap::new(),
             counts: runs::OpenCounts::default(),
             is_recording: None,
+            alert_rules: None,
             tally: Tally::default(),
             log_index: 0,
         }

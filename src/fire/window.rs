@@ -346,6 +346,12 @@ impl Window {
         is_valid
     }
 
+    /// Whether an attempt for a run of the task is being made or reported.
+    pub fn has_begun(&self, key: TaskKey) -> bool {
+        let busy = self.busy.get(&Work { key, is_result: false });
+        busy.is_some_and(|busy| busy.phase == Phase::Begun)
+    }
+
     /// Whether an attempt of this ticket may start now.
     pub fn may_start(&self, ticket: &Ticket) -> bool {
         let busy = self.busy.get(&ticket.work);

@@ -52,6 +52,7 @@ pub struct ApiState {
     pub tasks: Arc<dyn Tasks>,
     /// Changes facts about the whole cluster.
     pub directory: Arc<dyn DirectoryCalls>,
+    pub alerts: Arc<dyn xcron_cluster::router::alerts::AlertCalls>,
     /// Reads the state of the cluster, and drains nodes.
     pub cluster: Arc<dyn ClusterCalls>,
     /// Work that goes on after its request was answered.

@@ -315,6 +315,7 @@ impl Node {
         crate::app(crate::ApiState {
             secret,
             tasks: self.router.clone(),
+            alerts: self.router.clone(),
             directory: self.directory.clone(),
             cluster: Arc::new(self.cluster.clone()),
             operations: Arc::default(),

@@ -45,6 +45,7 @@ mod answers;
 mod cluster;
 mod codes;
 mod corpus;
+mod deliveries;
 mod doc;
 mod dry_run;
 mod events;
@@ -390,6 +391,7 @@ pub(crate) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
     let state = ApiState {
         tasks: Arc::new(tasks),
         directory: Arc::new(FakeDirectory),
+        alerts: Arc::new(deliveries::FakeAlerts),
         cluster: Arc::new(FakeCluster {
             held_ms: Mutex::new(Some(2_592_000_000)),
         }),

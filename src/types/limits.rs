@@ -345,6 +345,19 @@ pub const ALERT_SAMPLES_MAX: usize = 10;
 pub const ALERT_COUNTS_MAX: usize = 20;
 /// Longest quote of a response or a job's output in an alert, in bytes.
 pub const ALERT_EXCERPT_BYTES_MAX: usize = 512;
+/// Longest target that an alert shows, in bytes.
+pub const ALERT_TARGET_BYTES_MAX: usize = 128;
+/// Shortest duration in a condition of an alert rule, in milliseconds. A run that is quicker is checked against no rule.
+pub const ALERT_DURATION_MS_MIN: u64 = 1_000;
+/// The first and the longest pause before an alert message is sent again, in milliseconds.
+pub const ALERT_RETRY_MS_MIN: u64 = 1_000;
+pub const ALERT_RETRY_MS_MAX: u64 = 5 * 60_000;
+/// Longest pause that a channel's service can ask for, in milliseconds.
+pub const ALERT_RETRY_AFTER_MS_MAX: u64 = 60 * 60_000;
+/// Tasks that a node checks in a second for each time-based condition of alert rules.
+pub const ALERT_SWEEP_TASKS_PER_SECOND: usize = 4_096;
+/// Longest pause between two checks of all candidates, in milliseconds.
+pub const ALERT_SWEEP_PAUSE_MS_MAX: u64 = 30_000;
 
 /// How long before its due time a task can still be touched, in milliseconds: longer than a commit usually takes.
 pub const TOUCH_BEFORE_MS: u64 = 100;

@@ -16,6 +16,8 @@ use xcron_types::id::TaskKey;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemoryGroup {
     pub group: GroupState,
+    /// The log entry of the next operations.
+    pub log_index: u64,
     tasks: BTreeMap<TaskKey, Vec<u8>>,
     states: BTreeMap<TaskKey, Vec<u8>>,
     pages: BTreeMap<(TaskKey, u32), Vec<u8>>,
@@ -26,6 +28,7 @@ impl MemoryGroup {
     /// Applies the operations as one batch.
     pub fn apply_all(&mut self, ops: &[Op<'_>]) -> (Vec<Reply>, Changes) {
         let mut batch = Batch::new(self, self.group);
+        batch.log_index = self.log_index;
         let Ok(replies) = ops.iter().map(|op| batch.apply(op)).collect();
         let (group, changes) = batch.finish();
         self.group = group;

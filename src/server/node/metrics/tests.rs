@@ -72,6 +72,8 @@ HELP xcron_firing_held 1 while runs are held after a restore or recovery, else 0
 TYPE xcron_firing_held gauge
 HELP xcron_last_backup_timestamp_seconds Unix time of the last completed cluster backup, or 0 if none is recorded.
 TYPE xcron_last_backup_timestamp_seconds gauge
+HELP xcron_alert_channels_failing Alert channels with a message that this node has failed to send and is retrying.
+TYPE xcron_alert_channels_failing gauge
 HELP xcron_tasks_pending Tasks with an upcoming run or retry.
 TYPE xcron_tasks_pending gauge
 HELP xcron_creates Tasks created.

@@ -27,6 +27,7 @@ fn api_of(node: &Node) -> crate::ApiState {
         searches: node.dispatcher.searches().clone(),
         requests_per_second: 0,
         tasks: node.router.clone(),
+        alerts: node.router.clone(),
         directory: node.directory.clone(),
         cluster: Arc::new(node.cluster.clone()),
         operations: Arc::default(),
