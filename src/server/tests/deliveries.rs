@@ -1,0 +1,20 @@
+//! Groups that take every rule, and have had no alert yet.
+
+use xcron_cluster::peer::BoxFuture;
+use xcron_cluster::router::CallResult;
+use xcron_cluster::router::alerts::AlertCalls;
+use xcron_core::alert::rows::Delivery;
+use xcron_core::directory::Directory;
+use xcron_types::id::GroupId;
+
+pub(super) struct FakeAlerts;
+
+impl AlertCalls for FakeAlerts {
+    fn spread_rules<'a>(&'a self, _directory: &'a Directory) -> BoxFuture<'a, Vec<GroupId>> {
+        Box::pin(async { Vec::new() })
+    }
+
+    fn deliveries<'a>(&'a self, _namespace: &'a str) -> BoxFuture<'a, CallResult<Vec<Delivery>>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+}
