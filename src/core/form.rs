@@ -3,6 +3,7 @@
 
 pub mod callback;
 pub mod channel;
+pub mod details;
 mod handling;
 pub mod headers;
 pub mod json;

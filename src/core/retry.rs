@@ -229,6 +229,21 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_rejected_response_is_decided_like_a_500() {
+        for wish in [Wish::Nothing, Wish::EndFire, Wish::EndTask] {
+            for (attempt, retry_after_ms) in [(1, None), (1, Some(60_000)), (6, None)] {
+                let answer = |code| TargetAnswer::Status {
+                    code,
+                    retry_after_ms,
+                    wish,
+                };
+                let decide = |answer| RetryPolicy::default().decide(tried(attempt), &answer, NOW, 7);
+                assert_eq!(decide(answer(200).rejected()), decide(answer(500)));
+            }
+        }
+    }
+
     fn status(code: u16) -> TargetAnswer {
         TargetAnswer::Status {
             code,

@@ -8,13 +8,13 @@ use serde_json::{Map, Value};
 
 use crate::fields::{flag, quoted};
 use crate::visit::Visit;
-use xcron_types::json::JsonMembers;
 use xcron_types::json::merge::canonical;
-use xcron_types::task::Definition;
+use xcron_types::json::{JsonMembers, RawJson};
+use xcron_types::task::{Definition, SuccessIf};
 use xcron_types::text::{JSON_BLANKS, escaped_except};
 
 /// The fields for which `xcron task create` has a flag.
-const FLAGS: [(&str, &str); 16] = [
+const FLAGS: [(&str, &str); 19] = [
     ("name", "name"),
     ("flow", "flow"),
     ("overlap", "overlap"),
@@ -30,6 +30,9 @@ const FLAGS: [(&str, &str); 16] = [
     ("callback.method", "method"),
     ("callback.timeout", "timeout"),
     ("callback.sign_with", "sign-with"),
+    ("callback.capture", "capture"),
+    ("callback.completion.timeout", "job-timeout"),
+    ("callback.completion.heartbeat", "job-heartbeat"),
     ("misfire.policy", "misfire"),
 ];
 
@@ -172,6 +175,13 @@ fn flags(path: &str, json: &str) -> Option<String> {
         Some(names.iter().map(|name| flag("secret-header", name)).collect())
     } else if path == "callback.body" {
         Some(flag("body", json))
+    } else if path == "callback.success_if" {
+        let SuccessIf { pointer, values } = serde_json::from_str(json).ok()?;
+        let pointer = pointer.filter(|pointer| !pointer.contains(['=', '\0']))?;
+        let values: Vec<&str> = values.iter().map(RawJson::as_str).collect();
+        Some(flag("success-if", &format!("{pointer}={}", values.join(","))))
+    } else if path == "callback.completion.rerun" {
+        Some(if json == "true" { " --job-rerun" } else { "" }.to_owned())
     } else if path == "delivery" {
         Some(if text == "at_most_once" { " --at-most-once" } else { "" }.to_owned())
     } else {
@@ -218,6 +228,30 @@ mod tests {
             let changed: Vec<String> = differences.into_iter().map(|difference| difference.path).collect();
             assert_eq!([canonical(&found), changed.join(" ")], [patch, paths]);
         }
+    }
+
+    const JOB: &str = r#"{"callback":{"url":"http://a/","success_if":{"pointer":"/c","in":[0,"ok"]},"capture":"always","completion":{"timeout":"2h","heartbeat":"5m","rerun":true}}}"#;
+
+    #[test]
+    fn an_edit_leaves_the_fields_of_responses_and_jobs_alone() {
+        let stored = DefinitionText::of(&serde_json::from_str(JOB).expect("a definition"));
+        assert!(stored.0.contains(&JOB[1..JOB.len() - 1]), "{}", stored.0);
+        let typed = DefinitionText::parse(&stored.indented().replace("5m", "6m")).expect("JSON");
+        assert_eq!(
+            stored.patch_to(&typed).0,
+            r#"{"callback":{"completion":{"heartbeat":"6m"}}}"#
+        );
+    }
+
+    #[test]
+    fn a_command_has_the_flags_of_responses_and_jobs() {
+        let command = |text: &str| DefinitionText::parse(text).expect("JSON").command("t");
+        let flags = r#"--success-if='/c=0,"ok"' --capture=always --job-timeout=2h --job-heartbeat=5m --job-rerun"#;
+        assert_eq!(
+            command(JOB),
+            Some(format!("xcron task create --id=t --to=http://a/ {flags}"))
+        );
+        assert_eq!(command(&JOB.replace("/c", "/a=b")), None);
     }
 
     #[test]

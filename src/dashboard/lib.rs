@@ -14,6 +14,7 @@ use crate::visit::{PageResult, Visit};
 
 mod admin;
 mod assets;
+mod attempts;
 mod bulk;
 mod cluster;
 mod create;

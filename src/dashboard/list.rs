@@ -34,6 +34,12 @@ impl<T> Default for List<T> {
 }
 
 impl<T> List<T> {
+    pub(crate) fn of(page: impl Page<Item = T>) -> Self {
+        let mut list = Self::default();
+        list.append(page, identity);
+        list
+    }
+
     /// Whether the API has no entries other than these.
     pub(crate) fn is_complete(&self) -> bool {
         self.next_page_token.is_none() && self.incomplete.is_empty()

@@ -6,15 +6,15 @@ use askama::Template;
 use futures_util::TryFutureExt;
 use futures_util::future::try_join3;
 
+use crate::attempts::{excerpt, lines, offset, percent};
 use crate::definition::DefinitionText;
 use crate::error::PageError;
 use crate::format::{TimestampExt, grouped, short, status_of};
 use crate::frame::redirect;
-use crate::list::{self, List};
+use crate::list::List;
 use crate::visit::{PageResult, Visit};
 use xcron_types::explain::{ExplainQuery, Explanation};
-use xcron_types::fires::{Attempt, Fire};
-use xcron_types::instant::duration;
+use xcron_types::fires::{Fire, FireInProgress};
 use xcron_types::task::Trigger;
 use xcron_types::tasks::Task;
 use xcron_types::tokens::Scope;
@@ -29,17 +29,8 @@ struct TaskDetails<'a> {
     task: Task,
     /// `None` if the task is a stale read, because its group has no leader.
     explanation: Option<Explanation>,
+    in_progress: Vec<FireInProgress>,
     fires: List<Fire>,
-}
-
-/// The time from the scheduled time to the start of an attempt, or else to the end of the run.
-fn offset(fire: &Fire, attempt: Option<&Attempt>) -> String {
-    let at = attempt.map_or(fire.outcome.at, |attempt| attempt.started_at);
-    let sign = if at < fire.outcome.due_at { '−' } else { '+' };
-    match at.as_millis().abs_diff(fire.outcome.due_at.as_millis()) {
-        ms @ ..10_000 => format!("{sign}{ms} ms"),
-        ms => format!("{sign}{}", duration(ms - ms % 1_000)),
-    }
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
@@ -49,16 +40,25 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     };
     let task = v.scoped(v.api.get_task(&v.id));
     let fires = v.scoped(v.api.list_fires(&v.id)).page_size(HISTORY_ROWS);
+    let fires = match v.fields.given("page_token") {
+        Some(token) => fires.param("page_token", token),
+        None => fires,
+    };
     let all = try_join3(
         task.clone().into_future().err_into::<PageError>(),
         v.scoped(v.api.explain_task(&v.id, &query)).into_future().err_into(),
-        list::read(fires, v.fields.given("page_token"), 0),
+        fires.into_future().err_into(),
     );
-    let (task, explanation, fires) = match all.await {
-        Ok((task, explanation, fires)) => (task, Some(explanation), fires),
+    let (task, explanation, in_progress, fires) = match all.await {
+        Ok((task, explanation, mut page)) => (
+            task,
+            Some(explanation),
+            std::mem::take(&mut page.in_progress),
+            List::of(page),
+        ),
         Err(error) if error.status.is_server_error() => {
             let stale = task.param("consistency", "stale").await;
-            (stale.map_err(|_| error)?, None, List::default())
+            (stale.map_err(|_| error)?, None, Vec::new(), List::default())
         }
         Err(error) => return Err(error),
     };
@@ -67,6 +67,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         definition: DefinitionText::of(&task.definition),
         task,
         explanation,
+        in_progress,
         fires,
     };
     Ok(v.show(&v.id, &page))

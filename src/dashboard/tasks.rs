@@ -9,12 +9,13 @@ use crate::format::{TimestampExt, status_of, summary};
 use crate::list::{self, List};
 use crate::visit::{PageResult, Visit};
 use xcron_types::query;
-use xcron_types::tasks::{Filter, Task};
+use xcron_types::tasks::{Filter, Health, Task};
 use xcron_types::tokens::Scope;
 
 /// The parameters of `GET /v1/tasks` that this page passes on. It ignores others.
 pub(crate) const FILTERS: &[&str] = &[
     "status",
+    "health",
     "id_prefix",
     "label",
     "target",

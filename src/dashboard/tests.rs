@@ -13,6 +13,8 @@ use tower_service::Service as _;
 use crate::Host;
 use xcron_client::{Client, Transport, TransportError};
 
+mod runs;
+
 const WHOAMI: (&str, u16, &str) = ("/v1/whoami", 200, r#"{"name":"a","scope":"admin","namespace":"shop"}"#);
 
 /// Responds with the first entry whose text is part of the request's URI, or else with 404.

@@ -512,6 +512,8 @@ fn request(attempt: &Attempt, secret: &ClusterSecret, look: LastCheck) -> Option
 }
 
 #[cfg(test)]
+mod capture_tests;
+#[cfg(test)]
 mod connection_tests;
 #[cfg(test)]
 mod hostile_target;

@@ -8,13 +8,17 @@ use crate::json::{Bounded, Timestamp};
 use crate::limits::{REDRIVES_MAX, URL_BYTES_MAX};
 use crate::named_enum;
 use crate::problem::Code;
-use crate::task::Outcome;
+use crate::runs::RunStatus;
+use crate::task::{Outcome, Trigger};
 
 /// A page of a task's history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FirePage {
-    /// The runs, newest first.
+    /// The finished runs, newest first. A page with large responses or reports has fewer than `page_size`.
     pub fires: Vec<Fire>,
+    /// The runs that have started and have no verdict yet, newest first. Only the first page has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub in_progress: Vec<FireInProgress>,
     /// The `page_token` of the next page; null on the last one.
     pub next_page_token: Option<String>,
 }
@@ -29,6 +33,26 @@ pub struct Fire {
     pub log: Vec<Attempt>,
 }
 
+/// A run that is being retried, or whose long job is running.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FireInProgress {
+    /// The `webhook-id` of its callbacks.
+    pub fire_id: String,
+    /// When the run was due.
+    pub due_at: Timestamp,
+    /// What started the run.
+    pub trigger: Trigger,
+    /// `running` or `retrying`.
+    pub status: RunStatus,
+    /// The number of attempts so far.
+    pub attempts: u16,
+    /// When the next attempt is due.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry_at: Option<Timestamp>,
+    /// The latest attempts, oldest first.
+    pub log: Vec<Attempt>,
+}
+
 /// One attempt to deliver a callback.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Attempt {
@@ -38,7 +62,8 @@ pub struct Attempt {
     pub started_at: Timestamp,
     /// How long it took, in milliseconds.
     pub took_ms: u64,
-    /// How it ended, such as `http_200` or `timeout`.
+    /// How it ended, such as `http_200` or `timeout`. `unknown`: only the reports of its long job are known. Then `started_at` is the
+    /// time of a report, and the node and the numbers are zero.
     pub reason: String,
     /// The details of a TLS, proxy or OAuth failure, such as `certificate_expired`, or of a rejected response, such as `not_json`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -241,6 +266,20 @@ pub struct RefusedFire {
     pub code: Code,
     /// What went wrong.
     pub detail: String,
+}
+
+impl Attempt {
+    /// The text that says most about what happened: the job's message and output, else the response's body, else the error.
+    pub fn summary(&self) -> String {
+        let report = self.report.iter().flat_map(|report| [&report.message, &report.output]);
+        let reported: Vec<&str> = report.filter_map(Option::as_deref).collect();
+        if !reported.is_empty() {
+            return reported.join("\n");
+        }
+        let body = self.response.as_ref().and_then(|response| response.body.clone());
+        body.or_else(|| self.error.as_ref()?.message.clone())
+            .unwrap_or_default()
+    }
 }
 
 impl Page for FirePage {

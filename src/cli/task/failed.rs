@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::complain;
-use crate::cli::exit::{CliError, Exit};
+use crate::cli::exit::{CliError, Exit, usage};
 use crate::cli::online::Api;
 use crate::cli::output::Show;
 use crate::cli::output::table::{Column, Table, optional, rows};
+use crate::cli::task::attempts::{block, excerpt};
 use crate::cli::task::paging::{Items, require_all_groups};
 use crate::cli::task::schedule::look_up_zone;
+use crate::cli::{complain, print};
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_types::common::Label;
-use xcron_types::fires::{FailedFilter, FailedFire, FailedVerdict, FireRef, RedriveRequest};
+use xcron_types::fires::{FailedFilter, FailedFire, FailedVerdict, Fire, FireRef, RedriveRequest};
 use xcron_types::json::{Duration, Timestamp};
+use xcron_types::limits::LIST_TASKS_MAX;
 use xcron_types::text::escaped;
 
 #[derive(Debug, clap::Args)]
@@ -22,6 +24,9 @@ pub(super) struct Failed {
     /// Maximum number of runs to list
     #[arg(long, default_value_t = 50, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
+    /// Show the last attempt of each run with its response, error and job output
+    #[arg(long)]
+    responses: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -64,6 +69,26 @@ const FAILED: Table<FailedFire> = Table {
     if_empty: "no failed runs",
 };
 
+/// A failed run, and the start of its last response.
+type Explained = (FailedFire, String);
+
+/// For a terminal.
+const WITH_RESPONSES: Table<Explained> = Table {
+    columns: &[
+        Column::id("task", |(run, _)| run.task.clone()),
+        Column::time("due", |(run, _): &Explained| run.outcome.due_at.to_string()).minor(),
+        Column::text("reason", |(run, _)| run.outcome.reason.clone()),
+        Column::text("attempts", |(run, _): &Explained| run.outcome.attempts.to_string()).minor(),
+        Column::time("failed", |(run, _): &Explained| run.outcome.at.to_string()).minor(),
+        Column::id("webhook-id", |(run, _)| optional(run.outcome.fire_id.as_ref())),
+        Column::text("trigger", |(run, _): &Explained| run.outcome.trigger.to_string()).wide(),
+        Column::text("revision", |(run, _): &Explained| run.outcome.revision.to_string()).wide(),
+        Column::text("response", |(_, response)| response.clone()),
+    ],
+    id: |(run, _)| optional(run.outcome.fire_id.as_ref()),
+    if_empty: "no failed runs",
+};
+
 const REDRIVEN: Table<FireRef> = Table {
     columns: &[
         Column::id("task", |run| run.task.clone()),
@@ -86,6 +111,11 @@ fn since(text: &str) -> Result<Timestamp, &'static str> {
 
 impl Failed {
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
+        if self.responses && !show.is_for_people() {
+            return Err(usage(
+                "--responses prints text; 'xcron task history ID -o json' has the responses as JSON",
+            ));
+        }
         let filter = FailedFilter {
             verdict: Some(FailedVerdict::Failed),
             since: self.filter.since,
@@ -101,7 +131,45 @@ impl Failed {
             }
             run.zone.clone_from(&zones[id]);
         }
-        runs.print(show, &FAILED)
+        if runs.rows.is_empty() || !(self.responses || show.is_interactive()) {
+            return runs.print(show, &FAILED);
+        }
+        let mut histories = BTreeMap::new();
+        let mut rows = Vec::new();
+        for run in std::mem::take(&mut runs.rows) {
+            let id = &run.value.task;
+            if !histories.contains_key(id) {
+                histories.insert(id.clone(), latest_runs(api, id).await);
+            }
+            let found = histories[id].iter().find(|other| other.outcome == run.value.outcome);
+            let last = Vec::from_iter(found.and_then(|found| found.log.last()).cloned());
+            if self.responses {
+                let (times, outcome) = (show.times(run.zone.as_deref()), &run.value.outcome);
+                let heading = format!(
+                    "{id}, run due {}: failed ({})",
+                    times.format(outcome.due_at),
+                    outcome.reason
+                );
+                print(&block(&heading, &last, &times))?;
+            } else {
+                rows.push(run.map(|run| (run, excerpt(&last))));
+            }
+        }
+        if !rows.is_empty() {
+            show.table(&rows, &WITH_RESPONSES)?;
+        }
+        runs.finish()
+    }
+}
+
+/// The list of failed runs has no responses, so they come from each task's history. Without it the runs are still listed.
+async fn latest_runs(api: &Api, id: &str) -> Vec<Fire> {
+    match api.sdk().list_fires(id).page_size(LIST_TASKS_MAX).await {
+        Ok(page) => page.fires,
+        Err(error) => {
+            complain(&escaped(&format!("cannot read the responses of {id}: {error}")));
+            Vec::new()
+        }
     }
 }
 

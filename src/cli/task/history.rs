@@ -4,10 +4,12 @@ use crate::cli::online::Api;
 use crate::cli::output::Show;
 use crate::cli::output::table::{Column, Row, Table, optional, rows};
 use crate::cli::output::times::Times;
+use crate::cli::task::attempts::{block, excerpt, reason};
 use crate::cli::task::ids::checked;
 use crate::cli::task::paging::Items;
 use crate::cli::task::schedule::look_up_zone;
-use xcron_types::fires::{Attempt, Fire};
+use crate::cli::{complain, print};
+use xcron_types::fires::{Attempt, Fire, FireInProgress};
 use xcron_types::task::Outcome;
 
 #[derive(Debug, clap::Args)]
@@ -17,35 +19,95 @@ pub(super) struct History {
     /// Maximum number of runs to list
     #[arg(long, default_value_t = 20, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     limit: u32,
+    /// Show every attempt with its response, error and job output, including those of runs in progress
+    #[arg(long)]
+    responses: bool,
 }
 
+/// A pipe gets all but the last.
+const COLUMNS: &[Column<Fire>] = &[
+    Column::lines("due", due),
+    Column::text("trigger", |run: &Fire| run.outcome.trigger.to_string()).minor(),
+    Column::text("verdict", |run| run.outcome.verdict.to_string()),
+    Column::text("reason", |run| {
+        reason(&run.outcome.reason, run.outcome.cause.as_deref())
+    }),
+    Column::text("attempts", |run: &Fire| run.outcome.attempts.to_string()).minor(),
+    Column::time("ended", |run: &Fire| run.outcome.at.to_string()).minor(),
+    Column::id("webhook-id", |run: &Fire| optional(run.outcome.fire_id.as_ref())).minor(),
+    Column::lines("attempts made", attempts).wide(),
+    Column::text("response", |run| excerpt(&run.log)),
+];
+
 const RUNS: Table<Fire> = Table {
-    columns: &[
-        Column::lines("due", due),
-        Column::text("trigger", |run: &Fire| run.outcome.trigger.to_string()).minor(),
-        Column::text("verdict", |run| run.outcome.verdict.to_string()),
-        Column::text("reason", |run| {
-            reason(&run.outcome.reason, run.outcome.cause.as_deref())
-        }),
-        Column::text("attempts", |run: &Fire| run.outcome.attempts.to_string()).minor(),
-        Column::time("ended", |run: &Fire| run.outcome.at.to_string()).minor(),
-        Column::id("webhook-id", |run: &Fire| optional(run.outcome.fire_id.as_ref())).minor(),
-        Column::lines("attempts made", attempts).wide(),
-    ],
+    columns: COLUMNS.split_at(COLUMNS.len() - 1).0,
     id: |run| optional(run.outcome.fire_id.as_ref()),
     if_empty: "no finished runs yet: 'xcron task explain' shows runs in progress and the next run",
+};
+
+const WITH_RESPONSES: Table<Fire> = Table {
+    columns: COLUMNS,
+    ..RUNS
 };
 
 impl History {
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = checked(&self.id)?;
         let mut runs = Items::read(api.sdk().list_fires(id), "fires", self.limit).await?;
+        let in_progress = runs.beside::<FireInProgress>("in_progress")?;
         let zone = look_up_zone(api, show, id).await;
         for run in &mut runs.rows {
             run.zone.clone_from(&zone);
         }
-        runs.print(show, &RUNS)
+        let times = show.times(zone.as_deref());
+        let is_text = self.responses && show.is_for_people();
+        for run in &in_progress {
+            if is_text {
+                print(&block(&heading(&run.value, &times), &run.value.log, &times))?;
+            } else if show.is_interactive() {
+                let last = &run.value.log[run.value.log.len().saturating_sub(1)..];
+                print(&block(&heading(&run.value, &times), last, &times))?;
+            } else if !self.responses {
+                // Scripts expect only finished runs on standard output.
+                complain(&format!(
+                    "{} (--responses shows its attempts)",
+                    heading(&run.value, &times)
+                ));
+            }
+        }
+        if is_text && !(runs.rows.is_empty() && in_progress.is_empty()) {
+            for Row { value: run, .. } in &runs.rows {
+                let (due, outcome) = (due(run, &times).concat(), &run.outcome);
+                let heading = format!("run due {due}: {} ({})", outcome.verdict, outcome.reason);
+                print(&block(&heading, &run.log, &times))?;
+            }
+            return runs.finish();
+        }
+        if self.responses && !show.is_for_people() && !in_progress.is_empty() {
+            show.table(&in_progress, &IN_PROGRESS)?;
+        }
+        let has_responses = show.is_interactive() && runs.rows.iter().any(|run| !excerpt(&run.value.log).is_empty());
+        runs.print(show, if has_responses { &WITH_RESPONSES } else { &RUNS })
     }
+}
+
+/// Only for the formats of programs.
+const IN_PROGRESS: Table<FireInProgress> = Table {
+    columns: &[],
+    id: |run| run.fire_id.clone(),
+    if_empty: "",
+};
+
+fn heading(run: &FireInProgress, times: &Times) -> String {
+    let next = run
+        .retry_at
+        .map(|at| format!(", attempt {} at {}", run.attempts + 1, times.format(at)));
+    format!(
+        "run due {}: {}{}",
+        times.format(run.due_at),
+        run.status,
+        next.unwrap_or_default()
+    )
 }
 
 /// Prints the outcomes in the JSON of a task, newest first.
@@ -80,10 +142,6 @@ fn attempts(run: &Fire, times: &Times) -> Vec<String> {
         )
     };
     run.log.iter().map(line).collect()
-}
-
-fn reason(reason: &str, cause: Option<&str>) -> String {
-    cause.map_or_else(|| reason.to_owned(), |cause| format!("{reason} ({cause})"))
 }
 
 #[cfg(test)]

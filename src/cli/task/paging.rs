@@ -1,5 +1,6 @@
 //! Reads the pages of a list up to `--limit`, and reports what the output lacks.
 
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use crate::cli::complain;
@@ -8,6 +9,7 @@ use crate::cli::output::Show;
 use crate::cli::output::table::{Row, Table, rows};
 use xcron_client::Request;
 use xcron_types::common::Page;
+use xcron_types::json::JsonMembers;
 use xcron_types::limits::LIST_TASKS_MAX;
 
 /// The first items of a list.
@@ -15,6 +17,7 @@ pub(super) struct Items<T> {
     pub(super) rows: Vec<Row<T>>,
     has_more: bool,
     missing_groups: usize,
+    first_page: Bytes,
 }
 
 impl<T: DeserializeOwned + Send> Items<T> {
@@ -24,12 +27,13 @@ impl<T: DeserializeOwned + Send> Items<T> {
         P: Page<Item = T> + Send + 'static,
     {
         let limit = limit as usize;
-        let (mut all, mut missing_groups) = (Vec::new(), 0);
+        let (mut all, mut missing_groups, mut first_page) = (Vec::new(), 0, None);
         let mut next = Some(request.page_size(limit.min(LIST_TASKS_MAX)));
         while let Some(request) = next.take_if(|_| all.len() < limit) {
             let response = request.send().await?;
             all.extend(rows(&response.body, field)?);
             missing_groups += response.value.incomplete().len();
+            first_page.get_or_insert(response.body);
             next = response.next;
         }
         let has_more = next.is_some() || all.len() > limit;
@@ -38,11 +42,25 @@ impl<T: DeserializeOwned + Send> Items<T> {
             rows: all,
             has_more,
             missing_groups,
+            first_page: first_page.unwrap_or_default(),
         })
+    }
+
+    /// The items of another array of the first page, which may lack it.
+    pub(super) fn beside<U: DeserializeOwned>(&self, field: &str) -> anyhow::Result<Vec<Row<U>>> {
+        let members: JsonMembers<'_> = serde_json::from_slice(&self.first_page)?;
+        members
+            .get(field)
+            .map_or(Ok(Vec::new()), |_| rows(&self.first_page, field))
     }
 
     pub(super) fn print(&self, show: Show, table: &Table<T>) -> anyhow::Result<()> {
         show.table(&self.rows, table)?;
+        self.finish()
+    }
+
+    /// Reports what the output lacks.
+    pub(super) fn finish(&self) -> anyhow::Result<()> {
         if self.has_more {
             complain("there may be more: raise --limit to see them");
         }

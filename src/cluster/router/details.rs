@@ -1,18 +1,218 @@
-//! The calls for the responses of attempts.
+//! A task's history in full: its finished runs, those in progress, and the responses and reports of their attempts.
 
 use serde::{Deserialize, Serialize};
 
-/// Sent between nodes: append-only.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum DetailsCall {}
+use crate::router::fires::{Fires, receive_attempts, send_attempts};
+use xcron_core::reason::Reason;
+use xcron_core::task::job::Job;
+use xcron_core::task::{AttemptDetail, AttemptKey, AttemptRecord, FireKey, LiveFire, StoredReport, TaskState};
+use xcron_types::id::TaskId;
+use xcron_types::limits::{HISTORY_DETAIL_BYTES_MAX, HISTORY_PAGE_OUTCOMES};
+
+/// The `before` of the first page.
+pub const NEWEST: u64 = u64::MAX;
 
 /// Sent between nodes: append-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum DetailsReply {}
+pub(super) enum DetailsCall {
+    History { id: TaskId, before: u64, limit: usize },
+}
+
+/// Sent between nodes: append-only.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum DetailsReply {
+    /// `None` if the task does not exist.
+    History(Option<Box<History>>),
+}
 
 impl DetailsCall {
     /// Whether a missing response leaves the result unknown.
     pub(super) fn is_write(&self) -> bool {
-        match *self {}
+        match self {
+            Self::History { .. } => false,
+        }
     }
 }
+
+/// A page of a task's history. Sent between nodes: frozen.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct History {
+    pub ended: Fires,
+    /// Newest first, and only on the first page.
+    pub open: Vec<OpenFire>,
+    /// Each with the end of its attempt, since the runs of two revisions can share a key.
+    details: Vec<(AttemptKey, u64, AttemptDetail)>,
+}
+
+/// A run that has had an attempt, and has no outcome. Sent between nodes: frozen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenFire {
+    pub live: LiveFire,
+    /// The revision in its `webhook-id`.
+    pub revision: u32,
+    /// Its newest attempts, oldest first.
+    #[serde(serialize_with = "send_attempts", deserialize_with = "receive_attempts")]
+    pub attempts: Vec<AttemptRecord>,
+}
+
+impl From<Fires> for History {
+    fn from(ended: Fires) -> Self {
+        Self {
+            ended,
+            ..Self::default()
+        }
+    }
+}
+
+impl History {
+    pub fn detail(&self, attempt: &AttemptRecord) -> Option<&AttemptDetail> {
+        let mut details = self.details.iter();
+        let found = details.find(|(key, at_ms, _)| *key == key_of(attempt) && *at_ms == attempt.at_ms);
+        found.map(|(.., detail)| detail)
+    }
+
+    /// Completes the finished runs below `before` with the task's `state` and its `stored` details. The page may become shorter.
+    pub(super) fn new(
+        mut ended: Fires,
+        state: &TaskState,
+        before: u64,
+        stored: Vec<(AttemptKey, AttemptDetail)>,
+    ) -> Self {
+        let mut pool = Pool {
+            state,
+            stored,
+            taken: Vec::new(),
+        };
+        pool.add_heartbeats();
+        let mut open = open_fires(state);
+        for fire in &mut open {
+            pool.take(fire.live.fire, &mut fire.attempts);
+        }
+        if before != NEWEST {
+            open.clear();
+            pool.taken.clear();
+        }
+        let total = u64::from(state.pages.end) * HISTORY_PAGE_OUTCOMES as u64 + state.outcomes.len() as u64;
+        let mut kept = 0;
+        for fire in &mut ended.fires {
+            if kept > 0 && pool.bytes() >= HISTORY_DETAIL_BYTES_MAX {
+                ended.next = Some(before.min(total).saturating_sub(kept as u64));
+                break;
+            }
+            if fire.outcome.attempts > 0 {
+                pool.take(fire.outcome.fire, &mut fire.attempts);
+            }
+            kept += 1;
+        }
+        ended.fires.truncate(kept);
+        Self {
+            ended,
+            open,
+            details: pool.taken,
+        }
+    }
+}
+
+fn key_of(attempt: &AttemptRecord) -> AttemptKey {
+    AttemptKey {
+        fire: attempt.fire,
+        number: attempt.number,
+    }
+}
+
+fn open_fires(state: &TaskState) -> Vec<OpenFire> {
+    let open = |live: &LiveFire| {
+        // The attempts until an outcome of the same due time are those of an earlier revision.
+        let earlier = state.outcomes.iter().rfind(|outcome| outcome.fire == live.fire);
+        let is_own = |attempt: &&AttemptRecord| {
+            attempt.fire == live.fire && earlier.is_none_or(|outcome| attempt.at_ms > outcome.at_ms)
+        };
+        OpenFire {
+            live: *live,
+            revision: state.jobs.get(live.fire).map_or(state.revision, |job| job.revision),
+            attempts: state.attempts.iter().filter(is_own).copied().collect(),
+        }
+    };
+    let started = state.live.iter().filter(|live| live.attempts > 0 || live.is_running());
+    started.rev().map(open).collect()
+}
+
+/// Hands a task's details to its attempts, newest run first.
+struct Pool<'a> {
+    state: &'a TaskState,
+    stored: Vec<(AttemptKey, AttemptDetail)>,
+    taken: Vec<(AttemptKey, u64, AttemptDetail)>,
+}
+
+impl Pool<'_> {
+    /// The latest heartbeat of a running job is in the state.
+    fn add_heartbeats(&mut self) {
+        for (live, job) in self.state.running_jobs() {
+            let key = AttemptKey {
+                fire: live.fire,
+                number: live.attempts,
+            };
+            let place = self.stored.iter().position(|(other, _)| *other == key);
+            let detail = place.map(|place| self.stored.remove(place).1).unwrap_or_default();
+            self.stored.push((
+                key,
+                AttemptDetail {
+                    report: heartbeat(job),
+                    ..detail
+                },
+            ));
+        }
+    }
+
+    /// Takes the details of one run. An attempt that is known only by its job's reports is added to `attempts`: the leader that made it
+    /// has died before it could record the response.
+    fn take(&mut self, fire: FireKey, attempts: &mut Vec<AttemptRecord>) {
+        for (key, detail) in self.stored.extract_if(.., |(key, _)| key.fire == fire) {
+            let own = attempts.iter().rfind(|attempt| attempt.number == key.number).copied();
+            let newest = self.state.attempts.iter().rfind(|attempt| key_of(attempt) == key);
+            if newest.is_some_and(|newest| own.is_none_or(|own| own.at_ms != newest.at_ms)) {
+                // It belongs to another run of this due time.
+                continue;
+            }
+            let report = detail.report.as_ref().or(detail.late_report.as_ref());
+            let Some(attempt) = own.or_else(|| report.map(|report| unrecorded(key, report))) else {
+                continue;
+            };
+            if own.is_none() {
+                attempts.insert(attempts.partition_point(|other| other.number < key.number), attempt);
+            }
+            self.taken.push((key, attempt.at_ms, detail));
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        self.taken.iter().map(|(.., detail)| detail.bytes()).sum()
+    }
+}
+
+fn heartbeat(job: &Job) -> Option<StoredReport> {
+    Some(StoredReport {
+        at_ms: job.heard_ms?,
+        has_succeeded: None,
+        progress: job.progress,
+        message: job.message.clone(),
+        output: String::new(),
+    })
+}
+
+fn unrecorded(key: AttemptKey, report: &StoredReport) -> AttemptRecord {
+    AttemptRecord {
+        fire: key.fire,
+        number: key.number,
+        at_ms: report.at_ms,
+        took_ms: 0,
+        node: 0,
+        generation: 0,
+        reason: Reason::Unknown,
+        is_sent: true,
+        log_index: 0,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -8,7 +8,7 @@ use crate::raft::Group;
 use crate::router::read::look_up;
 use crate::router::refusal::Refusal;
 use xcron_core::apply::View;
-use xcron_core::task::{AttemptRecord, HistoryPage, Outcome};
+use xcron_core::task::{AttemptRecord, HistoryPage, Outcome, TaskState};
 use xcron_types::id::TaskId;
 use xcron_types::limits::HISTORY_PAGE_OUTCOMES;
 
@@ -21,11 +21,16 @@ pub struct EndedFire {
     pub attempts: Vec<AttemptRecord>,
 }
 
-fn send_attempts<S: serde::Serializer>(attempts: &[AttemptRecord], serializer: S) -> Result<S::Ok, S::Error> {
+pub(super) fn send_attempts<S: serde::Serializer>(
+    attempts: &[AttemptRecord],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     (attempts, AttemptRecord::log_indexes(attempts)).serialize(serializer)
 }
 
-fn receive_attempts<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<AttemptRecord>, D::Error> {
+pub(super) fn receive_attempts<'de, D: serde::Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<AttemptRecord>, D::Error> {
     Deserialize::deserialize(deserializer).map(|(attempts, indexes)| AttemptRecord::with_log_indexes(attempts, indexes))
 }
 
@@ -39,10 +44,19 @@ pub struct Fires {
 
 /// Reads up to `limit` fires with numbers below `before`. `None` if the task does not exist.
 pub(super) fn read_fires(group: &Group, id: &TaskId, before: u64, limit: usize) -> Result<Option<Fires>, Refusal> {
-    let Some(view) = look_up(group, id)? else {
-        return Ok(None);
-    };
-    let state = view.state;
+    let view = look_up(group, id)?;
+    view.map(|view| fires_of(group, id, view.state, before, limit))
+        .transpose()
+}
+
+/// The same for a task with this state.
+pub(super) fn fires_of(
+    group: &Group,
+    id: &TaskId,
+    state: TaskState,
+    before: u64,
+    limit: usize,
+) -> Result<Fires, Refusal> {
     let limit_of = state.extract.history;
     let size = HISTORY_PAGE_OUTCOMES as u64;
     let (first, stored) = (u64::from(state.pages.first) * size, u64::from(state.pages.end) * size);
@@ -73,7 +87,7 @@ pub(super) fn read_fires(group: &Group, id: &TaskId, before: u64, limit: usize) 
         end = start;
         for (at, outcome) in older.enumerate().collect::<Vec<_>>().into_iter().rev() {
             if start + (at as u64) < first || is_old(outcome) {
-                return Ok(Some(Fires { fires, next: None }));
+                return Ok(Fires { fires, next: None });
             }
             if fires.len() == limit {
                 end = start + at as u64 + 1;
@@ -85,10 +99,10 @@ pub(super) fn read_fires(group: &Group, id: &TaskId, before: u64, limit: usize) 
             });
         }
     }
-    Ok(Some(Fires {
+    Ok(Fires {
         fires,
         next: (end > first).then_some(end),
-    }))
+    })
 }
 
 /// The attempts of this outcome of the page. A due time has two fires if the task has got another schedule in between: the attempts

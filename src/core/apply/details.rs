@@ -2,7 +2,7 @@
 
 use crate::apply::{Batch, View};
 use crate::op::{Reply, Settle};
-use crate::task::{AttemptDetail, AttemptKey, Captured, FireKey, Life};
+use crate::task::{AttemptDetail, AttemptKey, AttemptRecord, Captured, FireKey, Life};
 use xcron_types::id::TaskKey;
 use xcron_types::limits::ATTEMPT_DETAILS_KEPT;
 
@@ -10,14 +10,33 @@ impl<V: View> Batch<'_, V> {
     /// Records an attempt together with its response.
     pub(super) fn attempted(&mut self, settle: &Settle, captured: Option<&Captured>) -> Result<Reply, V::Error> {
         let reply = self.settle(settle)?;
-        if let Some(captured) = captured.filter(|_| reply == Reply::Done) {
-            let attempt = AttemptKey {
+        let (key, attempt) = (
+            settle.of.key,
+            AttemptKey {
                 fire: settle.of.fire,
                 number: settle.attempt,
-            };
-            self.edit_detail(settle.of.key, attempt, |detail| {
-                detail.captured = Some(captured.clone())
+            },
+        );
+        let state = self.state_mut(key).filter(|_| reply != Reply::Stale);
+        let Some(state) = state.filter(|state| captured.is_some() || !state.details.is_empty()) else {
+            return Ok(reply);
+        };
+        let is_same = |record: &AttemptRecord| record.fire == attempt.fire && record.number == attempt.number;
+        let (last, earlier) = state.attempts.split_last().unzip();
+        // The attempt of a run that was cancelled meanwhile is recorded too, whatever the reply is.
+        let is_recorded = last.is_some_and(|last| is_same(last) && last.at_ms == settle.at_ms);
+        // A due time has a second run if the task got another schedule that has it too.
+        let is_second = is_recorded && earlier.unwrap_or_default().iter().any(is_same);
+        if is_second && state.details.contains(&attempt) {
+            let started_ms = settle.at_ms.saturating_sub(settle.took_ms.unwrap_or(0));
+            self.edit_detail(key, attempt, |detail| {
+                detail.captured = captured.cloned();
+                for report in [&mut detail.report, &mut detail.late_report] {
+                    report.take_if(|report| report.at_ms < started_ms);
+                }
             })?;
+        } else if captured.is_some() && (is_recorded || reply == Reply::Done) {
+            self.edit_detail(key, attempt, |detail| detail.captured = captured.cloned())?;
         }
         Ok(reply)
     }
@@ -69,3 +88,6 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

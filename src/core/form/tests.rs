@@ -12,6 +12,7 @@ use crate::task::{
 use xcron_types::id::Namespace;
 
 mod bounds;
+mod handling;
 mod secrets;
 
 const NOW: u64 = 1_772_323_200_000;

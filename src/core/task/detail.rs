@@ -41,6 +41,20 @@ impl AuxRow for AttemptDetail {
 }
 
 impl AttemptDetail {
+    /// Bytes of the texts in it: how much of a page it fills.
+    pub fn bytes(&self) -> usize {
+        let captured = match &self.captured {
+            Some(Captured::Response { body, .. }) => body.len(),
+            Some(Captured::Error { message, .. }) => message.len(),
+            None => 0,
+        };
+        let reports = self.report.iter().chain(&self.late_report);
+        captured
+            + reports
+                .map(|report| report.message.len() + report.output.len())
+                .sum::<usize>()
+    }
+
     /// The text that says most about what happened: the job's message and output, else the response, else the error.
     pub fn summary(&self) -> String {
         let reported = self

@@ -24,8 +24,8 @@ const ATTEMPT: HeaderName = HeaderName::from_static(webhook::ATTEMPT);
 const RUN: HeaderName = HeaderName::from_static(webhook::RUN);
 const GENERATION: HeaderName = HeaderName::from_static(webhook::GENERATION);
 const TRACEPARENT: HeaderName = HeaderName::from_static(webhook::TRACEPARENT);
-const REPORT_URL: HeaderName = HeaderName::from_static("xcron-report-url");
-const REPORT_ORIGINS: HeaderName = HeaderName::from_static("xcron-report-origins");
+const REPORT_URL: HeaderName = HeaderName::from_static(webhook::REPORT_URL);
+const REPORT_ORIGINS: HeaderName = HeaderName::from_static(webhook::REPORT_ORIGINS);
 
 /// All headers of this attempt, except those that the client adds itself (host, length, user agent).
 pub(super) fn callback_headers(attempt: &Attempt, secret: &ClusterSecret) -> HeaderMap {

@@ -103,12 +103,30 @@ async fn serve(mut stream: TcpStream, shared: &Shared) -> io::Result<()> {
             .nth(1)
             .unwrap_or_default()
             .to_owned();
-        shared.seen.lock().push(request);
+        shared.seen.lock().push(request.clone());
+        if path == "/say" || path == "/echo" {
+            return repeat(&mut stream, &path, request).await;
+        }
         if !respond(&mut stream, &path, shared).await? {
             return Ok(());
         }
     }
     Ok(())
+}
+
+/// `/say` responds with the request's body, which has a head of its own. `/echo` fails, and quotes the request line and headers.
+async fn repeat(stream: &mut TcpStream, path: &str, request: Seen) -> io::Result<()> {
+    if path == "/say" {
+        return stream.write_all(&request.body).await;
+    }
+    let headers = request
+        .headers
+        .iter()
+        .flat_map(|(name, value)| [name, ": ", value, "\n"]);
+    let (line, headers) = (&request.request_line, headers.collect::<String>());
+    stream
+        .write_all(format!("HTTP/1.1 500 No\r\n\r\n{line}\n{headers}").as_bytes())
+        .await
 }
 
 async fn read_request(stream: &mut TcpStream) -> io::Result<Option<Seen>> {

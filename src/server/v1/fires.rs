@@ -3,22 +3,25 @@
 use axum::extract::State;
 use hyper::Uri;
 
+use crate::auth::url_visibility::Sight;
 use crate::http::call::{timed_out, within};
 use crate::http::error::read_error;
 use crate::http::{ApiError, Context, Json, Operation, Page, Query, READS, Routes, TaskInPath, next_page};
 use crate::v1::page_tokens::PageTokens;
 use crate::v1::paging::{due_text, incomplete, read_due, target};
 use crate::{ApiState, Shared};
+use xcron_cluster::router::details::{NEWEST, OpenFire};
 use xcron_cluster::router::{self, DueCursor, EndedFire};
-use xcron_core::form::show;
+use xcron_core::form::{details, show};
 use xcron_core::secondary_index;
 use xcron_core::target::Target;
-use xcron_core::task::AttemptRecord;
+use xcron_core::task::{AttemptRecord, Phase};
 use xcron_types::common::{Label, PageQuery};
-use xcron_types::fires::{Attempt, FailedFilter, FailedFire, FailedPage, Fire, FirePage};
-use xcron_types::id::{Namespace, NodeHex};
+use xcron_types::fires::{Attempt, FailedFilter, FailedFire, FailedPage, Fire, FireInProgress, FirePage};
+use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
+use xcron_types::runs::RunStatus;
 
 pub(super) fn routes() -> Routes {
     Routes::default().route(&HISTORY, history).route(&FAILED, failed)
@@ -27,7 +30,8 @@ pub(super) fn routes() -> Routes {
 static HISTORY: Operation = Operation {
     id: "listFires",
     summary: "List a task's past runs",
-    description: "Newest first, with their attempts.",
+    description: "Newest first, with their attempts, and on the first page the runs in progress. The bodies of responses, the \
+                  messages of errors and jobs, and the output of jobs require the scope `write`.",
     problems: &[READS, &[Code::TaskNotFound]],
     ..Operation::get("/v1/tasks/{id}/fires")
 };
@@ -36,44 +40,49 @@ async fn history(
     State(api): Shared,
     Context { limit, .. }: Context,
     uri: Uri,
+    sight: Sight,
     TaskInPath(id): TaskInPath,
     Query(page): Query<PageQuery>,
 ) -> Result<Page<Json<FirePage>>, ApiError> {
     let tokens = PageTokens::new(&api, format!("{:x} {id}", api.cluster.id()));
     let before = match page.token() {
         Some(token) => tokens.read(token, |before| before.parse().ok())?,
-        None => u64::MAX,
+        None => NEWEST,
     };
-    let found = within(limit, api.tasks.fires(id.clone(), before, page.size())).await;
+    let found = within(limit, api.tasks.history(id.clone(), before, page.size())).await;
     let found = found.ok_or_else(|| timed_out(limit, "could not read the history", "retry"))?;
     let found = found.map_err(|failed| read_error(failed, "id"))?;
+    let log = |attempts: &[AttemptRecord]| {
+        let shown = |attempt| details::attempt(attempt, found.detail(attempt), sight);
+        attempts.iter().map(shown).collect()
+    };
+    let open = |fire: &OpenFire| in_progress(fire, &id, log(&fire.attempts));
     let fire = |fire: &EndedFire| Fire {
         outcome: show::outcome(&fire.outcome, id.key()),
-        log: fire.attempts.iter().map(attempt).collect(),
+        log: log(&fire.attempts),
     };
     let page = FirePage {
-        fires: found.fires.iter().map(fire).collect(),
-        next_page_token: found.next.map(|before| tokens.token(&before.to_string())),
+        fires: found.ended.fires.iter().map(fire).collect(),
+        in_progress: found.open.iter().map(open).collect(),
+        next_page_token: found.ended.next.map(|before| tokens.token(&before.to_string())),
     };
     let link = page.next_page_token.as_ref().map(|token| next_page(&uri, token));
     Ok(Page(Json(page), link))
 }
 
-fn attempt(attempt: &AttemptRecord) -> Attempt {
-    Attempt {
-        attempt: attempt.number,
-        started_at: Timestamp::from_millis(attempt.at_ms.saturating_sub(attempt.took_ms)),
-        took_ms: attempt.took_ms,
-        reason: attempt.reason.name().into_owned(),
-        cause: attempt.reason.cause().map(str::to_owned),
-        sent: attempt.is_sent,
-        node: NodeHex(attempt.node).to_string(),
-        generation: attempt.generation,
-        log_index: attempt.log_index,
-        response: None,
-        error: None,
-        report: None,
-        late_report: None,
+fn in_progress(OpenFire { live, revision, .. }: &OpenFire, id: &TaskId, log: Vec<Attempt>) -> FireInProgress {
+    FireInProgress {
+        fire_id: live.fire.id(id.key(), *revision).to_string(),
+        due_at: Timestamp::from_millis(live.fire.due_ms),
+        trigger: live.fire.trigger.into(),
+        status: if live.is_running() {
+            RunStatus::Running
+        } else {
+            RunStatus::Retrying
+        },
+        attempts: live.attempts,
+        retry_at: matches!(live.phase, Phase::Retrying { .. }).then(|| Timestamp::from_millis(live.at_ms())),
+        log,
     }
 }
 

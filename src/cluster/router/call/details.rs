@@ -1,1 +1,38 @@
-//! Sends the calls for the responses of attempts to the right node.
+//! Asks the leader of a task's group for its history in full.
+
+use crate::router::call::{Router, unavailable};
+use crate::router::details::{DetailsCall, DetailsReply, History};
+use crate::router::wire::{GroupCall, GroupReply};
+use crate::router::{CallResult, Consistency, Failed};
+use xcron_core::intent::Rejection;
+use xcron_core::release::SECOND;
+use xcron_types::id::TaskId;
+
+impl Router {
+    pub(super) async fn history(&self, id: TaskId, before: u64, limit: usize) -> CallResult<History> {
+        if self.release() < SECOND {
+            return self.history_without_details(id, before, limit).await;
+        }
+        let group = self.group_of(&id);
+        let call = GroupCall::Details(DetailsCall::History { id, before, limit });
+        match self.search(group, &call).await? {
+            GroupReply::Details(DetailsReply::History(Some(history))) => Ok(*history),
+            GroupReply::Details(DetailsReply::History(None)) => Err(Failed::Rejected(Rejection::NotFound)),
+            _ => Err(unavailable("unexpected response from the task's group")),
+        }
+    }
+
+    /// Uses only calls that the first release knows.
+    async fn history_without_details(&self, id: TaskId, before: u64, limit: usize) -> CallResult<History> {
+        let mut state = self.read(id.clone(), Consistency::Linearizable).await?.state;
+        let ended = self.fires(id, before, limit).await?;
+        // A run may have ended between the two calls.
+        let new = ended
+            .fires
+            .iter()
+            .filter(|fire| !state.outcomes.contains(&fire.outcome));
+        let new: Vec<_> = new.map(|fire| fire.outcome.fire).collect();
+        state.live.retain(|live| !new.contains(&live.fire));
+        Ok(History::new(ended, &state, before, Vec::new()))
+    }
+}

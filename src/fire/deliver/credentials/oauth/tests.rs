@@ -11,6 +11,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 
 use super::*;
+use crate::deliver::capture_tests::{exchanged, keeping, parts};
 use crate::deliver::connection_tests::MovedClock;
 use crate::deliver::hostile_target::HostileTarget;
 use crate::deliver::tests::{attempt, delivered, secret, sent, status, unsent};
@@ -240,4 +241,16 @@ async fn the_answer_of_the_endpoint_is_bounded() {
         let text = fetched.expect_err("too long").text;
         assert!(text.contains("larger than 65536 bytes"), "{text}");
     }
+}
+
+#[tokio::test]
+async fn an_echoed_token_is_not_kept() {
+    let scene = Scene::new(200, GOOD, "").await;
+    let extras = keeping(xcron_types::task::Capture::Failures);
+    let (body, ..) = parts(
+        exchanged(&scene.deliver, attempt(scene.target.url("/echo")), extras)
+            .await
+            .1,
+    );
+    assert!(body.contains("authorization: ***\n"), "{body}");
 }

@@ -1,0 +1,126 @@
+//! Shows attempts with their responses, errors and job reports. Whatever a target or a job has written stays text.
+
+use crate::cli::output::times::Times;
+use xcron_types::fires::{Attempt, AttemptReport, AttemptResponse};
+use xcron_types::text::{escaped, escaped_except};
+
+const EXCERPT_CHARS_MAX: usize = 120;
+
+pub(super) fn reason(reason: &str, cause: Option<&str>) -> String {
+    cause.map_or_else(|| reason.to_owned(), |cause| format!("{reason} ({cause})"))
+}
+
+/// The start of what the last attempt got, on one line. The table escapes it.
+pub(super) fn excerpt(log: &[Attempt]) -> String {
+    let summary = log.last().map(Attempt::summary).unwrap_or_default();
+    let line = summary.split_whitespace().collect::<Vec<_>>().join(" ");
+    match line.char_indices().nth(EXCERPT_CHARS_MAX) {
+        Some((end, _)) => format!("{}…", &line[..end]),
+        None => line,
+    }
+}
+
+/// A run's heading, its attempts, and an empty line.
+pub(super) fn block(heading: &str, log: &[Attempt], times: &Times) -> String {
+    let mut text = Text::default();
+    text.line(0, heading);
+    for attempt in log {
+        let (number, took) = (attempt.attempt, attempt.took_ms);
+        let (at, reason) = (times.format(attempt.started_at), reason(&attempt.reason, attempt.cause.as_deref()));
+        text.line(1, &format!("attempt {number} at {at}: {reason} after {took} ms"));
+        if let Some(response) = &attempt.response {
+            text.response(response);
+        }
+        if let Some(error) = &attempt.error {
+            let address = error.address.as_ref().map(|address| format!(" from {address}"));
+            text.line(2, &format!("no response{}", address.unwrap_or_default()));
+            text.quote(error.message.as_deref());
+        }
+        for (name, report) in [("report", &attempt.report), ("late report", &attempt.late_report)] {
+            if let Some(report) = report {
+                text.report(name, report, times);
+            }
+        }
+    }
+    text.0 + "\n"
+}
+
+#[derive(Default)]
+struct Text(String);
+
+impl Text {
+    fn line(&mut self, depth: usize, line: &str) {
+        self.0.extend([&"  ".repeat(depth), &*escaped(line), "\n"]);
+    }
+
+    /// The bar keeps foreign lines from passing for those of the command.
+    fn quote(&mut self, text: Option<&str>) {
+        for line in text.unwrap_or_default().lines() {
+            self.0.extend(["    | ", &escaped_except(line, &['\t']), "\n"]);
+        }
+    }
+
+    fn response(&mut self, response: &AttemptResponse) {
+        let is_hidden = response.body.is_none() && response.body_base64.is_none();
+        let status = format!("response {}", response.status);
+        let facts = [
+            Some(status.as_str()),
+            response.content_type.as_deref(),
+            response.body_base64.is_some().then_some("base64"),
+            response.truncated.then_some("truncated"),
+            is_hidden.then_some("the body requires the scope `write`"),
+        ];
+        self.line(2, &facts.into_iter().flatten().collect::<Vec<_>>().join(", "));
+        self.quote(response.body.as_deref().or(response.body_base64.as_deref()));
+    }
+
+    fn report(&mut self, name: &str, report: &AttemptReport, times: &Times) {
+        let progress = report.progress.map(|progress| format!(", {:.0}%", (progress * 100.0).round()));
+        let (at, status) = (times.format(report.at), report.status);
+        self.line(2, &format!("{name} at {at}: {status}{}", progress.unwrap_or_default()));
+        self.quote(report.message.as_deref());
+        self.quote(report.output.as_deref());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const AT: &str = "2027-01-01T00:00:00.000Z";
+
+    fn attempt(body: &str) -> [Attempt; 1] {
+        let attempt = json!({
+            "attempt": 1, "started_at": AT, "took_ms": 7, "reason": "http_202", "sent": true, "node": "a", "generation": 1,
+            "log_index": 5,
+            "response": {"status": 202, "content_type": "a/\u{202e}b", "body": body, "truncated": true},
+            "late_report": {"at": AT, "status": "failed", "progress": 0.4, "message": "exit 3", "output": "a\rb\n"},
+        });
+        [serde_json::from_value(attempt).expect("an attempt")]
+    }
+
+    #[test]
+    fn foreign_text_is_quoted_and_cannot_control_the_terminal() {
+        let text = block("run", &attempt("\u{1b}[2Jx\r\nrun due: delivered"), &Times::default());
+        let lines = [
+            "run",
+            &format!("  attempt 1 at {AT}: http_202 after 7 ms"),
+            r"    response 202, a/\u202eb, truncated",
+            r"    | \u001b[2Jx",
+            "    | run due: delivered",
+            &format!("    late report at {AT}: failed, 40%"),
+            "    | exit 3",
+            r"    | a\rb",
+            "",
+        ];
+        assert_eq!(text.lines().collect::<Vec<_>>(), lines);
+    }
+
+    #[test]
+    fn an_excerpt_is_one_short_line() {
+        assert_eq!(excerpt(&attempt("{\n  \"a\": 1\n}")), r#"{ "a": 1 }"#);
+        assert_eq!(excerpt(&attempt(&"账".repeat(300))), "账".repeat(120) + "…");
+    }
+}

@@ -1,0 +1,209 @@
+//! Which responses a task keeps, when their rows go, and their stored bytes.
+
+use crate::apply::testing::MemoryGroup;
+use crate::auxiliary::AuxRow;
+use crate::op::{AttemptResult, Create, Delete, FireRef, Op, Replace, Reply, Settle, Skipped, Stamp};
+use crate::reason::Reason;
+use crate::stored::encode_task;
+use crate::target::Target;
+use crate::task::testing::{once, task};
+use crate::task::{AttemptDetail, AttemptKey, Captured, FireKey, Rejection, StoredReport, Task};
+use xcron_types::id::TaskKey;
+
+const KEY: TaskKey = TaskKey([7; 16]);
+const TARGET: Target = Target([9; 16]);
+const RETRY: AttemptResult = AttemptResult::Retry { at_ms: 500 };
+
+fn with_task() -> MemoryGroup {
+    let create = Create {
+        key: KEY,
+        task: encode_task(&task("a", once(100, "http://h/"))).into(),
+        due_ms: 100,
+        target: TARGET,
+        stamp: None,
+    };
+    let mut group = MemoryGroup::default();
+    group.apply_all(&[Op::Lead { node: 1 }, Op::Create(create)]);
+    group
+}
+
+fn settle(attempt: u16, result: AttemptResult) -> Settle {
+    Settle {
+        of: FireRef {
+            key: KEY,
+            generation: 1,
+            revision: 1,
+            fire: FireKey::scheduled(100),
+            expected_ms: 100,
+            skipped: Skipped::default(),
+            next_due_ms: None,
+        },
+        attempt,
+        result,
+        reason: Reason::Http(500),
+        is_sent: true,
+        at_ms: 100 + u64::from(attempt),
+        took_ms: Some(1),
+        expire_ms: 1_000,
+    }
+}
+
+fn responded(settle: Settle, body: &str) -> Op<'static> {
+    let response = Captured::Response {
+        status: 500,
+        content_type: Some("a/b".to_owned()),
+        body: body.to_owned().into(),
+        is_truncated: true,
+        rejection: Some(Rejection::NotJson),
+    };
+    Op::Attempted(settle, Some(Box::new(response)))
+}
+
+fn bodies(group: &MemoryGroup) -> Vec<String> {
+    let rows = group.rows::<AttemptDetail>();
+    rows.iter().map(|(_, detail)| detail.summary()).collect()
+}
+
+fn rearm(due_ms: u64) -> Op<'static> {
+    let task = Task {
+        revision: 2,
+        ..task("a", once(due_ms, "http://h/"))
+    };
+    Op::Replace(Replace {
+        key: KEY,
+        task: encode_task(&task).into(),
+        revision: 2,
+        due_ms,
+        target: TARGET,
+        passed: None,
+        stamp: Stamp { request: 2, at_ms: 100 },
+        seen: None,
+    })
+}
+
+#[test]
+fn a_task_keeps_the_responses_of_its_newest_20_attempts_in_batches_of_any_size() {
+    let ops: Vec<_> = (1..=25)
+        .map(|number| responded(settle(number, RETRY), &number.to_string()))
+        .collect();
+    let (mut whole, mut single) = (with_task(), with_task());
+    whole.apply_all(&ops);
+    for op in ops {
+        single.apply(op);
+    }
+    assert_eq!(
+        bodies(&whole),
+        (6..=25).map(|number| number.to_string()).collect::<Vec<_>>()
+    );
+    assert_eq!(whole, single);
+}
+
+#[test]
+fn an_attempt_without_a_captured_response_stores_nothing_more() {
+    let (mut old, mut new) = (with_task(), with_task());
+    old.apply(Op::Settle(settle(1, AttemptResult::Delivered)));
+    new.apply(Op::Attempted(settle(1, AttemptResult::Delivered), None));
+    assert_eq!((new.state_of(KEY), bodies(&new)), (old.state_of(KEY), vec![]));
+}
+
+#[test]
+fn a_delete_removes_the_responses_and_a_late_one_is_not_stored() {
+    let mut group = with_task();
+    group.apply(responded(settle(1, RETRY), "locked"));
+    assert_eq!(bodies(&group), ["locked"]);
+    let delete = Delete {
+        key: KEY,
+        revision: 1,
+        passed: None,
+        at_ms: 102,
+        expire_ms: 1_000,
+    };
+    assert_eq!(group.apply(Op::Delete(delete)), Reply::Done);
+    assert!(bodies(&group).is_empty());
+    group.apply(responded(settle(2, RETRY), "late"));
+    assert!(bodies(&group).is_empty());
+}
+
+#[test]
+fn the_responses_expire_with_their_task() {
+    let mut group = with_task();
+    group.apply(responded(settle(1, AttemptResult::Failed), "locked"));
+    assert_eq!(bodies(&group), ["locked"]);
+    assert_eq!(group.apply(Op::Expire { key: KEY, at_ms: 1_000 }), Reply::Done);
+    assert!(bodies(&group).is_empty());
+}
+
+#[test]
+fn an_attempt_that_is_not_recorded_does_not_replace_a_response() {
+    let mut group = with_task();
+    group.apply(responded(settle(1, RETRY), "first"));
+    let repeated = Settle {
+        at_ms: 300,
+        ..settle(1, RETRY)
+    };
+    assert_eq!(group.apply(responded(repeated, "repeated")), Reply::Repeat);
+    group.apply(Op::Lead { node: 2 });
+    assert_eq!(group.apply(responded(settle(1, RETRY), "stale")), Reply::Stale);
+    assert_eq!(bodies(&group), ["first"]);
+}
+
+#[test]
+fn a_run_that_was_cancelled_during_its_attempt_keeps_the_response() {
+    let mut group = with_task();
+    group.apply(responded(settle(1, RETRY), "first"));
+    assert_eq!(group.apply(rearm(900)), Reply::Done);
+    assert_eq!(group.apply(responded(settle(2, RETRY), "second")), Reply::Repeat);
+    assert_eq!(bodies(&group), ["first", "second"]);
+}
+
+#[test]
+fn a_second_run_of_a_due_time_does_not_inherit_the_response_of_the_first() {
+    let mut group = with_task();
+    group.apply(responded(settle(1, AttemptResult::Failed), "first"));
+    assert_eq!(group.apply(rearm(100)), Reply::Done);
+    let mut second = settle(1, AttemptResult::Delivered);
+    (second.of.revision, second.at_ms) = (2, 200);
+    assert_eq!(group.apply(Op::Attempted(second, None)), Reply::Done);
+    assert_eq!(bodies(&group), [""]);
+}
+
+#[test]
+fn the_bytes_of_an_attempt_with_its_response_are_frozen() {
+    let bytes = |op| postcard::to_stdvec::<Op<'_>>(&op).expect("it encodes");
+    // After its number, the operation has the bytes of the one that it replaces.
+    let old = bytes(Op::Settle(settle(1, RETRY)));
+    let with = |end: &[u8]| [&[21], &old[1..], end].concat();
+    assert_eq!(bytes(Op::Attempted(settle(1, RETRY), None)), with(&[0]));
+    let response = b"\x01\x00\xf4\x03\x01\x03a/b\x02no\x01\x01\x02";
+    assert_eq!(bytes(responded(settle(1, RETRY), "no")), with(response));
+}
+
+#[test]
+fn the_bytes_of_a_detail_and_its_key_are_frozen() {
+    let report = |has_succeeded| StoredReport {
+        at_ms: 5,
+        has_succeeded,
+        progress: Some(6),
+        message: "m".to_owned(),
+        output: "o".to_owned(),
+    };
+    let detail = AttemptDetail {
+        captured: Some(Captured::Error {
+            message: "e".to_owned(),
+            address: Some("a".to_owned()),
+        }),
+        report: Some(report(None)),
+        late_report: Some(report(Some(true))),
+    };
+    let bytes = b"\x01\x01\x01\x01e\x01\x01a\x01\x05\x00\x01\x06\x01m\x01o\x01\x05\x01\x01\x01\x06\x01m\x01o";
+    assert_eq!(detail.encode(), bytes);
+    assert_eq!(AttemptDetail::decode(bytes).ok(), Some(detail));
+    let attempt = AttemptKey {
+        fire: FireKey::scheduled(100),
+        number: 2,
+    };
+    assert_eq!(
+        attempt.row(KEY),
+        AttemptDetail::key([&KEY.0[..], &[100, 0, 0, 2]].concat(), KEY)
+    );
+}

@@ -1,0 +1,150 @@
+//! Converts an attempt, with its response and the reports of its job, into the types of the API.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use crate::task::secret::Sight;
+use crate::task::{AttemptDetail, AttemptRecord, Captured, StoredReport};
+use xcron_types::fires::{Attempt, AttemptError, AttemptReport, AttemptResponse, ReportedStatus};
+use xcron_types::id::NodeHex;
+use xcron_types::json::Timestamp;
+
+/// With [`Sight::Masked`] it has no text that a target or a job has written.
+pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, sight: Sight) -> Attempt {
+    let is_whole = sight == Sight::Whole;
+    let report = |stored: Option<&StoredReport>| stored.map(|stored| report(stored, is_whole));
+    let mut attempt = Attempt {
+        attempt: record.number,
+        started_at: Timestamp::from_millis(record.at_ms.saturating_sub(record.took_ms)),
+        took_ms: record.took_ms,
+        reason: record.reason.name().into_owned(),
+        cause: record.reason.cause().map(str::to_owned),
+        sent: record.is_sent,
+        node: NodeHex(record.node).to_string(),
+        generation: record.generation,
+        log_index: record.log_index,
+        response: None,
+        error: None,
+        report: detail.and_then(|detail| report(detail.report.as_ref())),
+        late_report: detail.and_then(|detail| report(detail.late_report.as_ref())),
+    };
+    match detail.and_then(|detail| detail.captured.as_ref()) {
+        Some(Captured::Response {
+            status,
+            content_type,
+            body,
+            is_truncated,
+            rejection,
+        }) => {
+            let text = str::from_utf8(body).ok();
+            attempt.cause = rejection.map(|rejection| rejection.name().to_owned());
+            attempt.response = Some(AttemptResponse {
+                status: *status,
+                content_type: content_type.clone(),
+                body: text.filter(|_| is_whole).map(str::to_owned),
+                body_base64: (is_whole && text.is_none()).then(|| STANDARD.encode(body)),
+                truncated: *is_truncated,
+            });
+        }
+        Some(Captured::Error { message, address }) => {
+            attempt.error = Some(AttemptError {
+                message: is_whole.then(|| message.clone()),
+                address: address.clone(),
+            });
+        }
+        None => {}
+    }
+    attempt
+}
+
+fn report(stored: &StoredReport, is_whole: bool) -> AttemptReport {
+    let text = |text: &String| (is_whole && !text.is_empty()).then(|| text.clone());
+    AttemptReport {
+        at: Timestamp::from_millis(stored.at_ms),
+        status: match stored.has_succeeded {
+            None => ReportedStatus::Running,
+            Some(true) => ReportedStatus::Succeeded,
+            Some(false) => ReportedStatus::Failed,
+        },
+        progress: stored.progress.map(|millionths| f64::from(millionths) / 1e6),
+        message: text(&stored.message),
+        output: text(&stored.output),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::reason::Reason;
+    use crate::task::{FireKey, Rejection};
+
+    fn shown(captured: Captured, sight: Sight) -> Value {
+        let record = AttemptRecord {
+            fire: FireKey::scheduled(1),
+            number: 1,
+            at_ms: 9,
+            took_ms: 2,
+            node: 1,
+            generation: 1,
+            reason: Reason::Rejected(200),
+            is_sent: true,
+            log_index: 1,
+        };
+        let report = StoredReport {
+            at_ms: 0,
+            has_succeeded: Some(false),
+            progress: Some(400_000),
+            message: "hush".to_owned(),
+            output: "hush!".to_owned(),
+        };
+        let detail = AttemptDetail {
+            captured: Some(captured),
+            report: Some(report.clone()),
+            late_report: Some(report),
+        };
+        json!(attempt(&record, Some(&detail), sight))
+    }
+
+    fn response(body: &'static [u8]) -> Captured {
+        Captured::Response {
+            status: 200,
+            content_type: None,
+            body: body.into(),
+            is_truncated: false,
+            rejection: Some(Rejection::NotJson),
+        }
+    }
+
+    #[test]
+    fn a_body_is_text_if_it_is_utf_8_and_otherwise_base64() {
+        let text = shown(response("账".as_bytes()), Sight::Whole);
+        assert_eq!(
+            text["response"],
+            json!({"status": 200, "body": "账", "truncated": false})
+        );
+        assert_eq!(text["cause"], "not_json");
+        let at = "1970-01-01T00:00:00.000Z";
+        let report = json!({"at": at, "status": "failed", "progress": 0.4, "message": "hush", "output": "hush!"});
+        assert_eq!([&text["report"], &text["late_report"]], [&report; 2]);
+        let binary = shown(response(b"\xff"), Sight::Whole);
+        assert_eq!(
+            binary["response"],
+            json!({"status": 200, "body_base64": "/w==", "truncated": false})
+        );
+    }
+
+    #[test]
+    fn a_reader_sees_no_text_of_a_target_or_a_job() {
+        let error = Captured::Error {
+            message: "hush".to_owned(),
+            address: None,
+        };
+        for captured in [response(b"hush"), response(b"\xff"), error] {
+            let text = shown(captured, Sight::Masked).to_string();
+            assert!(!text.contains("hush") && !text.contains("body"), "{text}");
+            assert!(text.contains(r#""progress":0.4"#), "{text}");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! `capture`, `success_if` and `completion`: their checks, patches and stored bytes, and that the first release never gets them.
+
+use serde_json::{Value, json};
+
+use super::*;
+use crate::form::read::patch_needs_second_release;
+use crate::release::{FIRST, SECOND};
+use crate::stored::{decode_task, encode_task, task_since};
+use crate::task::testing::task;
+
+fn read(mut callback: Value) -> Result<Definition, Invalid> {
+    callback["url"] = "http://h/".into();
+    let task = json!({"schedule": {"every": "1h"}, "callback": callback});
+    whole(task.to_string().as_bytes(), "default", NOW)
+}
+
+fn shown(definition: &Definition) -> Value {
+    json!(show::public(definition, |url| url.into()).expect("JSON").callback)
+}
+
+fn all() -> Value {
+    json!({
+        "url": "http://h/", "body": {},
+        "capture": "never",
+        "success_if": {"pointer": "/a", "in": [0, "x", null]},
+        "completion": {"timeout": "2s", "heartbeat": "1s", "rerun": true},
+    })
+}
+
+#[test]
+fn the_fields_are_shown_as_written_and_stored_in_frozen_bytes() {
+    let definition = read(all()).expect("valid");
+    assert_eq!(shown(&definition), all());
+    let task = task("t", definition);
+    let bytes = encode_task(&task);
+    let sections = b"\x17\x01\x02\x18\x0f\x02/a\x03\x010\x03\"x\"\x04null\x19\x06\xd0\x0f\x01\xe8\x07\x01";
+    assert!(bytes.ends_with(sections), "{bytes:x?}");
+    assert_eq!(decode_task(&bytes).ok(), Some(task));
+}
+
+#[test]
+fn each_field_waits_for_the_second_release() {
+    let needs = |callback: Value| {
+        let is_new_patch = patch_needs_second_release(&json!({ "callback": callback }).to_string());
+        let definition = read(callback).expect("valid");
+        let is_new = definition.callback.needs_second_release();
+        (is_new_patch, is_new, task_since(&encode_task(&task("t", definition))))
+    };
+    assert_eq!(needs(json!({})), (false, false, FIRST));
+    for field in ["capture", "success_if", "completion"] {
+        assert_eq!(needs(json!({field: all()[field]})), (true, true, SECOND), "{field}");
+    }
+}
+
+#[test]
+fn a_patch_merges_into_the_fields_and_null_removes_them() {
+    let change = |callback: Value| {
+        let patch = json!({ "callback": callback }).to_string();
+        patched(&read(all()).expect("valid"), &patch, NOW).expect("valid").0
+    };
+    let changed = shown(&change(
+        json!({"success_if": {"in": [true]}, "completion": {"heartbeat": null}}),
+    ));
+    assert_eq!(changed["success_if"], json!({"pointer": "/a", "in": [true]}));
+    assert_eq!(changed["completion"], json!({"timeout": "2s", "rerun": true}));
+    assert_eq!(changed["capture"], "never");
+    let removed = change(json!({"success_if": null, "completion": null, "capture": null}));
+    assert_eq!(removed, read(json!({})).expect("valid"));
+}
+
+#[test]
+fn a_wrong_value_is_refused_with_its_field() {
+    let condition = |pointer: &str, values: Value| json!({"success_if": {"pointer": pointer, "in": values}});
+    let job = |timeout: &str, heartbeat: &str| json!({"completion": {"timeout": timeout, "heartbeat": heartbeat}});
+    for (callback, field) in [
+        (json!({"capture": "all"}), "capture"),
+        (json!({"success_if": {"in": [0]}}), "success_if.pointer"),
+        (condition("code", json!([0])), "success_if.pointer"),
+        (condition("/a~2", json!([0])), "success_if.pointer"),
+        (condition("/a~", json!([0])), "success_if.pointer"),
+        (condition(&"/".repeat(257), json!([0])), "success_if.pointer"),
+        (condition("/a", json!([])), "success_if.in"),
+        (condition("/a", json!(vec![0; 33])), "success_if.in"),
+        (condition("/a", json!([0, {}])), "success_if.in[1]"),
+        (condition("/a", json!(["x".repeat(255)])), "success_if.in[0]"),
+        (
+            json!({"method": "HEAD", "success_if": all()["success_if"]}),
+            "success_if",
+        ),
+        (json!({"completion": {}}), "completion.timeout"),
+        (job("7d1ms", "1s"), "completion.timeout"),
+        (job("999ms", "1s"), "completion.timeout"),
+        (job("1h", "999ms"), "completion.heartbeat"),
+        (job("1h", "1h1ms"), "completion.heartbeat"),
+    ] {
+        let error = read(callback).expect_err(field).to_string();
+        assert!(error.starts_with(&format!("`callback.{field}`")), "{field}: {error}");
+    }
+    for callback in [
+        job("7d", "7d"),
+        condition("", json!(vec![0; 32])),
+        condition("/~0~1", json!([0])),
+    ] {
+        read(callback).expect("valid");
+    }
+}
+
+#[test]
+fn a_long_job_cannot_be_at_most_once() {
+    let error = patched(&read(all()).expect("valid"), r#"{"delivery":"at_most_once"}"#, NOW).expect_err("a job");
+    assert_eq!(error.field(), Some("callback.completion"));
+}

@@ -1,0 +1,77 @@
+//! Health, responses and job reports on the pages.
+
+use serde_json::{Value, json};
+
+use super::*;
+
+const AT: &str = "2030-01-01T00:00:00Z";
+const HOSTILE: &str = "</pre></bdi><script>alert(1)</script>\"\u{1b}[2J\u{202e}";
+
+fn task() -> Value {
+    json!({
+        "id": "t", "namespace": "shop", "revision": 1, "status": "pending", "health": "failing", "consecutive_failures": 3,
+        "schedule": {"every": "1m"}, "callback": {"url": "http://h/"}, "created_at": AT, "next_due_at": AT, "paused": null,
+        "counts": {"delivered": 0, "failed": 3, "skipped": 0, "cancelled": 0}, "retrying": [], "outcomes": [],
+    })
+}
+
+/// The page of a task with a finished run and one in progress, whose attempts have these fields.
+async fn page_with(mut attempt: Value) -> String {
+    let plain = json!({
+        "attempt": 1, "started_at": AT, "took_ms": 1, "reason": "http_202", "sent": true, "node": "a", "generation": 1, "log_index": 1,
+    });
+    for (name, value) in plain.as_object().expect("an object") {
+        attempt[name] = value.clone();
+    }
+    let run = json!({
+        "fire_id": "f", "due_at": AT, "trigger": "schedule", "dues": 1, "verdict": "failed", "status": "running",
+        "reason": "job_failed", "attempts": 1, "sent": true, "at": AT, "revision": 1, "log": [attempt],
+    });
+    let history = json!({"fires": [run], "in_progress": [run], "next_page_token": null});
+    let explanation = json!({"text": [], "next": [], "notes": []});
+    let host = FakeHost::new(&[
+        ("/t/fires", 200, &history.to_string()),
+        ("/t/explain", 200, &explanation.to_string()),
+        ("/v1/tasks/t", 200, &task().to_string()),
+    ]);
+    let (status, page) = host.page("GET", "/tasks/t", "").await;
+    assert_eq!(status, StatusCode::OK, "{page}");
+    page
+}
+
+#[tokio::test]
+async fn what_a_target_or_a_job_wrote_stays_text() {
+    let report = json!({"at": AT, "status": "failed", "message": HOSTILE, "output": HOSTILE});
+    let page = page_with(json!({
+        "response": {"status": 202, "content_type": HOSTILE, "body": HOSTILE, "truncated": false},
+        "error": {"message": HOSTILE}, "report": report, "late_report": report,
+    }))
+    .await;
+    // Seven texts in each run, and the start of one as the summary of the finished run.
+    assert!(page.matches("alert(1)").count() > 14, "{page}");
+    assert!(
+        !page.contains("<script>alert") && !page.contains(['\u{1b}', '\u{202e}']),
+        "{page}"
+    );
+}
+
+#[tokio::test]
+async fn a_running_job_shows_its_progress() {
+    let page =
+        page_with(json!({"report": {"at": AT, "status": "running", "progress": 0.29, "message": "ledger 3"}})).await;
+    let (_, rest) = page.split_once("Runs in progress").expect("a heading");
+    let (running, _) = rest.split_once("Run history").expect("a heading");
+    for part in [r#"<progress value="0.29""#, "29%", "ledger 3"] {
+        assert!(running.contains(part), "{part}: {running}");
+    }
+    assert!(page.contains("3 failures in a row"), "{page}");
+}
+
+#[tokio::test]
+async fn the_list_shows_health_and_filters_by_it() {
+    let tasks = json!({"tasks": [task()], "next_page_token": null});
+    let host = FakeHost::new(&[("health=failing", 200, &tasks.to_string()), NO_TASKS]);
+    let (_, page) = host.page("GET", "/tasks?health=failing", "").await;
+    assert!(page.contains(r#"<span class="tag failing">failing</span>"#), "{page}");
+    assert!(page.contains(r#"<option value="failing" selected>"#), "{page}");
+}

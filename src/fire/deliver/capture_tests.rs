@@ -1,0 +1,235 @@
+//! What is kept of responses and errors, and how a body decides an attempt.
+
+use super::hostile_target::HostileTarget;
+use super::tests::{attempt, made, patient, resolving, status};
+use super::*;
+use xcron_core::task::{Rejection, SuccessIf};
+use xcron_types::limits::ANSWER_BYTES_MAX;
+
+pub(super) fn keeping(capture: Capture) -> Extras {
+    Extras {
+        reading: Reading {
+            capture,
+            ..Reading::default()
+        },
+        report_to: None,
+    }
+}
+
+fn checking(capture: Capture) -> Extras {
+    let condition = SuccessIf {
+        pointer: "/code".to_owned(),
+        values: vec!["0".to_owned()],
+    };
+    let mut extras = keeping(capture);
+    extras.reading.success_if = Some(Arc::new(condition));
+    extras
+}
+
+pub(super) async fn exchanged(
+    deliver: &HttpDeliver,
+    attempt: Attempt,
+    extras: Extras,
+) -> (TargetAnswer, Option<Captured>) {
+    match deliver.exchange(attempt, extras, Box::new(|| true)).await {
+        (Delivered::Ended { answer, .. }, captured) => (answer, captured.map(|captured| *captured)),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// The result of an attempt with a secret header, whose target responds with this status, further head, and body.
+async fn said(head: &str, body: &[u8], extras: Extras) -> (TargetAnswer, Option<Captured>) {
+    let target = HostileTarget::start().await;
+    let attempt = Attempt {
+        body: [format!("HTTP/1.1 {head}\r\n\r\n").as_bytes(), body].concat().into(),
+        headers: [("x-api-key".to_owned(), "hush-hush".to_owned())].into(),
+        ..attempt(target.url("/say"))
+    };
+    exchanged(&patient(), attempt, extras).await
+}
+
+/// The body, whether it is truncated, and why it was rejected.
+pub(super) fn parts(captured: Option<Captured>) -> (String, bool, Option<Rejection>) {
+    match captured {
+        Some(Captured::Response {
+            body,
+            is_truncated,
+            rejection,
+            ..
+        }) => (String::from_utf8(body.into()).expect("text"), is_truncated, rejection),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn a_failure_keeps_its_status_type_and_body() {
+    let (answer, captured) = said(
+        "500 No\r\ncontent-type: text/plain",
+        b"locked",
+        keeping(Capture::Failures),
+    )
+    .await;
+    let response = Captured::Response {
+        status: 500,
+        content_type: Some("text/plain".to_owned()),
+        body: "locked".into(),
+        is_truncated: false,
+        rejection: None,
+    };
+    assert_eq!((answer, captured), (status(500), Some(response)));
+}
+
+#[tokio::test]
+async fn capture_selects_the_attempts_that_keep_something() {
+    let (target, deliver) = (HostileTarget::start().await, patient());
+    for (capture, expected) in [
+        (Capture::Failures, [false, true, true]),
+        (Capture::Always, [true; 3]),
+        (Capture::Never, [false; 3]),
+    ] {
+        for (path, is_kept) in ["/status/200", "/status/500", "/reset"].into_iter().zip(expected) {
+            let (_, captured) = exchanged(&deliver, attempt(target.url(path)), keeping(capture)).await;
+            assert_eq!(captured.is_some(), is_kept, "{capture} {path}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_first_kibibyte_is_kept_without_half_a_character_or_secret() {
+    let start = "x".repeat(1_020);
+    for (end, kept, is_truncated) in [
+        ("abcd", "abcd", false),
+        ("abcde", "abcd", true),
+        ("ab账", "ab", true),
+        ("hush-hush", "***", true),
+    ] {
+        let (_, captured) = said("500 No", format!("{start}{end}").as_bytes(), keeping(Capture::Failures)).await;
+        assert_eq!(parts(captured), (format!("{start}{kept}"), is_truncated, None), "{end}");
+    }
+}
+
+#[tokio::test]
+async fn an_echoed_request_is_kept_without_its_secrets() {
+    let (target, file) = (
+        HostileTarget::start().await,
+        tempfile::NamedTempFile::new().expect("a file"),
+    );
+    let credentials = format!(
+        "[[target]]\nurl = '{}'\nheaders = {{ x-tenant = 'hush1' }}",
+        target.url("")
+    );
+    std::fs::write(file.path(), credentials).expect("writable");
+    let options = DeliverOptions {
+        credentials_file: Some(file.path().to_owned()),
+        ..DeliverOptions::default()
+    };
+    let headers = [
+        ("authorization", "Bearer hush2"),
+        ("x-pin", "hush3"),
+        ("x-plain", "shown"),
+    ];
+    let attempt = Attempt {
+        headers: headers.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+        ..attempt(target.url("/echo?token=hush4"))
+    };
+    let mut extras = keeping(Capture::Failures);
+    extras.reading.secret_headers = vec!["x-pin".to_owned()];
+    extras.report_to = Some(Box::new(ReportTo {
+        url: "http://a/v1/reports/hush5".to_owned(),
+        origins: "http://a,http://b".to_owned(),
+        others: vec![("xcron-job-timeout", "60".to_owned())],
+    }));
+    let (body, ..) = parts(exchanged(&made(&options).expect("a client"), attempt, extras).await.1);
+    assert!(!body.contains("hush") && body.matches("***").count() == 5, "{body}");
+    for line in [
+        "x-plain: shown",
+        "xcron-report-origins: http://a,http://b",
+        "xcron-job-timeout: 60",
+    ] {
+        assert!(body.contains(line), "{body}");
+    }
+}
+
+#[tokio::test]
+async fn a_body_that_does_not_meet_the_condition_is_rejected_with_its_cause() {
+    let padded = |bytes: usize| format!(r#"{{"code":0}}{}"#, " ".repeat(bytes - 10));
+    for (head, body, rejection) in [
+        ("200 OK", padded(ANSWER_BYTES_MAX), None),
+        ("200 OK\r\ncontent-encoding: UTF-8", padded(10), None),
+        ("200 OK", padded(ANSWER_BYTES_MAX + 1), Some(Rejection::TooLarge)),
+        ("200 OK", r#"{"code":500}"#.to_owned(), Some(Rejection::OtherValue)),
+        ("200 OK", String::new(), Some(Rejection::NotJson)),
+        ("200 OK\r\ncontent-length: 11", padded(10), Some(Rejection::Incomplete)),
+        (
+            "200 OK\r\ncontent-encoding: GZIP",
+            padded(10),
+            Some(Rejection::Compressed),
+        ),
+    ] {
+        let (answer, captured) = said(head, body.as_bytes(), checking(Capture::Failures)).await;
+        assert_eq!(
+            answer,
+            rejection.map_or(status(200), |_| status(200).rejected()),
+            "{rejection:?}"
+        );
+        assert_eq!(captured.map(|captured| parts(Some(captured)).2), rejection.map(Some));
+    }
+}
+
+#[tokio::test]
+async fn the_condition_applies_without_capture_but_not_to_a_failure_or_an_accepted_job() {
+    let mut job = checking(Capture::Failures);
+    job.reading.is_job = true;
+    assert_eq!(said("202 OK", b"", job).await, (status(202), None));
+    assert_eq!(
+        said("202 OK", b"", checking(Capture::Never)).await,
+        (status(202).rejected(), None)
+    );
+    assert_eq!(
+        said("500 No", br#"{"code":0}"#, checking(Capture::Never)).await,
+        (status(500), None)
+    );
+}
+
+#[tokio::test]
+async fn nothing_is_kept_of_a_compressed_body() {
+    let (_, captured) = said("500 No\r\ncontent-encoding: br", b"packed", keeping(Capture::Failures)).await;
+    assert_eq!(parts(captured), (String::new(), true, None));
+}
+
+#[tokio::test]
+async fn a_body_without_end_is_cut_by_its_size_or_the_timeout() {
+    let target = HostileTarget::start().await;
+    for (path, timeout_ms, rejection) in [
+        ("/endless", 0, Rejection::TooLarge),
+        ("/drip-body", 3_000, Rejection::Incomplete),
+    ] {
+        let attempt = Attempt {
+            timeout_ms,
+            ..attempt(target.url(path))
+        };
+        let (body, is_truncated, found) = parts(exchanged(&patient(), attempt, checking(Capture::Always)).await.1);
+        assert!(body.starts_with('x') && body.len() <= CAPTURED_BYTES_MAX && is_truncated);
+        assert_eq!(found, Some(rejection));
+    }
+}
+
+#[tokio::test]
+async fn an_error_names_its_cause_and_address_but_not_the_path() {
+    let target = HostileTarget::start().await;
+    let url = format!("http://target.test:{}/reset?token=hush", target.address().port());
+    let deliver = resolving(&DeliverOptions::default(), "127.0.0.1");
+    let (_, captured) = exchanged(&deliver, attempt(url.into()), keeping(Capture::Failures)).await;
+    let Some(Captured::Error { message, address }) = captured else {
+        panic!("{captured:?}")
+    };
+    assert!(
+        message.starts_with("the connection was closed before a response"),
+        "{message}"
+    );
+    assert!(
+        !message.contains("/reset") && !message.contains("client error"),
+        "{message}"
+    );
+    assert_eq!(address, Some(target.address().to_string()));
+}
