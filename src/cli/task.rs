@@ -16,6 +16,7 @@ use xcron_types::task::NewTask;
 use xcron_types::tasks::{PauseRequest, TouchRequest};
 use xcron_types::text::escaped;
 
+mod attempts;
 mod backfill;
 mod body;
 mod definition;

@@ -114,6 +114,11 @@ pub trait Tasks: Send + Sync + 'static {
     /// The newest fires of a task with numbers below `before`, at most `limit`. A deleted task is not found.
     fn fires(&self, id: TaskId, before: u64, limit: usize) -> BoxFuture<'_, CallResult<Fires>>;
 
+    /// The same with the runs in progress, and the responses and reports of attempts. The default has neither.
+    fn history(&self, id: TaskId, before: u64, limit: usize) -> BoxFuture<'_, CallResult<details::History>> {
+        Box::pin(async move { Ok(self.fires(id, before, limit).await?.into()) })
+    }
+
     /// The fires that have failed from `from` on and before `before_ms`, the oldest first: those of the first `limit` instants. It may lack
     /// the latest changes.
     fn failures(&self, from: DueCursor, before_ms: u64, limit: usize) -> BoxFuture<'_, Failures>;

@@ -34,6 +34,7 @@ mod process;
 mod readme;
 mod receivers;
 mod releases;
+mod responses;
 mod sdk;
 mod targets;
 mod teams;

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use crate::net::{CallError, Service};
 use crate::peer::{BoxFuture, Call};
 use crate::raft::Groups;
+use crate::router::details::History;
 use crate::router::refusal::Refusal;
 use crate::router::replica::OLDER_RELEASE;
 use crate::router::wire::{self, GroupCall, GroupReply};
@@ -351,6 +352,10 @@ impl Tasks for Router {
 
     fn fires(&self, id: TaskId, before: u64, limit: usize) -> BoxFuture<'_, CallResult<Fires>> {
         Box::pin(self.fires(id, before, limit))
+    }
+
+    fn history(&self, id: TaskId, before: u64, limit: usize) -> BoxFuture<'_, CallResult<History>> {
+        Box::pin(self.history(id, before, limit))
     }
 
     fn failures(&self, from: DueCursor, before_ms: u64, limit: usize) -> BoxFuture<'_, Failures> {
