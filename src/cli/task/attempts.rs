@@ -26,7 +26,10 @@ pub(super) fn block(heading: &str, log: &[Attempt], times: &Times) -> String {
     text.line(0, heading);
     for attempt in log {
         let (number, took) = (attempt.attempt, attempt.took_ms);
-        let (at, reason) = (times.format(attempt.started_at), reason(&attempt.reason, attempt.cause.as_deref()));
+        let (at, reason) = (
+            times.format(attempt.started_at),
+            reason(&attempt.reason, attempt.cause.as_deref()),
+        );
         text.line(1, &format!("attempt {number} at {at}: {reason} after {took} ms"));
         if let Some(response) = &attempt.response {
             text.response(response);
@@ -75,7 +78,9 @@ impl Text {
     }
 
     fn report(&mut self, name: &str, report: &AttemptReport, times: &Times) {
-        let progress = report.progress.map(|progress| format!(", {:.0}%", (progress * 100.0).round()));
+        let progress = report
+            .progress
+            .map(|progress| format!(", {:.0}%", (progress * 100.0).round()));
         let (at, status) = (times.format(report.at), report.status);
         self.line(2, &format!("{name} at {at}: {status}{}", progress.unwrap_or_default()));
         self.quote(report.message.as_deref());

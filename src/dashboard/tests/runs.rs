@@ -11,7 +11,7 @@ fn task() -> Value {
     json!({
         "id": "t", "namespace": "shop", "revision": 1, "status": "pending", "health": "failing", "consecutive_failures": 3,
         "schedule": {"every": "1m"}, "callback": {"url": "http://h/"}, "created_at": AT, "next_due_at": AT, "paused": null,
-        "counts": {"delivered": 0, "failed": 3, "skipped": 0, "cancelled": 0}, "retrying": [], "outcomes": [],
+        "counts": {"delivered": 0, "failed": 3, "skipped": 0, "cancelled": 0}, "queued": [], "retrying": [], "outcomes": [],
     })
 }
 

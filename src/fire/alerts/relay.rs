@@ -61,7 +61,12 @@ impl<'l> Relay<'l> {
         };
         let has_rules = !copy.rules.is_empty() || !wanted.rules.is_empty();
         if !shared.parts.router.supports_alerts() {
-            if has_rules && shared.log_limit.line("release", shared.parts.clock.monotonic()).is_some() {
+            if has_rules
+                && shared
+                    .log_limit
+                    .line("release", shared.parts.clock.monotonic())
+                    .is_some()
+            {
                 tracing::warn!("alerts are delayed while a node has an older release or sets allow_downgrade");
             }
             return Ok(has_rules);
@@ -156,7 +161,15 @@ async fn forward(leader: &Leader, id: OutboxId) -> Result<(), StoreError> {
     let Some(rule) = rules.get(id.rule) else {
         return Ok(());
     };
-    let sealed = || Ok::<_, StoreError>(leader.group.store().row::<Outbox>(&id.row())?.and_then(|row| row.sealed));
+    let sealed = || {
+        Ok::<_, StoreError>(
+            leader
+                .group
+                .store()
+                .row::<Outbox>(&id.row())?
+                .and_then(|row| row.sealed),
+        )
+    };
     if sealed()?.is_none() {
         leader.propose(AlertOp::Seal(id)).await;
     }

@@ -111,7 +111,9 @@ impl Sender<'_> {
             rows = alert_rows(store, &[]).await?;
         }
         let mailboxes = rows.into_iter().map(|(_, mailbox)| mailbox);
-        Ok(mailboxes.filter(|mailbox| mailbox.id.rule_in(&rules).is_some()).collect())
+        Ok(mailboxes
+            .filter(|mailbox| mailbox.id.rule_in(&rules).is_some())
+            .collect())
     }
 }
 
@@ -129,7 +131,11 @@ async fn send(leader: Leader, key: String, channel: Channel, mailbox: Mailbox) {
             if before.is_some() {
                 tracing::info!(channel = key, rule, "an alert channel works again");
             }
-            AlertOp::Sent { mailbox, message, at_ms }
+            AlertOp::Sent {
+                mailbox,
+                message,
+                at_ms,
+            }
         }
         Err(error) => {
             let failure = failed(before, &channel, error, at_ms);
@@ -137,7 +143,11 @@ async fn send(leader: Leader, key: String, channel: Channel, mailbox: Mailbox) {
                 let (attempts, cause) = (failure.attempts, failure.cause.as_str());
                 tracing::warn!(channel = key, rule, attempts, cause, "cannot send an alert; retrying");
             }
-            AlertOp::NotSent { mailbox, message, failure }
+            AlertOp::NotSent {
+                mailbox,
+                message,
+                failure,
+            }
         }
     };
     leader.propose(op).await;

@@ -82,7 +82,9 @@ pub(super) async fn run(leader: &Leader) -> Result<Infallible, StoreError> {
         let before_ms = now_ms.saturating_sub(late_ms.unwrap_or(0));
         let candidates = [
             due.step(late_ms, now_ms, |from| due_before(store, from, before_ms, limit))?,
-            running.step(of_jobs_ms, now_ms, |from| with_facet(store, Facet::Running, from, limit))?,
+            running.step(of_jobs_ms, now_ms, |from| {
+                with_facet(store, Facet::Running, from, limit)
+            })?,
             recurring.step(no_success_ms, now_ms, |from| {
                 with_facet(store, Facet::Label(periodic()), from, limit)
             })?,
@@ -131,7 +133,8 @@ fn inspection(leader: &Leader, rules: &RuleSet, key: TaskKey, at_ms: u64) -> Res
     let Some(state) = store.state(key)? else {
         return Ok(None);
     };
-    let has_news = |created_ms| (rules.rules.iter()).any(|rule| !rule.overdue(key, &state, look, created_ms).is_empty());
+    let has_news =
+        |created_ms| (rules.rules.iter()).any(|rule| !rule.overdue(key, &state, look, created_ms).is_empty());
     let is_needed = has_news(0) && store.task(key)?.is_some_and(|task| has_news(task.created_ms));
     Ok(is_needed.then_some(AlertOp::Inspect(key, look)))
 }
