@@ -78,7 +78,7 @@ mod tests {
 
     use super::*;
     use crate::reason::Reason;
-    use crate::task::{FireKey, Rejection};
+    use crate::task::{BodyFault, FireKey};
 
     fn shown(captured: Captured, sight: Sight) -> Value {
         let record = AttemptRecord {
@@ -113,7 +113,7 @@ mod tests {
             content_type: None,
             body: body.into(),
             is_truncated: false,
-            rejection: Some(Rejection::NotJson),
+            rejection: Some(BodyFault::NotJson),
         }
     }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::task::fire::FireKey;
-use crate::task::handling::Rejection;
+use crate::task::handling::BodyFault;
 use xcron_types::id::TaskKey;
 
 /// Identifies an attempt within its task.
@@ -80,7 +80,7 @@ pub enum Captured {
         body: Bytes,
         is_truncated: bool,
         /// Why the body did not meet `success_if`.
-        rejection: Option<Rejection>,
+        rejection: Option<BodyFault>,
     },
     Error {
         /// The cause, in words.

@@ -45,7 +45,7 @@ pub struct SuccessIf {
 
 /// Why a body does not meet a [`SuccessIf`]. Stored: append-only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Rejection {
+pub enum BodyFault {
     OtherValue,
     NoValue,
     NotJson,
@@ -55,7 +55,7 @@ pub enum Rejection {
     Compressed,
 }
 
-impl Rejection {
+impl BodyFault {
     /// The name in the API.
     pub fn name(self) -> &'static str {
         match self {
@@ -71,11 +71,11 @@ impl Rejection {
 
 impl SuccessIf {
     /// Checks a whole body.
-    pub fn check(&self, body: &[u8]) -> Result<(), Rejection> {
+    pub fn check(&self, body: &[u8]) -> Result<(), BodyFault> {
         let body = body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body);
         // A message in a legacy encoding must not hide the code beside it.
-        let json: Value = serde_json::from_str(&String::from_utf8_lossy(body)).map_err(|_| Rejection::NotJson)?;
-        let found = json.pointer(&self.pointer).ok_or(Rejection::NoValue)?;
+        let json: Value = serde_json::from_str(&String::from_utf8_lossy(body)).map_err(|_| BodyFault::NotJson)?;
+        let found = json.pointer(&self.pointer).ok_or(BodyFault::NoValue)?;
         let is_found = |text: &String| match (serde_json::from_str(text), found) {
             (Ok(Value::Number(wanted)), Value::Number(found)) => is_same_number(&wanted, found),
             (wanted, found) => wanted.is_ok_and(|wanted| wanted == *found),
@@ -84,7 +84,7 @@ impl SuccessIf {
             .iter()
             .any(is_found)
             .then_some(())
-            .ok_or(Rejection::OtherValue)
+            .ok_or(BodyFault::OtherValue)
     }
 }
 
@@ -100,7 +100,7 @@ fn is_same_number(one: &Number, other: &Number) -> bool {
 mod tests {
     use super::*;
 
-    fn check(pointer: &str, value: &str, body: &[u8]) -> Result<(), Rejection> {
+    fn check(pointer: &str, value: &str, body: &[u8]) -> Result<(), BodyFault> {
         let values = vec!["-7".to_owned(), value.to_owned()];
         let pointer = pointer.to_owned();
         SuccessIf { pointer, values }.check(body)
@@ -122,7 +122,7 @@ mod tests {
             ("9007199254740993", "9007199254740992", false),
             ("0", "[0]", false),
         ] {
-            let expected = if is_met { Ok(()) } else { Err(Rejection::OtherValue) };
+            let expected = if is_met { Ok(()) } else { Err(BodyFault::OtherValue) };
             assert_eq!(check("", value, body.as_bytes()), expected, "{value} {body}");
         }
     }
@@ -134,7 +134,7 @@ mod tests {
             assert_eq!(check(pointer, value, body), Ok(()), "{pointer}");
         }
         for pointer in ["/foo/01", "/foo/-", "/foo/2", "/a/b", "/code"] {
-            assert_eq!(check(pointer, "null", body), Err(Rejection::NoValue), "{pointer}");
+            assert_eq!(check(pointer, "null", body), Err(BodyFault::NoValue), "{pointer}");
         }
     }
 
@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn anything_but_one_json_value_is_rejected() {
         for body in ["", "ok", r#"{"code":0"#, r#"{"code":0}{}"#, &"[".repeat(60_000)] {
-            assert_eq!(check("/code", "0", body.as_bytes()), Err(Rejection::NotJson));
+            assert_eq!(check("/code", "0", body.as_bytes()), Err(BodyFault::NotJson));
         }
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::Sleep;
 use crate::deliver::answer::read_and_drop;
 use crate::deliver::redact::Secrets;
 use xcron_core::retry::TargetAnswer;
-use xcron_core::task::{Callback, Captured, Rejection, Success, SuccessIf};
+use xcron_core::task::{BodyFault, Callback, Captured, Success, SuccessIf};
 use xcron_types::limits::{ANSWER_BYTES_MAX, CAPTURED_BYTES_MAX, CAPTURED_TYPE_BYTES_MAX};
 use xcron_types::task::Capture;
 
@@ -88,13 +88,13 @@ impl Reading {
         let end = tokio::select! {
             biased;
             end = read_into(&mut body, &mut response, room) => end,
-            () = time.as_mut() => Err(Rejection::Incomplete),
+            () = time.as_mut() => Err(BodyFault::Incomplete),
         };
         // The search for secrets cannot look into it, and xcron does not ask for it.
         let mut encodings = response.headers().get_all(CONTENT_ENCODING).into_iter();
         let is_compressed = !body.is_empty() && encodings.any(|name| is_compression(name.as_bytes()));
         let (body, end) = if is_compressed {
-            (Vec::new(), Err(Rejection::Compressed))
+            (Vec::new(), Err(BodyFault::Compressed))
         } else {
             (body, end)
         };
@@ -110,7 +110,7 @@ impl Reading {
                 rejection,
             })
         });
-        if end == Err(Rejection::TooLarge) && condition.is_none() {
+        if end == Err(BodyFault::TooLarge) && condition.is_none() {
             tokio::select! {
                 biased;
                 () = read_and_drop(response) => {}
@@ -129,12 +129,12 @@ fn is_compression(codings: &[u8]) -> bool {
 }
 
 /// Reads up to `room` bytes. The error says why they are not the whole body.
-async fn read_into(body: &mut Vec<u8>, response: &mut Response, room: usize) -> Result<(), Rejection> {
-    while let Some(chunk) = response.chunk().await.map_err(|_| Rejection::Incomplete)? {
+async fn read_into(body: &mut Vec<u8>, response: &mut Response, room: usize) -> Result<(), BodyFault> {
+    while let Some(chunk) = response.chunk().await.map_err(|_| BodyFault::Incomplete)? {
         let fits = chunk.len().min(room - body.len());
         body.extend_from_slice(&chunk[..fits]);
         if fits < chunk.len() {
-            return Err(Rejection::TooLarge);
+            return Err(BodyFault::TooLarge);
         }
     }
     Ok(())

@@ -3,7 +3,7 @@
 use super::hostile_target::HostileTarget;
 use super::tests::{attempt, made, patient, resolving, status};
 use super::*;
-use xcron_core::task::{Rejection, SuccessIf};
+use xcron_core::task::{BodyFault, SuccessIf};
 use xcron_types::limits::ANSWER_BYTES_MAX;
 
 pub(super) fn keeping(capture: Capture) -> Extras {
@@ -49,7 +49,7 @@ async fn said(head: &str, body: &[u8], extras: Extras) -> (TargetAnswer, Option<
 }
 
 /// The body, whether it is truncated, and why it was rejected.
-pub(super) fn parts(captured: Option<Captured>) -> (String, bool, Option<Rejection>) {
+pub(super) fn parts(captured: Option<Captured>) -> (String, bool, Option<BodyFault>) {
     match captured {
         Some(Captured::Response {
             body,
@@ -156,14 +156,14 @@ async fn a_body_that_does_not_meet_the_condition_is_rejected_with_its_cause() {
     for (head, body, rejection) in [
         ("200 OK", padded(ANSWER_BYTES_MAX), None),
         ("200 OK\r\ncontent-encoding: UTF-8", padded(10), None),
-        ("200 OK", padded(ANSWER_BYTES_MAX + 1), Some(Rejection::TooLarge)),
-        ("200 OK", r#"{"code":500}"#.to_owned(), Some(Rejection::OtherValue)),
-        ("200 OK", String::new(), Some(Rejection::NotJson)),
-        ("200 OK\r\ncontent-length: 11", padded(10), Some(Rejection::Incomplete)),
+        ("200 OK", padded(ANSWER_BYTES_MAX + 1), Some(BodyFault::TooLarge)),
+        ("200 OK", r#"{"code":500}"#.to_owned(), Some(BodyFault::OtherValue)),
+        ("200 OK", String::new(), Some(BodyFault::NotJson)),
+        ("200 OK\r\ncontent-length: 11", padded(10), Some(BodyFault::Incomplete)),
         (
             "200 OK\r\ncontent-encoding: GZIP",
             padded(10),
-            Some(Rejection::Compressed),
+            Some(BodyFault::Compressed),
         ),
     ] {
         let (answer, captured) = said(head, body.as_bytes(), checking(Capture::Failures)).await;
@@ -201,8 +201,8 @@ async fn nothing_is_kept_of_a_compressed_body() {
 async fn a_body_without_end_is_cut_by_its_size_or_the_timeout() {
     let target = HostileTarget::start().await;
     for (path, timeout_ms, rejection) in [
-        ("/endless", 0, Rejection::TooLarge),
-        ("/drip-body", 3_000, Rejection::Incomplete),
+        ("/endless", 0, BodyFault::TooLarge),
+        ("/drip-body", 3_000, BodyFault::Incomplete),
     ] {
         let attempt = Attempt {
             timeout_ms,

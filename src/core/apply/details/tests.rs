@@ -7,7 +7,7 @@ use crate::reason::Reason;
 use crate::stored::encode_task;
 use crate::target::Target;
 use crate::task::testing::{once, task};
-use crate::task::{AttemptDetail, AttemptKey, Captured, FireKey, Rejection, StoredReport, Task};
+use crate::task::{AttemptDetail, AttemptKey, BodyFault, Captured, FireKey, StoredReport, Task};
 use xcron_types::id::TaskKey;
 
 const KEY: TaskKey = TaskKey([7; 16]);
@@ -54,7 +54,7 @@ fn responded(settle: Settle, body: &str) -> Op<'static> {
         content_type: Some("a/b".to_owned()),
         body: body.to_owned().into(),
         is_truncated: true,
-        rejection: Some(Rejection::NotJson),
+        rejection: Some(BodyFault::NotJson),
     };
     Op::Attempted(settle, Some(Box::new(response)))
 }
