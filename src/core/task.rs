@@ -26,7 +26,7 @@ pub use definition::{Bounds, Definition, Exclusion, Schedule};
 pub use detail::{AttemptDetail, AttemptKey, Captured, StoredReport};
 pub use extract::{Extract, ResultCall};
 pub use fire::{FireKey, LiveFire, Origin, Phase, Trigger};
-pub use handling::{Completion, Handling, Rejection, SuccessIf};
+pub use handling::{BodyFault, Completion, Handling, SuccessIf};
 pub use history::{AttemptRecord, HistoryLimit, HistoryPage, HistoryPages};
 pub use job::{EndedJob, Job, JobTerms, TaskJobs};
 pub use outcome::{GONE, Outcome, Verdicts};
