@@ -13,7 +13,7 @@ use futures_util::TryStreamExt;
 use crate::cli::complain;
 use crate::cli::exit::{CliError, Exit, usage};
 use crate::cli::online::{Api, Online};
-use xcron_core::export::{GroupSet, LimitLine, is_exported, limit_lines, text};
+use xcron_core::export::{GroupSet, LimitLine, alerting_lines, is_exported, limit_lines, text};
 use xcron_server::config::Config;
 use xcron_server::node::{Offline, Survey};
 use xcron_types::id::GroupId;
@@ -33,13 +33,13 @@ pub(super) struct Args {
     /// Read a stopped node's data directory instead of a cluster; it has only the groups that the node holds
     #[arg(long, value_name = "DIR", conflicts_with_all = ["api", "profile", "curl"])]
     data: Option<PathBuf>,
-    /// Key file with which that node encrypted the tasks' headers
+    /// Key file with which that node encrypted the tasks' headers and the channels' secrets
     #[arg(long, value_name = "FILE", requires = "data")]
     header_key_file: Option<PathBuf>,
     /// Include finished tasks that are still retained
     #[arg(long)]
     finished: bool,
-    /// Include flows, their pauses, and quotas. Tokens are never exported
+    /// Include flows, their pauses, quotas, channels with their secrets, and alert rules. Tokens are never exported
     #[arg(long)]
     all: bool,
     /// Export only these groups, such as 0-3,7 or 'none'; 'xcron recover' lists the missing ones
@@ -99,13 +99,13 @@ async fn of_cluster(args: &Args, out: &mut impl Write) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The lines of flows and quotas, and the number of tokens.
+/// The lines of flows, quotas, channels and alert rules, and the number of tokens.
 async fn limits_of_cluster(api: &Api) -> anyhow::Result<(String, usize)> {
     let lines = String::from_utf8(api.sdk().export_limits().await?.0.into())?;
     Ok((lines, api.narrowed(api.sdk().list_tokens()).await?.tokens.len()))
 }
 
-/// Writes the lines of flows and quotas if they are wanted, and names what is left out. They come before the tasks, so that an import
+/// Writes these lines if they are wanted, and names what is left out. They come before the tasks, so that an import
 /// pauses a flow before its tasks exist.
 fn write_limits(lines: &str, tokens: usize, is_wanted: bool, out: &mut impl Write) -> anyhow::Result<()> {
     if is_wanted {
@@ -122,10 +122,19 @@ fn write_limits(lines: &str, tokens: usize, is_wanted: bool, out: &mut impl Writ
         } else {
             ""
         };
-        complain(&format!(
-            "not exported: flows ({}, paused: {paused}) and quotas ({quotas}). Add --all to include them{effect}",
-            flows().count()
-        ));
+        if flows().count() + quotas > 0 {
+            complain(&format!(
+                "not exported: flows ({}, paused: {paused}) and quotas ({quotas}). Add --all to include them{effect}",
+                flows().count()
+            ));
+        }
+        let channels = limits.iter().filter(|line| line.channel.is_some()).count();
+        let alerts = limits.iter().filter(|line| line.alert.is_some()).count();
+        if channels > 0 {
+            complain(&format!(
+                "not exported: channels ({channels}) and alert rules ({alerts}). Add --all to include them"
+            ));
+        }
     }
     if tokens > 0 {
         complain(&format!(
@@ -158,7 +167,20 @@ async fn of_directory(data: PathBuf, args: &Args, out: &mut impl Write) -> anyho
     }
     let limits = node.directory();
     if let Ok(directory) = &limits {
-        write_limits(&limit_lines(directory), directory.tokens.len(), args.all, out)?;
+        let alerting = match alerting_lines(directory, None) {
+            Err(sealed) if args.all => anyhow::bail!("{sealed}; pass their key with --header-key-file"),
+            Err(sealed) => {
+                complain(&format!("not exported: channels and alert rules; {sealed}"));
+                String::new()
+            }
+            Ok(lines) => lines,
+        };
+        write_limits(
+            &(limit_lines(directory) + &alerting),
+            directory.tokens.len(),
+            args.all,
+            out,
+        )?;
     }
     node.each_task(|task, state| -> anyhow::Result<()> {
         if is_exported(state.life, args.finished) && wanted.contains(groups.group_of(task.id.key().shard())) {

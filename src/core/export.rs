@@ -2,13 +2,15 @@
 //! `xcron import` reads them.
 //!
 //! A line is `{"v":1,"task":{...},"state":{...}}`; `task` is a body for `POST /v1/tasks`. Lines are kept for years: a new field
-//! comes last and may be missing. Any other change needs a new `v`. `export/limits.rs` has the lines of flows and quotas, and
-//! `export/plan.rs` decides what an import makes of a task's line.
+//! comes last and may be missing. Any other change needs a new `v`. `export/limits.rs` has the lines of flows and quotas,
+//! `export/alerting.rs` those of channels and alert rules, and `export/plan.rs` decides what an import makes of a task's line.
 
+mod alerting;
 mod groups;
 mod limits;
 mod plan;
 
+pub use alerting::{NamedLine, SealedChannel, alerting_lines};
 pub use groups::GroupSet;
 pub use limits::{FlowLine, LimitLine, QuotaLine, limit_lines, limit_lines_of};
 pub use plan::{ImportPlan, Loss, Overdue, PlannedTask, plan};

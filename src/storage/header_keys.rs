@@ -12,6 +12,7 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use ring::hmac::{self, HMAC_SHA256};
 
 use xcron_core::channel::Channel;
+use xcron_core::directory::Directory;
 use xcron_core::op::Op;
 use xcron_core::stored;
 use xcron_core::task::{SEALED, Task};
@@ -92,6 +93,14 @@ impl HeaderKeys {
             }
         }
         channel
+    }
+
+    /// Decrypts the secrets of all channels.
+    pub fn open_directory(&self, mut directory: Directory) -> Directory {
+        for (key, channel) in &mut directory.channels {
+            *channel = self.open_channel(key, channel.clone());
+        }
+        directory
     }
 
     fn opened(&self, owner: [u8; 16], sealed: &str) -> Option<String> {

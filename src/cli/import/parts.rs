@@ -4,8 +4,11 @@ use std::io::{BufRead, Read};
 
 use anyhow::{Context, bail};
 
-use xcron_core::export::{FlowLine, LINE_V1, LimitLine, Loss, Overdue, PlannedTask, QuotaLine, ReadLine, plan};
+use xcron_core::export::{
+    FlowLine, LINE_V1, LimitLine, Loss, NamedLine, Overdue, PlannedTask, QuotaLine, ReadLine, plan,
+};
 use xcron_runtime::clock::Clock;
+use xcron_types::alerts::{AlertDefinition, ChannelDefinition};
 
 /// Longest line in bytes: a task whose body has the largest size and is all escapes.
 const LINE_BYTES_MAX: usize = 1 << 20;
@@ -31,6 +34,8 @@ pub(super) struct Parts<'a, R> {
 pub(super) struct Part {
     pub(super) flows: Vec<FlowLine>,
     pub(super) quotas: Vec<QuotaLine>,
+    pub(super) channels: Vec<NamedLine<ChannelDefinition>>,
+    pub(super) alerts: Vec<NamedLine<AlertDefinition>>,
     /// Each with its name for messages.
     pub(super) tasks: Vec<(String, PlannedTask)>,
     pub(super) losses: Vec<(String, Loss)>,
@@ -85,7 +90,7 @@ impl<'a, R: BufRead> Parts<'a, R> {
         if head.v != LINE_V1 {
             bail!("line {number} has version {}: this release reads {LINE_V1}", head.v);
         }
-        if head.flow.is_none() && head.quota.is_none() {
+        if head.flow.is_none() && head.quota.is_none() && head.channel.is_none() && head.alert.is_none() {
             let line: ReadLine<'_> = serde_json::from_slice(&text).with_context(is_line)?;
             let plan = plan(&line, self.overdue, self.clock.wall_ms()).with_context(is_line)?;
             part.losses
@@ -94,6 +99,8 @@ impl<'a, R: BufRead> Parts<'a, R> {
         }
         part.flows.extend(head.flow);
         part.quotas.extend(head.quota);
+        part.channels.extend(head.channel);
+        part.alerts.extend(head.alert);
         (part.lines, part.bytes) = (part.lines + 1, part.bytes + text.len());
         Ok(true)
     }

@@ -42,7 +42,7 @@ fn parse(argument: &str) -> anyhow::Result<RawJson> {
 }
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark, which is what Windows PowerShell writes.
-fn decode(bytes: &[u8]) -> Option<String> {
+pub(in crate::cli) fn decode(bytes: &[u8]) -> Option<String> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (units, []) = bytes.as_chunks() else { return None };
         char::decode_utf16(units.iter().copied().map(unit))

@@ -59,6 +59,11 @@ pub trait DirectoryCalls: Send + Sync + 'static {
     /// The directory as this node knows it, usually not older than a second.
     fn known(&self) -> Option<Arc<Directory>>;
 
+    /// The directory with every edit that was acknowledged before, on any node.
+    fn newest(&self) -> BoxFuture<'_, CallResult<Arc<Directory>>> {
+        Box::pin(std::future::ready(self.known().ok_or_else(no_leader)))
+    }
+
     /// Whether the leader of the directory has answered within [`DIRECTORY_STALE_MS_MAX`](xcron_types::limits::DIRECTORY_STALE_MS_MAX).
     fn is_confirmed(&self) -> bool;
 }
@@ -224,8 +229,7 @@ impl DirectoryCalls for DirectoryFollower {
         Box::pin(async move {
             let _turn = self.turns.take(Some(team.as_str()), &edit).await;
             // The share is checked against the newest revision. Other nodes may each add one entry in the meantime.
-            let is_confirmed = self.confirm().await;
-            let known = self.known().filter(|_| is_confirmed).ok_or_else(no_leader)?;
+            let known = self.newest().await?;
             if let Err(denied) = known.allows(team.as_str(), &edit) {
                 return Ok(Err(denied));
             }
@@ -237,6 +241,13 @@ impl DirectoryCalls for DirectoryFollower {
 
     fn known(&self) -> Option<Arc<Directory>> {
         self.known.borrow().clone()
+    }
+
+    fn newest(&self) -> BoxFuture<'_, CallResult<Arc<Directory>>> {
+        Box::pin(async move {
+            let is_confirmed = self.confirm().await;
+            self.known().filter(|_| is_confirmed).ok_or_else(no_leader)
+        })
     }
 
     fn is_confirmed(&self) -> bool {

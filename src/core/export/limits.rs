@@ -4,17 +4,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::directory::Directory;
 use crate::export::LINE_V1;
+use crate::export::alerting::NamedLine;
 use crate::flow::parts_of;
 use crate::quota::FullQuota;
+use xcron_types::alerts::{AlertDefinition, ChannelDefinition};
 
-/// One line. It has a flow or a quota.
-#[derive(Debug, Serialize, Deserialize)]
+/// One line. It has a flow, a quota, a channel or an alert rule.
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct LimitLine {
     pub v: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub flow: Option<FlowLine>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quota: Option<QuotaLine>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub channel: Option<NamedLine<ChannelDefinition>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alert: Option<NamedLine<AlertDefinition>>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -64,7 +70,11 @@ pub fn limit_lines_of(directory: &Directory, only: Option<&str>) -> String {
             concurrency: limits.pace.concurrency,
             paused: limits.pause.clone().map(|pause| FlowPauseLine { note: pause.note }),
         });
-        LimitLine { v, flow, quota: None }
+        LimitLine {
+            v,
+            flow,
+            ..LimitLine::default()
+        }
     });
     let own = directory.with_quotas().into_iter();
     let own = own.map(|namespace| (namespace.as_str(), directory.own_quota(namespace)));
@@ -73,7 +83,11 @@ pub fn limit_lines_of(directory: &Directory, only: Option<&str>) -> String {
     let quotas = quotas.map(|(namespace, quota)| {
         let namespace = namespace.to_owned();
         let quota = Some(QuotaLine { namespace, quota });
-        LimitLine { v, flow: None, quota }
+        LimitLine {
+            v,
+            quota,
+            ..LimitLine::default()
+        }
     });
     let text = |line| serde_json::to_string(&line).expect("plain structs always encode") + "\n";
     flows.chain(quotas).map(text).collect()

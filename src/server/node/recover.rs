@@ -154,14 +154,14 @@ impl Offline {
         self.survey_in(self.log().await?)
     }
 
-    /// Tokens, flows and quotas; empty if this node has no replica of them.
+    /// Tokens, flows, quotas, channels and alert rules; empty if this node has no replica of them.
     pub fn directory(&self) -> Result<Directory, NodeError> {
         let read = || -> Result<Directory, StoreError> {
             GroupStore::open(self.kv.clone(), self.identity.groups, GroupId::DIRECTORY)?
                 .0
                 .directory()
         };
-        Ok(read().map_err(StartError::from)?)
+        Ok(self.header_keys.open_directory(read().map_err(StartError::from)?))
     }
 
     pub fn groups(&self) -> GroupCount {

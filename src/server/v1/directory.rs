@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::ApiState;
-use crate::http::ApiError;
+use crate::auth::access::Caller;
 use crate::http::call::within;
+use crate::http::{ApiError, Incoming, Input, Signature};
 use xcron_cluster::router::{Failed, NotDone};
-use xcron_core::directory::{Denied, Directory, Edit};
+use xcron_core::directory::{Conflict, Denied, Directory, Edit};
 use xcron_types::id::Namespace;
 use xcron_types::problem::Code;
 
@@ -15,6 +16,59 @@ use xcron_types::problem::Code;
 pub(crate) fn known(api: &ApiState) -> Result<Arc<Directory>, ApiError> {
     let unread = || ApiError::new(Code::Unavailable, "the cluster directory is not loaded yet; retry");
     api.directory.known().ok_or_else(unread)
+}
+
+/// The directory with every acknowledged edit, to decide another one on.
+pub(crate) async fn newest(api: &ApiState, limit: Option<Duration>) -> Result<Arc<Directory>, ApiError> {
+    let message = "the change was not applied: the directory leader is not responding; retry";
+    let newest = within(limit, api.directory.newest()).await.and_then(Result::ok);
+    newest.ok_or_else(|| ApiError::new(Code::Unavailable, message))
+}
+
+/// The same for a read. Without a leader, this node's copy will do.
+pub(crate) async fn fresh(api: &ApiState, limit: Option<Duration>) -> Result<Arc<Directory>, ApiError> {
+    newest(api, limit).await.or_else(|_| known(api))
+}
+
+/// The sender of a request that changes a channel or an alert rule.
+pub(crate) struct Editor {
+    pub(crate) namespace: Namespace,
+    /// The namespace of the caller's token, if it is restricted to one.
+    team: Option<Namespace>,
+    pub(crate) limit: Option<Duration>,
+}
+
+impl Input for Editor {
+    fn describe(signature: &mut Signature) {
+        Namespace::describe(signature);
+    }
+
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        Ok(Self {
+            namespace: Namespace::extract(request).await?,
+            team: Caller::extract(request).await?.namespace,
+            limit: request.context.limit,
+        })
+    }
+}
+
+impl Editor {
+    /// Makes the edit, or says what in the `newest` directory prevents it.
+    pub(crate) async fn edit(&self, api: &ApiState, newest: &Directory, edit: Edit) -> Result<(), ApiError> {
+        // With an older node the edit is refused for that reason, which says more.
+        if !api.tasks.has_older_node() {
+            newest.check_alerting(&edit).map_err(|conflict| {
+                let code = match conflict {
+                    Conflict::UnknownChannel(_) => Code::UnknownChannel,
+                    Conflict::InUse(_) => Code::ChannelInUse,
+                    Conflict::Count(..) | Conflict::Bytes(..) | Conflict::Full(_) => Code::NameTaken,
+                };
+                ApiError::new(code, conflict.to_string())
+            })?;
+        }
+        let raced = "the change conflicts with another one that was made at the same time; repeat it to learn why";
+        edit_for(api, self.team.as_ref(), self.limit, edit, raced).await
+    }
 }
 
 /// Makes an edit that cannot conflict with anything.

@@ -1,7 +1,8 @@
-//! `/v1/export`: the tasks, flows and quotas of the cluster or of one namespace, as NDJSON.
+//! `/v1/export`: the tasks, flows, quotas, channels and alert rules of the cluster or of one namespace, as NDJSON.
 //!
 //! `core/export.rs` owns the format of a line.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
@@ -9,11 +10,11 @@ use axum::extract::State;
 use crate::http::call::{timed_out, within};
 use crate::http::error::read_error;
 use crate::http::{ApiError, Context, Ndjson, Operation, Page, QueryFirst, READS, Routes};
-use crate::v1::directory::known;
+use crate::v1::directory::fresh;
 use crate::v1::page_tokens::PageTokens;
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{Consistency, Cursor};
-use xcron_core::export::{is_exported, limit_lines_of, text};
+use xcron_core::export::{alerting_lines, is_exported, limit_lines_of, text};
 use xcron_core::secondary_index::{FoundBy, id_text};
 use xcron_core::task::TaskView;
 use xcron_types::backup::ExportQuery;
@@ -32,15 +33,20 @@ pub(crate) fn routes() -> Routes {
 
 static LIMITS: Operation = Operation {
     id: "exportLimits",
-    summary: "Export flows and quotas",
-    description: "Returns one JSON object per line. `xcron export --all` writes them before the tasks.",
+    summary: "Export flows, quotas, channels and alert rules",
+    description: "Returns one JSON object per line, including the secrets of channels. `xcron export --all` writes them before the tasks.",
     scope: Some(Scope::Admin),
     ..Operation::get("/v1/export/limits")
 };
 
-async fn limits(State(api): Shared, only: Option<Namespace>) -> Result<Ndjson, ApiError> {
-    let lines = limit_lines_of(&*known(&api)?, only.as_ref().map(Namespace::as_str));
-    Ok(Ndjson(lines.into()))
+async fn limits(State(api): Shared, context: Context, only: Option<Namespace>) -> Result<Ndjson, ApiError> {
+    let (stored, only) = (fresh(&api, context.limit).await?, only.as_ref().map(Namespace::as_str));
+    let directory = api.channels.header_keys.open_directory(Arc::unwrap_or_clone(stored));
+    let alerting = alerting_lines(&directory, only).map_err(|sealed| {
+        let message = format!("{sealed}; add their key to header_key_file on every node");
+        ApiError::new(Code::Unavailable, message)
+    })?;
+    Ok(Ndjson((limit_lines_of(&directory, only) + &alerting).into()))
 }
 
 static TASKS: Operation = Operation {

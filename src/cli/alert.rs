@@ -1,0 +1,184 @@
+//! `xcron alert`: shows, sets and deletes alert rules.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+
+use clap::Subcommand;
+
+use crate::cli::exit::usage;
+use crate::cli::online::{Api, Online, segment};
+use crate::cli::output::Show;
+use crate::cli::output::table::{Column, Table, optional, rows};
+use xcron_types::alerts::{Alert, AlertDefinition, AlertMatch, AlertWhen, WhenFailed};
+use xcron_types::common::Label;
+use xcron_types::json::{Duration, is_default};
+
+const EXAMPLES: &str = "\
+Examples:
+  xcron alert set failures --channel chat           # every failed run of the namespace
+  xcron alert set billing --label team=billing --channel chat --failed-after 3
+  xcron alert set clearing --task clearing --channel chat,mail --failed --no-success-for 26h
+  xcron alert list
+  xcron alert delete billing";
+const NAME: &str = "The rule's name";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct Args {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    online: Online,
+    #[command(flatten)]
+    show: Show,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// List alert rules
+    List,
+    /// Show an alert rule
+    Show {
+        #[arg(help = NAME)]
+        name: String,
+    },
+    /// Create or replace an alert rule; without a condition, it reports failed runs
+    Set {
+        #[arg(help = NAME)]
+        name: String,
+        #[command(flatten)]
+        fields: Fields,
+    },
+    /// Delete an alert rule
+    Delete {
+        #[arg(help = NAME)]
+        name: String,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct Fields {
+    /// Send to this channel; repeat it or separate names with commas
+    #[arg(long, value_name = "NAME", required = true, value_delimiter = ',')]
+    channel: Vec<String>,
+    /// Watch only tasks with this label; repeat it to require several [default: all tasks of the namespace]
+    #[arg(long, value_name = "NAME=VALUE")]
+    label: Vec<Label>,
+    /// Watch only this task; repeat it or separate ids with commas
+    #[arg(long, value_name = "ID", value_delimiter = ',', conflicts_with = "label")]
+    task: Vec<String>,
+    /// Report failed runs
+    #[arg(long)]
+    failed: bool,
+    /// Report failed runs from this many consecutive failures of a task on
+    #[arg(long, value_name = "COUNT")]
+    failed_after: Option<u64>,
+    /// Report skipped runs
+    #[arg(long)]
+    skipped: bool,
+    /// Report runs that start more than this after their due time
+    #[arg(long, value_name = "DURATION")]
+    late: Option<Duration>,
+    /// Report runs that have no outcome this long after their start
+    #[arg(long, value_name = "DURATION")]
+    running_longer_than: Option<Duration>,
+    /// Report recurring tasks without a delivered run for this long
+    #[arg(long, value_name = "DURATION")]
+    no_success_for: Option<Duration>,
+    /// Shortest time between two messages; events in between go into one digest [default: 1m]
+    #[arg(long, value_name = "DURATION")]
+    digest: Option<Duration>,
+}
+
+impl Fields {
+    fn definition(self) -> anyhow::Result<AlertDefinition> {
+        let mut labels = BTreeMap::new();
+        for Label { name, value } in self.label {
+            if labels.insert(name.clone(), value).is_some() {
+                return Err(usage(format!(
+                    "--label {name} is given twice, but a task has one value for it"
+                )));
+            }
+        }
+        let after = self.failed_after.map(Into::into);
+        let when = AlertWhen {
+            failed: (self.failed || after.is_some()).then_some(WhenFailed { after }),
+            skipped: self.skipped,
+            late: self.late,
+            running_longer_than: self.running_longer_than,
+            no_success_for: self.no_success_for,
+        };
+        let tasks = Some(self.task).filter(|tasks| !tasks.is_empty());
+        Ok(AlertDefinition {
+            matches: AlertMatch { labels, tasks },
+            channels: self.channel,
+            when: Some(when).filter(|when| !is_default(when)),
+            digest: self.digest,
+        })
+    }
+}
+
+fn watched(alert: &Alert) -> String {
+    let AlertMatch { labels, tasks } = &alert.definition.matches;
+    let labels = labels.iter().map(|(name, value)| format!("{name}={value}"));
+    let all: Vec<String> = labels.chain(tasks.iter().flatten().cloned()).collect();
+    if all.is_empty() {
+        "(all)".to_owned()
+    } else {
+        all.join(", ")
+    }
+}
+
+fn conditions(alert: &Alert) -> String {
+    let when = alert.definition.when.unwrap_or_default();
+    let failed = when.failed.map(|failed| match failed.after.map(|after| after.0) {
+        Some(after @ 2..) => format!("failed {after} times"),
+        _ => "failed".to_owned(),
+    });
+    let all = [
+        failed,
+        when.skipped.then(|| "skipped".to_owned()),
+        when.late.map(|time| format!("{time} late")),
+        when.running_longer_than.map(|time| format!("running for {time}")),
+        when.no_success_for.map(|time| format!("no success for {time}")),
+    ];
+    all.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+const ALERTS: Table<Alert> = Table {
+    columns: &[
+        Column::id("name", |alert: &Alert| alert.name.clone()),
+        Column::text("tasks", watched),
+        Column::text("when", conditions),
+        Column::text("channels", |alert: &Alert| alert.definition.channels.join(", ")),
+        Column::text("digest", |alert: &Alert| optional(alert.definition.digest)).minor(),
+    ],
+    id: |alert| alert.name.clone(),
+    if_empty: "no alert rules; create one with 'xcron alert set NAME --channel CHANNEL'",
+};
+
+pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(online(&args.online.api()?, args.show, args.command))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
+    let client = api.sdk();
+    match command {
+        Command::List => show.table(&rows(&client.list_alerts().raw().await?.body, "alerts")?, &ALERTS),
+        Command::Show { name } => show.one(&client.get_alert(named(&name)?).raw().await?.body, "name"),
+        Command::Set { name, fields } => {
+            let response = client.put_alert(named(&name)?, &fields.definition()?).raw().await?;
+            show.one(&response.body, "name")
+        }
+        Command::Delete { name } => {
+            let response = client.delete_alert(named(&name)?).raw().await?;
+            show.done(&name, &response.body, &format!("deleted {name}"))
+        }
+    }
+}
+
+fn named(name: &str) -> anyhow::Result<&str> {
+    segment(name, "alert rule")
+}

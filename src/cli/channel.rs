@@ -1,0 +1,224 @@
+//! `xcron channel`: shows, sets, tests and deletes the channels that alerts are sent to.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::Subcommand;
+
+use crate::cli::exit::{CliError, Exit, usage};
+use crate::cli::online::{Api, Online, segment};
+use crate::cli::output::Show;
+use crate::cli::output::table::{Column, Table, optional, rows};
+use crate::cli::task::body::decode;
+use xcron_core::task::HIDDEN;
+use xcron_types::alerts::{Channel, ChannelDefinition, ChannelKind, ChannelTest};
+
+const EXAMPLES: &str = "\
+Examples:
+  xcron channel set chat --kind slack --url-env SLACK_WEBHOOK_URL
+  xcron channel set robot --kind dingtalk --url-file robot.url --secret-file robot.secret
+  xcron channel set mail --kind email --url smtp://mail.example:587 --from xcron@example.com \\
+      --to ops@example.com --username xcron --password-env SMTP_PASSWORD
+  xcron channel test chat
+  xcron channel list
+
+Other users of this machine can read a command's arguments, so pass secrets in a file or a variable.";
+const NAME: &str = "The channel's name";
+/// Reading a secret's file stops here. It leaves room for the longest URL in UTF-16.
+const FILE_BYTES_MAX: u64 = 16 << 10;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct Args {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    online: Online,
+    #[command(flatten)]
+    show: Show,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// List channels, and whether they are failing
+    List,
+    /// Show a channel, without its secrets
+    Show {
+        #[arg(help = NAME)]
+        name: String,
+    },
+    /// Create or replace a channel; '***' keeps a stored secret
+    Set {
+        #[arg(help = NAME)]
+        name: String,
+        #[command(flatten)]
+        fields: Box<Fields>,
+    },
+    /// Send a test message and print the service's reply
+    Test {
+        #[arg(help = NAME)]
+        name: String,
+    },
+    /// Delete a channel that no alert rule uses
+    Delete {
+        #[arg(help = NAME)]
+        name: String,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct Fields {
+    /// The service: slack, dingtalk, feishu, wecom, webhook or email
+    #[arg(long)]
+    kind: ChannelKind,
+    /// The webhook URL, or for email smtp://HOST:PORT or smtps://HOST:PORT [default: the stored URL]
+    #[arg(long, group = "url_source")]
+    url: Option<String>,
+    /// Read the URL from this file, or from standard input with '-'
+    #[arg(long, value_name = "FILE", group = "url_source")]
+    url_file: Option<PathBuf>,
+    /// Read the URL from this environment variable
+    #[arg(long, value_name = "VARIABLE", group = "url_source")]
+    url_env: Option<String>,
+    /// For dingtalk and feishu: the robot's signing secret
+    #[arg(long, group = "secret_source")]
+    secret: Option<String>,
+    /// Read the signing secret from this file
+    #[arg(long, value_name = "FILE", group = "secret_source")]
+    secret_file: Option<PathBuf>,
+    /// Read the signing secret from this environment variable
+    #[arg(long, value_name = "VARIABLE", group = "secret_source")]
+    secret_env: Option<String>,
+    /// For webhook: sign each request with this secret; 'xcron secret NAME' prints it
+    #[arg(long, value_name = "NAME")]
+    sign_with: Option<String>,
+    /// For email: the sender
+    #[arg(long, value_name = "ADDRESS")]
+    from: Option<String>,
+    /// For email: a recipient; repeat it or separate addresses with commas
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',')]
+    to: Vec<String>,
+    /// For email: the user to log in as
+    #[arg(long)]
+    username: Option<String>,
+    /// For email: the user's password [default: the stored password]
+    #[arg(long, group = "password_source")]
+    password: Option<String>,
+    /// Read the password from this file
+    #[arg(long, value_name = "FILE", group = "password_source")]
+    password_file: Option<PathBuf>,
+    /// Read the password from this environment variable
+    #[arg(long, value_name = "VARIABLE", group = "password_source")]
+    password_env: Option<String>,
+    /// For email with smtp://: send without encryption
+    #[arg(long)]
+    no_starttls: bool,
+}
+
+impl Fields {
+    fn definition(self) -> anyhow::Result<ChannelDefinition> {
+        let url = secret(self.url, self.url_file, self.url_env)?;
+        let password = secret(self.password, self.password_file, self.password_env)?;
+        Ok(ChannelDefinition {
+            kind: self.kind,
+            url: url.unwrap_or_else(|| HIDDEN.to_owned()),
+            secret: secret(self.secret, self.secret_file, self.secret_env)?,
+            sign_with: self.sign_with,
+            from: self.from,
+            to: self.to.iter().map(|to| to.trim().to_owned()).collect(),
+            password: password.or_else(|| self.username.as_ref().map(|_| HIDDEN.to_owned())),
+            username: self.username,
+            starttls: self.no_starttls.then_some(false),
+        })
+    }
+}
+
+/// A value from the one source that is given.
+fn secret(given: Option<String>, file: Option<PathBuf>, variable: Option<String>) -> anyhow::Result<Option<String>> {
+    let (source, text) = match (file, variable) {
+        (Some(path), _) => (path.display().to_string(), read(&path)),
+        (_, Some(name)) => {
+            let text = std::env::var(&name).map_err(|_| "it is not set, or not valid UTF-8".to_owned());
+            (format!("the variable {name}"), text)
+        }
+        (None, None) => return Ok(given),
+    };
+    let line = text.and_then(|text| match text.trim() {
+        "" => Err("it is empty".to_owned()),
+        line if line.contains(['\n', '\r']) => Err("it must have only one line".to_owned()),
+        line => Ok(Some(line.to_owned())),
+    });
+    line.map_err(|why| usage(format!("cannot read {source}: {why}")))
+}
+
+fn read(path: &Path) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    let read = if path == Path::new("-") {
+        io::stdin().take(FILE_BYTES_MAX).read_to_end(&mut bytes)
+    } else {
+        File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
+    };
+    if read.map_err(|error| error.to_string())? as u64 == FILE_BYTES_MAX {
+        return Err("it is too large for a secret".to_owned());
+    }
+    decode(&bytes).ok_or_else(|| "it is not valid UTF-8".to_owned())
+}
+
+const CHANNELS: Table<Channel> = Table {
+    columns: &[
+        Column::id("name", |channel: &Channel| channel.name.clone()),
+        Column::text("kind", |channel: &Channel| channel.definition.kind.to_string()),
+        Column::text("target", |channel: &Channel| channel.target.clone()),
+        Column::text("used by", |channel: &Channel| {
+            optional(Some(channel.used_by.join(", ")).filter(|rules| !rules.is_empty()))
+        })
+        .minor(),
+        Column::time("failing since", |channel: &Channel| {
+            optional(channel.failing.as_ref().map(|failure| failure.since))
+        }),
+        Column::text("error", |channel: &Channel| {
+            optional(channel.failing.as_ref().map(|failure| &failure.error))
+        })
+        .minor(),
+    ],
+    id: |channel| channel.name.clone(),
+    if_empty: "no channels; create one with 'xcron channel set NAME --kind slack --url-env VARIABLE'",
+};
+
+pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(online(&args.online.api()?, args.show, args.command))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
+    let client = api.sdk();
+    match command {
+        Command::List => show.table(&rows(&client.list_channels().raw().await?.body, "channels")?, &CHANNELS),
+        Command::Show { name } => show.one(&client.get_channel(named(&name)?).raw().await?.body, "name"),
+        Command::Set { name, fields } => {
+            let response = client.put_channel(named(&name)?, &fields.definition()?).raw().await?;
+            show.one(&response.body, "name")
+        }
+        Command::Test { name } => {
+            let response = client.test_channel(named(&name)?).raw().await?;
+            let result: ChannelTest = serde_json::from_slice(&response.body)?;
+            if result.sent || !show.is_for_people() {
+                let message = format!("sent to {name}: {}", result.reply.unwrap_or_default());
+                show.done(&name, &response.body, &message)?;
+            }
+            let failed = |cause| CliError::new(Exit::Failed, format!("not sent to {name}: {cause}")).into();
+            result.error.map(failed).map_or(Ok(()), Err)
+        }
+        Command::Delete { name } => {
+            let response = client.delete_channel(named(&name)?).raw().await?;
+            show.done(&name, &response.body, &format!("deleted {name}"))
+        }
+    }
+}
+
+fn named(name: &str) -> anyhow::Result<&str> {
+    segment(name, "channel")
+}

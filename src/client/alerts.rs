@@ -1,0 +1,72 @@
+//! The operations on channels and alert rules.
+
+use http::Method;
+
+use crate::client::{Client, segment};
+use crate::request::Request;
+use crate::sender::Repeat;
+use xcron_types::alerts::{
+    Alert, AlertDefinition, AlertList, Channel, ChannelDefinition, ChannelList, ChannelTest, Removed,
+};
+
+/// Channels: where alerts are sent.
+impl Client {
+    /// Lists the channels, without their secrets.
+    pub fn list_channels(&self) -> Request<ChannelList> {
+        self.scoped(Method::GET, "/v1/channels")
+    }
+
+    /// Reads a channel, without its secrets.
+    pub fn get_channel(&self, name: &str) -> Request<Channel> {
+        self.scoped(Method::GET, &channel(name))
+    }
+
+    /// Creates or replaces a channel. A secret that is `***` keeps its stored value.
+    pub fn put_channel(&self, name: &str, definition: &ChannelDefinition) -> Request<Channel> {
+        let request = self.scoped(Method::PUT, &channel(name));
+        request.repeat(Repeat::Always).body(definition)
+    }
+
+    /// Deletes a channel that no alert rule names.
+    pub fn delete_channel(&self, name: &str) -> Request<Removed> {
+        self.scoped(Method::DELETE, &channel(name)).repeat(Repeat::Never)
+    }
+
+    /// Sends one test message. A message that the service refuses is not an error: check `sent`.
+    pub fn test_channel(&self, name: &str) -> Request<ChannelTest> {
+        let request = self.scoped(Method::POST, &(channel(name) + "/test"));
+        request.repeat(Repeat::Never)
+    }
+}
+
+/// Alert rules: which events go to which channels.
+impl Client {
+    /// Lists the alert rules.
+    pub fn list_alerts(&self) -> Request<AlertList> {
+        self.scoped(Method::GET, "/v1/alerts")
+    }
+
+    /// Reads an alert rule.
+    pub fn get_alert(&self, name: &str) -> Request<Alert> {
+        self.scoped(Method::GET, &alert(name))
+    }
+
+    /// Creates or replaces an alert rule. Its channels must exist.
+    pub fn put_alert(&self, name: &str, definition: &AlertDefinition) -> Request<Alert> {
+        let request = self.scoped(Method::PUT, &alert(name));
+        request.repeat(Repeat::Always).body(definition)
+    }
+
+    /// Deletes an alert rule.
+    pub fn delete_alert(&self, name: &str) -> Request<Removed> {
+        self.scoped(Method::DELETE, &alert(name)).repeat(Repeat::Never)
+    }
+}
+
+fn channel(name: &str) -> String {
+    format!("/v1/channels/{}", segment(name))
+}
+
+fn alert(name: &str) -> String {
+    format!("/v1/alerts/{}", segment(name))
+}

@@ -1,0 +1,45 @@
+//! Channels and alert rules for the fake API. `tests/it/channels.rs` tests the routes on a real node.
+
+use xcron_core::alert::message::AlertMessage;
+use xcron_core::channel::{Channel, ChannelKind, Sent};
+use xcron_core::form::{channel, rule};
+use xcron_fire::channels::Messenger;
+use xcron_types::alerts::{AlertDefinition, ChannelDefinition};
+
+use super::*;
+
+/// Accepts every message.
+#[derive(Debug)]
+struct FakeMessenger;
+
+impl Messenger for FakeMessenger {
+    fn send(&self, _: &str, _: &Channel, _: &AlertMessage) -> BoxFuture<'static, Sent> {
+        Box::pin(std::future::ready(Ok("HTTP 200: ok".to_owned())))
+    }
+}
+
+pub(super) fn parts() -> crate::ChannelParts {
+    crate::ChannelParts {
+        messenger: Arc::new(FakeMessenger),
+        header_keys: xcron_storage::header_keys::HeaderKeys::default(),
+    }
+}
+
+/// A directory with what the examples of the OpenAPI document refer to.
+pub(super) fn directory() -> Directory {
+    let slack = ChannelDefinition::new(ChannelKind::Slack, "https://chat.example/hook");
+    let to_ops = AlertDefinition {
+        channels: vec!["ops".to_owned()],
+        ..AlertDefinition::default()
+    };
+    let mut directory = Directory::default();
+    for namespace in ["default", "billing"] {
+        for name in ["chat", "ops"] {
+            let channel = channel::read(slack.clone(), None).expect("valid");
+            directory.channels.insert(format!("{namespace}/{name}"), channel);
+        }
+        let rule = rule::read(to_ops.clone(), NOW_MS).expect("valid");
+        directory.rules.insert(format!("{namespace}/billing-failures"), rule);
+    }
+    directory
+}

@@ -1,0 +1,136 @@
+//! `/v1/alerts`: the alert rules. `core/rule.rs` has their meaning.
+
+use axum::extract::State;
+
+use crate::Shared;
+use crate::auth::audit::Change;
+use crate::http::{ApiError, Context, Extended, Json, Operation, Path, PathParameter, Routes};
+use crate::v1::directory::{Editor, fresh, newest};
+use xcron_core::directory::{Directory, Edit};
+use xcron_core::flow::{flow_key, parts_of};
+use xcron_core::form::rule::{read, show};
+use xcron_core::rule::Rule;
+use xcron_types::alerts::{Alert, AlertDefinition, AlertList, Removed};
+use xcron_types::id::{Namespace, TaskId};
+use xcron_types::json::Timestamp;
+use xcron_types::problem::Code;
+use xcron_types::tokens::Scope;
+
+pub(crate) fn routes() -> Routes {
+    Routes::default()
+        .route(&LIST, list)
+        .route(&GET, get)
+        .route(&PUT, put)
+        .route(&DELETE, delete)
+}
+
+struct RuleName(String);
+
+impl PathParameter for RuleName {
+    const DESCRIPTION: &str = "The alert rule's name: 1 to 64 letters, digits and `._:-`.";
+    const EXAMPLE: &str = "billing-failures";
+
+    fn parse(text: String) -> Result<Self, ApiError> {
+        TaskId::parse(&text).map_err(|error| ApiError::malformed(format!("the alert rule's name {error}")))?;
+        Ok(Self(text))
+    }
+}
+
+static LIST: Operation = Operation {
+    id: "alerts",
+    summary: "List alert rules",
+    ..Operation::get("/v1/alerts")
+};
+
+async fn list(State(api): Shared, context: Context, namespace: Namespace) -> Result<Json<AlertList>, ApiError> {
+    let directory = fresh(&api, context.limit).await?;
+    let alerts = directory.rules_of(namespace.as_str());
+    Ok(Json(AlertList {
+        alerts: alerts.map(|(name, rule)| public(name, rule)).collect(),
+    }))
+}
+
+static GET: Operation = Operation {
+    id: "getAlert",
+    summary: "Get an alert rule",
+    problems: &[&[Code::AlertNotFound]],
+    ..Operation::get("/v1/alerts/{name}")
+};
+
+async fn get(
+    State(api): Shared,
+    context: Context,
+    Path(RuleName(name)): Path<RuleName>,
+    namespace: Namespace,
+) -> Result<Json<Alert>, ApiError> {
+    let directory = fresh(&api, context.limit).await?;
+    Ok(Json(public(&name, find(&directory, &flow_key(&namespace, &name))?)))
+}
+
+static PUT: Operation = Operation {
+    id: "putAlert",
+    summary: "Create or replace an alert rule",
+    description: "The rule applies to every event after a successful response.",
+    scope: Some(Scope::Operate),
+    problems: &[&[Code::UnknownChannel, Code::NameTaken, Code::Unknown]],
+    examples: &[
+        r#"{"match":{"labels":{"team":"billing"}},"channels":["ops"],"when":{"failed":{"after":3}}}"#,
+        r#"{"match":{"tasks":["clearing"]},"channels":["ops"],"when":{"failed":{},"running_longer_than":"1h","no_success_for":"26h"}}"#,
+        r#"{"channels":["ops"]}"#,
+    ],
+    ..Operation::put("/v1/alerts/{name}")
+};
+
+async fn put(
+    State(api): Shared,
+    editor: Editor,
+    Path(RuleName(name)): Path<RuleName>,
+    Json(definition): Json<AlertDefinition>,
+) -> Result<Extended<Json<Alert>, Change>, ApiError> {
+    let mut rule = read(definition, api.clock.wall_ms())?;
+    let (directory, key) = (newest(&api, editor.limit).await?, flow_key(&editor.namespace, &name));
+    rule.created_ms = directory.rules.get(&key).unwrap_or(&rule).created_ms;
+    let shown = public(&name, &rule);
+    editor
+        .edit(&api, &directory, Edit::PutRule(key, Box::new(rule)))
+        .await?;
+    let change = Change::of("alert", &shown.definition);
+    Ok(Extended(Json(shown), Some(change)))
+}
+
+static DELETE: Operation = Operation {
+    id: "deleteAlert",
+    summary: "Delete an alert rule",
+    scope: Some(Scope::Operate),
+    problems: &[&[Code::AlertNotFound, Code::Unknown]],
+    ..Operation::delete("/v1/alerts/{name}")
+};
+
+async fn delete(
+    State(api): Shared,
+    editor: Editor,
+    Path(RuleName(name)): Path<RuleName>,
+) -> Result<Json<Removed>, ApiError> {
+    let (directory, key) = (newest(&api, editor.limit).await?, flow_key(&editor.namespace, &name));
+    find(&directory, &key)?;
+    editor.edit(&api, &directory, Edit::RemoveRule(key)).await?;
+    Ok(Json(Removed { name, deleted: true }))
+}
+
+fn find<'d>(directory: &'d Directory, key: &str) -> Result<&'d Rule, ApiError> {
+    directory.rules.get(key).ok_or_else(|| {
+        let (namespace, name) = parts_of(key);
+        ApiError::new(
+            Code::AlertNotFound,
+            format!("namespace {namespace} has no alert rule named {name:?}"),
+        )
+    })
+}
+
+fn public(name: &str, rule: &Rule) -> Alert {
+    Alert {
+        name: name.to_owned(),
+        definition: show(rule),
+        created_at: Timestamp::from_millis(rule.created_ms),
+    }
+}
