@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use crate::Client;
 use crate::tests::{Script, ok};
+use xcron_types::alerts::{ChannelDefinition, ChannelKind};
 use xcron_types::json::Timestamp;
 use xcron_types::operations::{BulkAction, BulkRequest};
 use xcron_types::tasks::{BackfillRequest, Filter};
@@ -32,6 +33,7 @@ async fn call_all(client: &Client) {
         namespace: None,
         expires_in: None,
     };
+    let channel = ChannelDefinition::new(ChannelKind::Slack, "");
     call! {
         create_task(&any()) get_task("X") replace_task("X", &any()) update_task("X", &any()) delete_task("X")
         pause_task("X", &any()) resume_task("X") run_task("X") skip_next("X") touch_task("X", &any())
@@ -39,6 +41,8 @@ async fn call_all(client: &Client) {
         list_tasks(&any()) batch(&[]) bulk(&BulkRequest::new(Filter::default(), BulkAction::Run))
         list_operations() get_operation("X") cancel_operation("X") list_failed(&any()) redrive(&any()) forecast()
         list_flows() get_flow("X") put_flow("X", &any()) pause_flow("X", &any()) resume_flow("X")
+        list_channels() get_channel("X") put_channel("X", &channel) delete_channel("X") test_channel("X")
+        list_alerts() get_alert("X") put_alert("X", &any()) delete_alert("X")
         list_namespaces() get_namespace("X") put_namespace("X", &any()) get_default_quota() put_default_quota(&any()) limits()
         list_tokens() create_token(&token) revoke_token("X") whoami() get_secret("X") audit()
         cluster() activity() init_cluster() drain_node("X") remove_node("X") set_replicas(&xcron_types::cluster::SetReplicas { replicas: None })

@@ -29,6 +29,7 @@ fn api_of(node: &Node) -> crate::ApiState {
         tasks: node.router.clone(),
         alerts: node.router.clone(),
         directory: node.directory.clone(),
+        channels: node.channels.clone(),
         cluster: Arc::new(node.cluster.clone()),
         operations: Arc::default(),
         forecast: Arc::default(),
