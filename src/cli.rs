@@ -2,9 +2,11 @@
 //!
 //! `exit.rs` has the exit codes, `online.rs` the connection to a node, and `output.rs` the output formats.
 
+mod alert;
 mod backup;
 mod bench;
 mod callback;
+mod channel;
 mod check;
 mod clock;
 mod cluster;
@@ -96,6 +98,10 @@ enum Command {
     Secret(secret::Args),
     /// Rate-limit or pause the callbacks of a group of tasks
     Flow(flow::Args),
+    /// Set up and test the chats, webhooks and mailboxes that alerts are sent to
+    Channel(channel::Args),
+    /// Choose which failures and delays are sent to which channels
+    Alert(alert::Args),
     /// Manage namespace quotas
     Namespace(namespace::Args),
     /// Create, list and revoke API tokens
@@ -162,6 +168,8 @@ fn start(command: Command) -> anyhow::Result<ExitCode> {
         Command::Listen(args) => listen::run(args, SystemClock::default()),
         Command::Secret(args) => secret::run(&args),
         Command::Flow(args) => flow::run(args),
+        Command::Channel(args) => channel::run(args),
+        Command::Alert(args) => alert::run(args),
         Command::Namespace(args) => namespace::run(args),
         Command::Token(args) => token::run(args),
         Command::Config(args) => config::run(args),

@@ -1,4 +1,4 @@
-//! `xcron import`: creates the tasks, flows and quotas of an export through the public API. It changes no existing task.
+//! `xcron import`: creates the tasks, flows, quotas, channels and alert rules of an export through the public API. It changes no existing task.
 //! `import/foreign.rs` does the same for the jobs of another scheduler.
 //!
 //! Reads lines of `xcron export` from standard input or a file (`import/parts.rs`). A task that the node refuses, for example
@@ -26,6 +26,7 @@ use xcron_types::problem::{Code, Problem};
 use foreign::Foreign;
 use parts::{Part, Parts};
 
+mod alerting;
 mod crontab;
 mod dkron;
 mod foreign;
@@ -71,6 +72,8 @@ struct Tally {
     /// Flows and quotas that are as exported, and those that are not.
     limits: u64,
     limits_refused: u64,
+    /// Channels and alert rules are among them.
+    has_alerting: bool,
     /// Number of tasks with each loss, and the name of the first.
     losses: BTreeMap<Loss, (u64, String)>,
 }
@@ -156,13 +159,10 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
     let mut parts = std::pin::pin!(parts.buffered(PARTS_AT_ONCE));
     while let Some(imported) = parts.next().await {
         let (part, flows, tasks) = imported?;
-        for (flow, outcome) in part.flows.iter().zip(flows) {
-            count_limit(
-                &mut tally,
-                format!("flow {:?} of {}", flow.name, flow.namespace),
-                outcome,
-            );
+        for (name, outcome) in flows {
+            count_limit(&mut tally, name, outcome);
         }
+        tally.has_alerting |= !part.channels.is_empty() || !part.alerts.is_empty();
         for (name, result) in tasks {
             if let Some(why) = count(&mut tally, &result) {
                 refuse(&name, &why);
@@ -188,14 +188,23 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
     Ok(tally)
 }
 
-/// Imports the flows of a part, and waits until every node knows them.
-async fn with_flows(client: &Client, part: Part) -> anyhow::Result<(Part, Vec<limits::Outcome>)> {
+/// Imports the flows of a part, and waits until every node knows them. Then imports its channels and alert rules. Each outcome has a name.
+async fn with_flows(client: &Client, part: Part) -> anyhow::Result<(Part, Vec<(String, limits::Outcome)>)> {
     let mut outcomes = Vec::new();
     for flow in &part.flows {
-        outcomes.push(limits::import_flow(client, flow).await?);
+        let name = format!("flow {:?} of {}", flow.name, flow.namespace);
+        outcomes.push((name, limits::import_flow(client, flow).await?));
     }
     if !outcomes.is_empty() {
         tokio::time::sleep(limits::SPREAD).await;
+    }
+    for line in &part.channels {
+        let name = format!("channel {:?} of {}", line.name, line.namespace);
+        outcomes.push((name, alerting::import_channel(client, line).await?));
+    }
+    for line in &part.alerts {
+        let name = format!("alert rule {:?} of {}", line.name, line.namespace);
+        outcomes.push((name, alerting::import_alert(client, line).await?));
     }
     Ok((part, outcomes))
 }
@@ -237,6 +246,9 @@ fn summary(tally: &Tally) -> String {
     } = tally;
     let limits = match limits + limits_refused {
         0 => String::new(),
+        all if tally.has_alerting => {
+            format!("flows, quotas, channels and alert rules imported or already present: {limits} of {all}\n")
+        }
         all => format!("flows and quotas imported or already present: {limits} of {all}\n"),
     };
     format!(

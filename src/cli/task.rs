@@ -18,7 +18,7 @@ use xcron_types::text::escaped;
 
 mod attempts;
 mod backfill;
-mod body;
+pub(super) mod body;
 mod definition;
 mod failed;
 mod history;

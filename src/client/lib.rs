@@ -3,6 +3,7 @@
 #![doc = include_str!("README.md")]
 
 mod admin;
+mod alerts;
 mod builder;
 mod client;
 mod error;

@@ -44,7 +44,7 @@ pub use crate::http::tls::Certificate;
 pub use crate::http::waiting::{WaitingState, app_until};
 pub use crate::operations::Operations;
 pub use crate::v1::secrets::SigningSecrets;
-pub use crate::v1::{BatchPlaces, Forecasts};
+pub use crate::v1::{BatchPlaces, ChannelParts, Forecasts};
 
 /// What the handlers need.
 #[derive(Clone)]
@@ -53,6 +53,7 @@ pub struct ApiState {
     /// Changes facts about the whole cluster.
     pub directory: Arc<dyn DirectoryCalls>,
     pub alerts: Arc<dyn xcron_cluster::router::alerts::AlertCalls>,
+    pub channels: ChannelParts,
     /// Reads the state of the cluster, and drains nodes.
     pub cluster: Arc<dyn ClusterCalls>,
     /// Work that goes on after its request was answered.

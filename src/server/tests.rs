@@ -42,6 +42,7 @@ use xcron_types::id::TaskKey;
 
 mod access;
 mod answers;
+mod channels;
 mod cluster;
 mod codes;
 mod corpus;
@@ -374,7 +375,7 @@ impl DirectoryCalls for FakeDirectory {
         Some(Arc::new(Directory {
             revision: 1,
             tokens: [("deploy".to_owned(), token)].into(),
-            ..Directory::default()
+            ..channels::directory()
         }))
     }
 
@@ -392,6 +393,7 @@ pub(crate) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
         tasks: Arc::new(tasks),
         directory: Arc::new(FakeDirectory),
         alerts: Arc::new(deliveries::FakeAlerts),
+        channels: channels::parts(),
         cluster: Arc::new(FakeCluster {
             held_ms: Mutex::new(Some(2_592_000_000)),
         }),

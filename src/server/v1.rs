@@ -3,13 +3,16 @@
 use crate::http::Routes;
 
 pub use batch::BatchPlaces;
+pub use channels::ChannelParts;
 pub use forecast::Forecasts;
 
 mod actions;
+mod alerts;
 mod audit;
 mod backup;
 mod batch;
 mod bulk;
+mod channels;
 mod cluster;
 pub(crate) mod directory;
 mod events;
@@ -44,6 +47,8 @@ pub(crate) fn routes() -> Routes {
         .merge(events::routes())
         .merge(forecast::routes())
         .merge(flows::routes())
+        .merge(channels::routes())
+        .merge(alerts::routes())
         .merge(namespaces::routes())
         .merge(limits::routes())
         .merge(audit::routes())

@@ -81,6 +81,10 @@ impl Node {
         watch_time(&mut loops, &groups, searches, &world, &trusted_clock, &failure);
         Ok(Self {
             config,
+            channels: crate::ChannelParts {
+                messenger: world.messenger,
+                header_keys: world.header_keys,
+            },
             clock: world.clock,
             entropy: world.entropy,
             metrics: world.metrics,

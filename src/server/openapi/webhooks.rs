@@ -4,6 +4,7 @@ use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 
 use crate::http::signature::JSON;
+use xcron_types::alerts::AlertNotification;
 use xcron_types::webhook::{JOB_HEADERS, REQUEST_HEADERS, RESPONSE_HEADERS, ResultNotification, SIGNATURE};
 
 pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
@@ -32,6 +33,22 @@ pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
                 "202": {"description": "With `callback.completion`, the job is running. Otherwise like `2XX`.", "headers": headers},
                 "410": {"description": "The run has failed, and the task ends."},
                 "default": {"description": "The attempt is retried, honouring `Retry-After`.", "headers": headers},
+            },
+        }},
+        "alert": {"post": {
+            "operationId": "alert",
+            "summary": "An alert rule has a message",
+            "description": "Sent to the `url` of a channel of the kind `webhook`, at least once.",
+            "parameters": [
+                parameter(&("webhook-id", "Identifies the message, and is the same on every attempt. Deduplicate on it."), true),
+                parameter(&("webhook-timestamp", "The start of the attempt, in Unix seconds."), true),
+                parameter(&(SIGNATURE, "Standard Webhooks signatures, separated by spaces. Only with `sign_with`."), false),
+                parameter(&("xcron-namespace", "The namespace of the rule."), true),
+            ],
+            "requestBody": {"required": true, "content": {JSON: {"schema": generator.subschema_for::<AlertNotification>()}}},
+            "responses": {
+                "2XX": {"description": "The message is delivered."},
+                "default": {"description": "The attempt has failed. The next one honours `Retry-After`."},
             },
         }},
         "result": {"post": {

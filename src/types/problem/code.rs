@@ -88,6 +88,12 @@ codes! {
     TokenNotFound: 404 "token_not_found" "Token not found"
         "The cluster has no token with this name."
         "`GET /v1/tokens` lists the tokens.";
+    ChannelNotFound: 404 "channel_not_found" "Channel not found"
+        "The namespace has no channel with this name."
+        "`GET /v1/channels` lists the channels.";
+    AlertNotFound: 404 "alert_not_found" "Alert rule not found"
+        "The namespace has no alert rule with this name."
+        "`GET /v1/alerts` lists the rules.";
     OperationNotFound: 404 "operation_not_found" "Operation not found on this node"
         "This node has no operation with this id. An operation lives on the node that accepted it, and is lost when that node restarts."
         "Send the request to that node, or repeat the bulk request.";
@@ -106,6 +112,9 @@ codes! {
     NameTaken: 409 "name_taken" "Name already in use"
         "The name is in use, or the maximum number of such resources is reached."
         "Choose another name, or remove one that exists.";
+    ChannelInUse: 409 "channel_in_use" "Channel is in use"
+        "An alert rule sends to this channel."
+        "Change or delete the rules in the channel's `used_by` first.";
     Deleted: 409 "deleted" "Task was deleted"
         "The task was deleted, and its id stays reserved until its retention ends."
         "Choose another id.";
@@ -158,11 +167,14 @@ codes! {
         "The schedule is invalid, or it never runs."
         "Fix the schedule. `POST /v1/schedules:preview` shows its next runs without creating a task.";
     BadUrl: 422 "bad_url" "Invalid callback URL"
-        "`callback.url` is missing, invalid or not allowed."
+        "`callback.url`, or the `url` of a channel, is missing, invalid or not allowed."
         "Use an `http://` or `https://` URL without a user name or password.";
     NoPublicUrl: 422 "no_public_url" "No address for reports"
         "The task has `callback.completion`, but the node does not know at which address receivers can reach the cluster."
         "Set `public_url` on every node.";
+    UnknownChannel: 422 "unknown_channel" "Unknown channel"
+        "The alert rule names a channel that its namespace does not have."
+        "Create the channel first, with `PUT /v1/channels/{name}`.";
     OtherNamespace: 422 "other_namespace" "Namespace mismatch"
         "`namespace` in the body differs from the one in the query string, which defaults to `default`."
         "Put the namespace in the query string: `?namespace=billing`.";
