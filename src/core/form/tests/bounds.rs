@@ -60,7 +60,13 @@ fn samples(schema: &Value) -> (Vec<Value>, Vec<Value>) {
         );
     }
     if has_type("array") {
-        let (mut good, mut bad) = (samples(&schema["items"]).0, vec![json!("x"), json!([true])]);
+        // The values of `success_if` may be any scalar.
+        let item = if schema["items"] == json!({}) {
+            json!([])
+        } else {
+            json!(true)
+        };
+        let (mut good, mut bad) = (samples(&schema["items"]).0, vec![json!("x"), json!([item])]);
         good = good.into_iter().map(|item| json!([item])).collect();
         (if schema["minItems"] == 1 { &mut bad } else { &mut good }).push(json!([]));
         return (good, bad);
@@ -87,6 +93,8 @@ fn read_with(path: &str, value: &Value) -> Result<(), Invalid> {
         ["schedule", "timezone"] => task["schedule"] = json!({"cron": "* * * * *"}),
         ["schedule", "cron" | "at" | "after" | "every" | "any"] => task["schedule"] = json!({}),
         ["callback", "on_result", ..] => task["callback"]["on_result"] = json!({"url": "http://h/"}),
+        ["callback", "success_if", _] => task["callback"]["success_if"] = json!({"pointer": "/a", "in": [0]}),
+        ["callback", "completion", _] => task["callback"]["completion"] = json!({"timeout": "7d"}),
         _ => {}
     }
     *keys.iter().fold(&mut task, |object, key| &mut object[key]) = value.clone();
@@ -121,6 +129,8 @@ fn the_reader_keeps_to_the_schema() {
 #[test]
 fn every_duration_has_its_range() {
     let ranges = [
+        ("callback.completion.heartbeat", "1s", "7d"),
+        ("callback.completion.timeout", "1s", "7d"),
         ("callback.timeout", "1ms", "10m"),
         ("history.for", "1ms", "365d"),
         ("misfire.grace", "1ms", "365d"),
