@@ -27,7 +27,7 @@ debian() {
     local root=$stage/debian libc
     install -D "$stage/$name/xcron" "$root/usr/bin/xcron"
     install -D -m 644 scripts/deploy/xcron.service "$root/lib/systemd/system/xcron.service"
-    install -m 644 scripts/deploy/xcron-backup.{service,timer} "$root/lib/systemd/system"
+    install -m 644 scripts/deploy/xcron-{backup.service,backup.timer,worker@.service} "$root/lib/systemd/system"
     install -D -m 644 scripts/deploy/xcron.toml "$root/etc/xcron/xcron.toml"
     mkdir -p "$root"/{DEBIAN,usr/share/man/man1,usr/share/bash-completion/completions}
     "$program" man "$root/usr/share/man/man1" >/dev/null

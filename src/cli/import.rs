@@ -34,6 +34,7 @@ mod found;
 mod limits;
 mod parts;
 mod requests;
+mod worker;
 
 /// Parts of the input that are sent at the same time.
 const PARTS_AT_ONCE: usize = 8;
@@ -42,6 +43,7 @@ const EXAMPLES: &str = "\
 Examples:
   xcron import tasks.ndjson
   xcron export --all --data old/xcron-data | xcron import --overdue fire
+  xcron import --from crontab crontab.txt --worker jobs.toml
   xcron import --from crontab crontab.txt --to http://127.0.0.1:9000/run/{id}
 
 An import is safe to repeat: existing tasks are left unchanged. Recurring runs missed since the export are not backfilled.";

@@ -4,17 +4,19 @@
 
 mod curl;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use self::curl::Curl;
 pub(super) use self::curl::is_only_printed;
 use crate::cli::exit::usage;
 use crate::cli::profile::{Profile, Profiles, read_token};
 use crate::cli::tls;
-use xcron_client::{Client, Request, endpoint_url};
+use xcron_client::{Builder, Client, Request, endpoint_url};
 use xcron_types::id::Namespace;
 
 const DEFAULT_URL: &str = "http://127.0.0.1:8000";
+/// With their pauses, they outlast an election.
+const FAILOVER_RETRIES: u32 = 6;
 const API_HELP: &str =
     "API URL of any node [env: XCRON_API] [default: from the current profile, or http://127.0.0.1:8000]";
 const API_VARIABLE: &str = "XCRON_API";
@@ -51,10 +53,12 @@ pub(super) struct Online {
 }
 
 /// The API of a node.
-#[derive(Debug)]
 pub(super) struct Api {
     sdk: Client,
     lookup: Client,
+    url: String,
+    ca_file: Option<PathBuf>,
+    builder: Builder,
     has_token: bool,
     /// From the flag or the environment.
     namespace: Option<Namespace>,
@@ -88,14 +92,19 @@ impl Online {
         }
         let lookup = builder.clone().no_idempotency_keys().build()?;
         if self.curl {
-            builder = builder.no_idempotency_keys().transport(Curl { ca_file });
+            builder = builder.no_idempotency_keys().transport(Curl {
+                ca_file: ca_file.clone(),
+            });
         }
         if let Some(key) = self.key.clone() {
             builder = builder.idempotency_keys(move || key.clone());
         }
         Ok(Api {
-            sdk: builder.build()?,
+            sdk: builder.clone().build()?,
+            builder,
             lookup,
+            url: endpoint_url(&profile.api),
+            ca_file,
             has_token: token.is_some(),
             namespace,
             flagged_namespace: self.namespace.clone(),
@@ -145,6 +154,35 @@ impl Api {
     /// The client for what a command needs besides its own request. It ignores `--curl` and `--idempotency-key`.
     pub(super) fn lookup(&self) -> &Client {
         &self.lookup
+    }
+
+    pub(super) fn url(&self) -> &str {
+        &self.url
+    }
+
+    pub(super) fn ca_file(&self) -> Option<&Path> {
+        self.ca_file.as_deref()
+    }
+
+    /// Like [`Self::sdk`], for a command that must outlast a failover: it retries, and moves on to the cluster's other nodes.
+    pub(super) async fn with_failover(&self) -> anyhow::Result<Client> {
+        let scheme = self.url.split_once("://").map_or("http", |(scheme, _)| scheme);
+        let nodes = self
+            .lookup
+            .cluster()
+            .await
+            .map(|cluster| cluster.nodes)
+            .unwrap_or_default();
+        let urls = nodes.iter().map(|node| format!("{scheme}://{}", node.api));
+        let (own, others): (Vec<_>, Vec<_>) = urls.partition(|url| *url == self.url);
+        // Through a proxy or a tunnel, the nodes' addresses may be those of other machines, which must not get the token.
+        let others = others.iter().filter(|_| !own.is_empty());
+        Ok(self
+            .builder
+            .clone()
+            .endpoints(others)
+            .retries(FAILOVER_RETRIES)
+            .build()?)
     }
 
     pub(super) fn has_token(&self) -> bool {

@@ -39,7 +39,16 @@ pub(super) async fn accept<F: Future<Output = ()> + Send + 'static>(
     listener: TcpListener,
     serve: impl Fn(TcpStream) -> F,
 ) {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    accept_up_to(CONNECTIONS_MAX, listener, serve).await;
+}
+
+/// The same with another limit of open connections.
+pub(super) async fn accept_up_to<F: Future<Output = ()> + Send + 'static>(
+    connections: usize,
+    listener: TcpListener,
+    serve: impl Fn(TcpStream) -> F,
+) {
+    let permits = Arc::new(Semaphore::new(connections));
     loop {
         let permit = Arc::clone(&permits).acquire_owned().await;
         let permit = permit.expect("nobody closes the semaphore");

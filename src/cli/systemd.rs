@@ -46,7 +46,7 @@ async fn feed(rounds: &Counter, interval: Duration, mut ping: impl FnMut()) {
     }
 }
 
-fn notify(states: &[NotifyState<'_>]) {
+pub(super) fn notify(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
         tracing::warn!(%error, "sd_notify failed");
     }

@@ -2,6 +2,7 @@
 
 mod coverage;
 mod http;
+mod reports;
 mod requests;
 mod retries;
 mod streams;

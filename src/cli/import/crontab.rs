@@ -1,12 +1,13 @@
 //! Reads a crontab: schedule lines, comments and variables, with or without the column that names a user. No I/O.
 //!
-//! `CRON_TZ` is the zone of the lines below it. Other variables go into the body of the callbacks, beside the command.
+//! `CRON_TZ` is the zone of the lines below it. Other variables go with the command: into the body of the callbacks, or into
+//! the worker's file.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use crate::cli::import::found::{Found, Job, Setting};
+use crate::cli::import::found::{Command, Found, Job, SIGNED_WITH, Setting};
 
 /// Longest readable part of an id. A digest follows it.
 const NAME_CHARS_MAX: usize = 40;
@@ -18,7 +19,20 @@ struct Line<'a> {
     command: &'a str,
 }
 
+/// What cron sets unless the crontab does.
+const CRON_VARIABLES: [(&str, &str); 2] = [("PATH", "/usr/bin:/bin"), ("SHELL", "/bin/sh")];
+
 pub(super) fn read(text: &str, has_users: bool, setting: &Setting<'_>) -> Found {
+    read_lines(text, has_users, setting, false)
+}
+
+/// The same for `xcron worker`: the callbacks only name their jobs, and the commands are in [`Found::commands`].
+pub(super) fn read_for_worker(text: &str, has_users: bool, setting: &Setting<'_>) -> Found {
+    read_lines(text, has_users, setting, true)
+}
+
+fn read_lines(text: &str, has_users: bool, setting: &Setting<'_>, is_for_worker: bool) -> Found {
+    let text = text.trim_start_matches('\u{feff}');
     let mut found = Found::default();
     let mut timezone = setting.timezone.to_owned();
     let mut variables = BTreeMap::new();
@@ -33,14 +47,22 @@ pub(super) fn read(text: &str, has_users: bool, setting: &Setting<'_>) -> Found 
                 "MAILTO" | "MAILFROM" => {
                     found.leave(
                         &place,
-                        format!("{name}: xcron does not send mail; 'xcron task history' shows failures"),
+                        format!(
+                            "{name}: xcron does not send mail with each output; 'xcron alert' notifies you of failures"
+                        ),
                     );
                 }
                 _ => drop(variables.insert(name, value)),
             }
             continue;
         }
-        let job = split(line, has_users).and_then(|line| job(&place, &line, &variables, &timezone, setting));
+        let job = split(line, has_users).and_then(|line| {
+            if is_for_worker {
+                worker_job(&mut found, &place, &line, &variables, &timezone, setting)
+            } else {
+                job(&place, &line, &variables, &timezone, setting)
+            }
+        });
         match job {
             Ok(job) if found.jobs.iter().any(|other| other.id == job.id) => {
                 found.leave(&place, format!("duplicate of an earlier line (task {})", job.id));
@@ -104,7 +126,7 @@ fn job(
         command,
     } = line;
     let dues_ms = setting.dues_ms(schedule, timezone)?;
-    let (command, input) = command_and_input(command);
+    let (command, input) = command_and_input(command, false);
     let mut body = Map::from_iter([("command".to_owned(), json!(command))]);
     body.extend(input.map(|input| ("stdin".to_owned(), json!(input))));
     body.extend(user.map(|user| ("user".to_owned(), json!(user))));
@@ -124,14 +146,78 @@ fn job(
     })
 }
 
+/// Adds the line's command to `found`, and returns its task.
+fn worker_job(
+    found: &mut Found,
+    place: &str,
+    line: &Line<'_>,
+    variables: &BTreeMap<&str, &str>,
+    timezone: &str,
+    setting: &Setting<'_>,
+) -> Result<Job, String> {
+    let dues_ms = setting.dues_ms(&line.schedule, timezone)?;
+    if let Some(user) = line.user {
+        let first = found.user.get_or_insert_with(|| user.to_owned());
+        if first != user {
+            return Err(format!(
+                "it runs as {user}, but this worker as {first}: import it with another --worker and --to"
+            ));
+        }
+    }
+    let (shell, input) = command_and_input(line.command, true);
+    let mut stdin = input.unwrap_or_default();
+    // cron ends the last line of the input.
+    if !stdin.is_empty() && !stdin.ends_with('\n') {
+        stdin.push('\n');
+    }
+    let environment = CRON_VARIABLES.into_iter().chain(variables.clone());
+    let command = Command {
+        shell,
+        stdin,
+        directory: variables.get("HOME").copied().unwrap_or("~").to_owned(),
+        environment: environment
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect(),
+    };
+    // With the worker's URL in it, the same line on another machine is another task.
+    let identity = json!([line.schedule, timezone, setting.to, command]);
+    let id = format!(
+        "{}-{:08x}",
+        program(&command.shell),
+        crc32fast::hash(identity.to_string().as_bytes())
+    );
+    let mut callback = setting.callback(&id, &json!({ "job": id }))?;
+    callback["sign_with"] = json!(SIGNED_WITH);
+    // cron has no timeout, and this is the longest. The heartbeat reveals a dead machine.
+    callback["completion"] = json!({ "timeout": "7d", "heartbeat": "5m" });
+    found.commands.insert(id.clone(), command);
+    let task = [
+        ("schedule", json!({ "cron": line.schedule, "timezone": timezone })),
+        ("callback", callback),
+        // As under cron, a run does not wait for the one before it.
+        ("overlap", json!("allow")),
+    ];
+    Ok(Job {
+        place: place.to_owned(),
+        task: task.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
+        id,
+        dues_ms: Some(dues_ms),
+    })
+}
+
 /// An unescaped `%` ends the command. What follows is its input, with line breaks in place of further ones.
-fn command_and_input(text: &str) -> (String, Option<String>) {
+///
+/// With `pairs_backslashes`, as in cron, a backslash that is itself escaped escapes no `%` of the command. The ids of tasks that carry
+/// their command in the body depend on reading it without.
+fn command_and_input(text: &str, pairs_backslashes: bool) -> (String, Option<String>) {
     let mut parts = vec![String::new()];
     let mut letters = text.chars().peekable();
     while let Some(letter) = letters.next() {
+        let pairs = pairs_backslashes && parts.len() == 1;
         let part = parts.last_mut().expect("it begins with one");
         match letter {
             '\\' if letters.next_if_eq(&'%').is_some() => part.push('%'),
+            '\\' if pairs && letters.next_if_eq(&'\\').is_some() => part.push_str(r"\\"),
             '%' => parts.push(String::new()),
             other => part.push(other),
         }
@@ -187,6 +273,26 @@ mod tests {
             (&body["command"], &body["stdin"]),
             (&json!("mail -s 50% x"), &json!("one\ntwo"))
         );
+    }
+
+    #[test]
+    fn a_worker_gets_the_command_as_cron_runs_it_and_the_task_only_its_name() {
+        let text = "\u{feff}@daily a \\% \\\\%one%two\r\nSHELL=/bin/bash\nHOME=/srv\n@daily b\n";
+        let found = read_for_worker(text, false, &SETTING);
+        let commands: Vec<_> = found.jobs.iter().map(|job| json!(found.commands[&job.id])).collect();
+        let first = json!({"shell": r"a % \\", "stdin": "one\ntwo\n", "directory": "~",
+            "environment": {"PATH": "/usr/bin:/bin", "SHELL": "/bin/sh"}});
+        let second = json!({"shell": "b", "stdin": "", "directory": "/srv",
+            "environment": {"HOME": "/srv", "PATH": "/usr/bin:/bin", "SHELL": "/bin/bash"}});
+        assert_eq!(commands, [first, second]);
+        assert_eq!(found.jobs[0].task["callback"]["body"], json!({"job": found.jobs[0].id}));
+    }
+
+    #[test]
+    fn a_worker_takes_the_lines_of_one_user() {
+        let found = read_for_worker("@daily root a\n@daily ann b\n@daily root c\n", true, &SETTING);
+        assert_eq!((found.jobs.len(), found.user.as_deref()), (2, Some("root")));
+        assert!(found.left[0].1.contains("runs as ann"), "{:?}", found.left);
     }
 
     #[test]

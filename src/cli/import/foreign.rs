@@ -4,7 +4,7 @@
 //! the user agrees. `crontab.rs` and `dkron.rs` read.
 
 use std::io::{self, BufRead, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use crate::cli::exit::{Exit, explain, usage};
 use crate::cli::import::found::{Found, Job, SHOWN_DUES, Setting};
+use crate::cli::import::worker::{self, WorkerFile};
 use crate::cli::import::{crontab, dkron};
 use crate::cli::online::{Api, is_only_printed};
 use crate::cli::{complain, print};
@@ -31,6 +32,9 @@ pub(super) struct Foreign {
     /// With --from: callback URL that receives each command in its body; {id} is replaced by the task id
     #[arg(long, value_name = "URL", requires = "from")]
     to: Option<String>,
+    /// With --from crontab: write the commands to this file for 'xcron worker'; --to is then the worker's URL
+    #[arg(long, value_name = "FILE", requires = "from")]
+    worker: Option<PathBuf>,
     /// With --from: time zone of the machine that ran the jobs [default: this machine's]
     #[arg(long, value_name = "ZONE", requires = "from")]
     timezone: Option<String>,
@@ -61,6 +65,7 @@ impl Foreign {
         file: Option<&Path>,
         clock: &dyn Clock,
     ) -> anyhow::Result<ExitCode> {
+        let to = self.callback_url(api, scheduler)?;
         let text = match file {
             Some(path) => std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?,
             None => io::read_to_string(io::stdin()).context("cannot read standard input")?,
@@ -72,10 +77,12 @@ impl Foreign {
         let setting = Setting {
             now_ms: clock.wall_ms(),
             timezone: &timezone,
-            to: self.to.as_deref(),
+            to: to.as_deref(),
         };
+        let has_users = self.users || file.is_some_and(is_system);
         let mut found = match scheduler {
-            Scheduler::Crontab => crontab::read(&text, self.users || file.is_some_and(is_system), &setting),
+            Scheduler::Crontab if self.worker.is_some() => crontab::read_for_worker(&text, has_users, &setting),
+            Scheduler::Crontab => crontab::read(&text, has_users, &setting),
             Scheduler::Dkron => dkron::read(&text, &setting).context("the input is not JSON from dkron's /v1/jobs")?,
         };
         if api.only_prints() {
@@ -87,12 +94,37 @@ impl Foreign {
             return create(api, &found.jobs).await;
         }
         let previews = preview(api, &mut found).await?;
+        let worker_file = match self.worker.as_ref().zip(to.as_ref()) {
+            Some((path, to)) if !found.jobs.is_empty() => Some(WorkerFile::prepare(path, to, &found, api).await?),
+            _ => None,
+        };
         print(&plan(&found, &previews))?;
         if found.jobs.is_empty() || !(self.yes || agrees(file.is_some(), found.jobs.len())?) {
             complain("nothing was created");
             return Ok(Exit::Failed.into());
         }
-        create(api, &found.jobs).await
+        let Some(worker_file) = worker_file else {
+            return create(api, &found.jobs).await;
+        };
+        worker_file.write()?;
+        let exit = create(api, &found.jobs).await?;
+        if exit == ExitCode::SUCCESS {
+            print(&worker_file.next_steps())?;
+        } else {
+            complain("some tasks were not created: keep the crontab, fix the cause, and repeat this command");
+        }
+        Ok(exit)
+    }
+
+    fn callback_url(&self, api: &Api, scheduler: Scheduler) -> anyhow::Result<Option<String>> {
+        if self.worker.is_none() {
+            return Ok(self.to.clone());
+        }
+        if scheduler != Scheduler::Crontab {
+            return Err(usage("--worker can be used only with --from crontab"));
+        }
+        api.refuse_curl()?;
+        worker::url(self.to.as_deref(), api).map(Some)
     }
 }
 

@@ -1,11 +1,26 @@
 //! What the readers of foreign schedules find: jobs that can be tasks, and what cannot be taken over. No I/O.
 
+use std::collections::BTreeMap;
+
+use serde::Serialize;
 use serde_json::{Map, Value};
 
 use xcron_core::schedule::Cron;
 
 /// Due times that are shown of each job.
 pub(super) const SHOWN_DUES: usize = 2;
+
+/// The name of the secret that signs the callbacks to a worker.
+pub(super) const SIGNED_WITH: &str = "worker";
+
+/// A command as the worker's file has it.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Command {
+    pub(super) shell: String,
+    pub(super) stdin: String,
+    pub(super) directory: String,
+    pub(super) environment: BTreeMap<String, String>,
+}
 
 /// A job that can be a task.
 #[derive(Debug)]
@@ -24,6 +39,9 @@ pub(super) struct Found {
     pub(super) jobs: Vec<Job>,
     /// Place and reason of what is not taken over.
     pub(super) left: Vec<(String, String)>,
+    /// For a worker: the command of each job by its id, and the user that runs them, if the crontab names one.
+    pub(super) commands: BTreeMap<String, Command>,
+    pub(super) user: Option<String>,
 }
 
 impl Found {
@@ -56,9 +74,9 @@ impl Setting<'_> {
 
     /// The callback of a job that is a command: the command goes into the body.
     pub(super) fn callback(&self, id: &str, body: &Value) -> Result<Value, String> {
-        let to = self
-            .to
-            .ok_or("it runs a command, but xcron calls URLs: pass --to with a URL that runs it")?;
+        let to = self.to.ok_or(
+            "it runs a command, but xcron calls URLs: pass --to with a URL that runs it, or --worker for a crontab",
+        )?;
         Ok(serde_json::json!({ "url": to.replace("{id}", id), "body": body }))
     }
 }

@@ -11,6 +11,36 @@ use crate::limits::NOTE_CHARS_MAX;
 #[schemars(deny_unknown_fields)]
 pub struct EmptyRequest {}
 
+/// Runs a task now.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub struct RunTaskRequest {
+    /// Identify the new run in the response, at the cost of one more read. Defaults to `false`.
+    #[serde(default, skip_serializing_if = "crate::json::is_default")]
+    pub identify: bool,
+}
+
+/// The response to running a task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RunTaskResponse {
+    /// The task's id.
+    pub id: String,
+    /// The version of its definition, starting at 1.
+    pub revision: u32,
+    /// With `identify`: the new run. Absent if later runs or writes have already displaced it from the task's latest ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub run: Option<StartedRun>,
+}
+
+/// The run that a request has started.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StartedRun {
+    /// The `webhook-id` of its callbacks.
+    pub fire_id: String,
+    /// When it was due, which is when the request was applied.
+    pub due_at: Timestamp,
+}
+
 /// Pauses a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]

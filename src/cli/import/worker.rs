@@ -1,0 +1,180 @@
+//! `xcron import --from crontab --worker FILE`: the worker's file for the commands of a crontab, and what the user does next.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{ErrorKind, Write};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use serde::Serialize;
+use url::{Host, Url};
+
+use crate::cli::exit::{CliError, Exit, usage};
+use crate::cli::import::found::{Command, Found, SIGNED_WITH};
+use crate::cli::online::Api;
+use crate::cli::worker::config::{Config, DEFAULT_CONCURRENCY, DEFAULT_LISTEN};
+use xcron_types::limits::WORKER_RUNS_MAX;
+use xcron_types::text::shell_word;
+
+const HEADING: &str = "# The jobs of 'xcron worker', imported from a crontab.\n";
+
+/// The file that is about to be written.
+pub(super) struct WorkerFile {
+    path: PathBuf,
+    text: String,
+    /// The command that gets the secret, if the cluster would not give it to this user.
+    secret_command: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Settings<'a> {
+    listen: SocketAddr,
+    origins: [String; 1],
+    ca_file: Option<PathBuf>,
+    secret: Option<String>,
+    secret_file: Option<PathBuf>,
+    user: Option<&'a str>,
+    concurrency: usize,
+    jobs: BTreeMap<&'a str, &'a Command>,
+}
+
+/// The URL at which the nodes reach the worker.
+pub(super) fn url(to: Option<&str>, api: &Api) -> anyhow::Result<String> {
+    if let Some(to) = to {
+        return listen_address(to).map(|_| to.to_owned());
+    }
+    let is_local = Url::parse(api.url())?.host().is_some_and(|host| match host {
+        Host::Ipv4(ip) => ip.is_loopback(),
+        Host::Ipv6(ip) => ip.is_loopback(),
+        Host::Domain(name) => name == "localhost",
+    });
+    if !is_local {
+        return Err(usage(
+            "--to is required: the URL at which the nodes reach the worker, such as http://10.0.0.7:9100/",
+        ));
+    }
+    Ok(format!("http://{DEFAULT_LISTEN}/"))
+}
+
+fn listen_address(to: &str) -> anyhow::Result<SocketAddr> {
+    let invalid = || usage("--to must be the worker's URL, such as http://10.0.0.7:9100/");
+    let url = Url::parse(to).map_err(|_| invalid())?;
+    let port = url.port_or_known_default().ok_or_else(invalid)?;
+    Ok(match url.host().ok_or_else(invalid)? {
+        // The worker speaks no TLS, so this is a proxy in front of it.
+        _ if url.scheme() == "https" => DEFAULT_LISTEN,
+        Host::Ipv4(ip) => (ip, port).into(),
+        Host::Ipv6(ip) => (ip, port).into(),
+        Host::Domain("localhost") => (Ipv4Addr::LOCALHOST, port).into(),
+        Host::Domain(_) => (Ipv4Addr::UNSPECIFIED, port).into(),
+    })
+}
+
+impl WorkerFile {
+    /// Fails if the worker would refuse the file, or if another one is in its place.
+    pub(super) async fn prepare(path: &Path, to: &str, found: &Found, api: &Api) -> anyhow::Result<Self> {
+        let secret = match api.lookup().get_secret(SIGNED_WITH).await.map_err(anyhow::Error::new) {
+            Ok(response) => Some(response.secrets.join(" ")),
+            Err(error) if Exit::of_error(&error) == Exit::Unauthorised => None,
+            Err(error) => return Err(error),
+        };
+        let commands = (found.jobs.iter()).filter_map(|job| Some((job.id.as_str(), found.commands.get(&job.id)?)));
+        let mut settings = Settings {
+            listen: listen_address(to)?,
+            origins: [Url::parse(api.url())?.origin().ascii_serialization()],
+            ca_file: api.ca_file().map(std::path::absolute).transpose()?,
+            // Any secret will do to check the rest.
+            secret: Some("whsec_AAAA".to_owned()),
+            secret_file: None,
+            user: found.user.as_deref(),
+            // cron has no limit, and all lines may be due at once.
+            concurrency: found.jobs.len().clamp(DEFAULT_CONCURRENCY, WORKER_RUNS_MAX),
+            jobs: commands.collect(),
+        };
+        Config::parse(path, &toml::to_string(&settings)?, &|_| None).context("the worker could not run these jobs")?;
+        let secret_file = path.with_extension("secret");
+        settings.secret_file = secret_file.file_name().filter(|_| secret.is_none()).map(PathBuf::from);
+        let mut secret_command = None;
+        if secret.is_none() {
+            // A token that is not an admin's may have a namespace of its own.
+            let own = api.lookup().whoami().await.ok().and_then(|token| token.namespace);
+            let namespace = api.told_namespace().map(str::to_owned).or(own);
+            let flag = namespace.map_or(String::new(), |name| format!(" --namespace {name}"));
+            let file = shell_word(&secret_file.to_string_lossy());
+            secret_command = Some(format!("(umask 077; xcron secret {SIGNED_WITH}{flag} > {file})"));
+        }
+        settings.secret = secret;
+        let file = Self {
+            path: path.to_owned(),
+            text: format!("{HEADING}{}", toml::to_string(&settings)?),
+            secret_command,
+        };
+        file.exists()?;
+        Ok(file)
+    }
+
+    /// Whether the file is there already. Another content is an error.
+    fn exists(&self) -> anyhow::Result<bool> {
+        let name = self.path.display();
+        match fs::read(&self.path) {
+            Ok(bytes) if bytes == self.text.as_bytes() => Ok(true),
+            Ok(_) => Err(CliError::new(
+                Exit::Conflict,
+                format!("{name} exists with other content; nothing was changed"),
+            )
+            .next("pass another file to --worker, and merge its jobs by hand")
+            .into()),
+            Err(cause) if cause.kind() == ErrorKind::NotFound => Ok(false),
+            Err(cause) => Err(cause).context(format!("cannot read {name}")),
+        }
+    }
+
+    /// Only its owner can read the file: it has the secret.
+    pub(super) fn write(&self) -> anyhow::Result<()> {
+        if self.exists()? {
+            return Ok(());
+        }
+        let write = || {
+            let mut draft = tempfile::NamedTempFile::new_in(self.path.parent().unwrap_or(Path::new(".")))?;
+            draft.write_all(self.text.as_bytes())?;
+            draft.as_file().sync_all()?;
+            anyhow::Ok(draft.persist_noclobber(&self.path).map(drop)?)
+        };
+        write().with_context(|| format!("cannot write {}", self.path.display()))
+    }
+
+    pub(super) fn next_steps(&self) -> String {
+        let path = self.path.to_string_lossy();
+        let secret =
+            (self.secret_command.as_ref()).map(|command| format!("get the secret with an admin token: {command}"));
+        let steps = secret.into_iter().chain([
+            format!("add the other nodes, if any, to `origins` in {path}"),
+            format!(
+                "start the worker as the crontab's user: xcron worker --config {}",
+                shell_word(&path)
+            ),
+            "remove the imported lines from the crontab, or they will run twice".to_owned(),
+        ]);
+        let line = |text, (index, step): (usize, String)| format!("{text}  {}. {step}\n", index + 1);
+        steps.enumerate().fold(format!("wrote {path}; next:\n"), line)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_worker_listens_where_the_nodes_send() {
+        for (to, address) in [
+            ("http://10.0.0.7:9000/x", "10.0.0.7:9000"),
+            ("http://localhost:9000", "127.0.0.1:9000"),
+            ("http://batch.internal", "0.0.0.0:80"),
+            ("https://batch.example", "127.0.0.1:9100"),
+        ] {
+            assert_eq!(listen_address(to).expect(to).to_string(), address);
+        }
+        assert!(listen_address("10.0.0.7:9100").is_err());
+    }
+}

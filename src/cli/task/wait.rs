@@ -1,0 +1,158 @@
+//! `xcron task run --wait`: starts a run, follows it to its outcome, and exits with its result.
+//!
+//! Progress goes to standard error, and the response or the job's output to standard output.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use futures_util::TryStreamExt;
+use tokio::time::{sleep, timeout};
+
+use crate::cli::exit::{CliError, Exit, usage};
+use crate::cli::online::Api;
+use crate::cli::output::Show;
+use crate::cli::task::ids::checked;
+use crate::cli::{complain, print};
+use xcron_client::Client;
+use xcron_types::fires::{Attempt, Fire};
+use xcron_types::task::{Outcome, Trigger, Verdict};
+use xcron_types::tasks::{RunTaskRequest, RunTaskResponse, StartedRun, Task};
+use xcron_types::text::escaped;
+
+/// The first and the longest pause between two looks at the task.
+const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+/// How long the cluster may be unavailable before the command gives up.
+const OUTAGE_MAX: Duration = Duration::from_mins(5);
+
+enum Look {
+    /// A line about the run's state.
+    Open(String),
+    Ended(Box<Fire>),
+}
+
+pub(super) async fn run(api: &Api, show: Show, ids: &[String]) -> anyhow::Result<()> {
+    let [id] = ids else {
+        return Err(usage("--wait needs exactly one task id"));
+    };
+    let id = checked(id)?;
+    api.refuse_curl()?;
+    let client = api.with_failover().await?;
+    let request = client.run_task(id).json(serde_json::to_vec(&RunTaskRequest { identify: true })?);
+    let started = request.decode_as::<RunTaskResponse>().await?.run.ok_or_else(|| {
+        CliError::new(Exit::Unavailable, format!("a run of {id} was queued, but cannot be identified"))
+            .next(format!("'xcron task history {id}' shows its outcome"))
+    })?;
+    complain(&format!("started run {} of {id}", started.fire_id));
+    let (mut pause, mut shown) = (POLL_INTERVAL.0, String::new());
+    loop {
+        let lost = || format!("the result of run {} is unknown", started.fire_id);
+        match look_patiently(&client, id, &started).await.with_context(lost)? {
+            Look::Ended(run) => return conclude(show, &run),
+            Look::Open(state) if state != shown => {
+                complain(&escaped(&state));
+                shown = state;
+            }
+            Look::Open(_) => {}
+        }
+        sleep(pause).await;
+        pause = (pause * 2).min(POLL_INTERVAL.1);
+    }
+}
+
+async fn look_patiently(client: &Client, id: &str, started: &StartedRun) -> anyhow::Result<Look> {
+    let mut failure = None;
+    let looking = async {
+        loop {
+            match look(client, id, started).await {
+                Err(error) if matches!(Exit::of_error(&error), Exit::Unavailable | Exit::Throttled) => {
+                    if failure.is_none() {
+                        complain(&format!("still waiting: {error:#}"));
+                    }
+                    failure = Some(error);
+                }
+                result => return result,
+            }
+            sleep(POLL_INTERVAL.1).await;
+        }
+    };
+    let result = timeout(OUTAGE_MAX, looking).await;
+    result.unwrap_or_else(|elapsed| Err(failure.unwrap_or_else(|| elapsed.into())))
+}
+
+async fn look(client: &Client, id: &str, started: &StartedRun) -> anyhow::Result<Look> {
+    let task = client.get_task(id).await?;
+    let state = state(&task, started);
+    let is_own = |outcome: &Outcome| outcome.trigger == Trigger::Manual && outcome.fire_id.as_ref() == Some(&started.fire_id);
+    if let Some(state) = state.filter(|_| !task.outcomes.iter().any(is_own)) {
+        return Ok(Look::Open(state));
+    }
+    // A run without an attempt has no id, and one that waited through an update has another.
+    let is_alike = |outcome: &Outcome| outcome.trigger == Trigger::Manual && outcome.due_at == started.due_at;
+    let (mut history, mut alike) = (client.list_fires(id).items(), None);
+    while let Some(run) = history.try_next().await? {
+        if is_own(&run.outcome) {
+            return Ok(Look::Ended(Box::new(run)));
+        } else if is_alike(&run.outcome) {
+            alike = Some(Box::new(run));
+        }
+    }
+    let gone = || CliError::new(Exit::NotFound, "the run has ended, and is no longer in the task's history");
+    Ok(Look::Ended(alike.ok_or_else(gone)?))
+}
+
+/// What the run is doing, if it has no outcome yet.
+fn state(task: &Task, started: &StartedRun) -> Option<String> {
+    // Runs outside the schedule have the number 0.
+    let is_own = |due_at, run| due_at == started.due_at && run == 0;
+    let running = task.running.iter().filter(|job| is_own(job.due_at, job.run));
+    if let Some(job) = running.max_by_key(|job| job.fire_id == started.fire_id) {
+        let progress = job.progress.map(|fraction| format!(" {:.0}%", fraction * 100.0));
+        let message = job.message.as_ref().map(|message| format!(": {message}"));
+        return Some(format!("running{}{}", progress.unwrap_or_default(), message.unwrap_or_default()));
+    }
+    if let Some(run) = task.retrying.iter().find(|run| is_own(run.due_at, run.run)) {
+        return Some(format!("attempt {} failed: {}; retrying at {}", run.attempts, run.reason, run.retry_at));
+    }
+    let is_claimed = task.claimed.iter().any(|run| is_own(run.due_at, run.run));
+    let is_queued = (task.queued.iter()).any(|run| run.due_at == started.due_at && run.trigger == Trigger::Manual);
+    (is_claimed || is_queued).then(|| "waiting for the receiver".to_owned())
+}
+
+fn conclude(show: Show, run: &Fire) -> anyhow::Result<()> {
+    let last = run.log.last();
+    if !show.is_for_people() {
+        show.one(&serde_json::to_vec(run)?, "fire_id")?;
+    } else if let Some(text) = last.and_then(output).filter(|text| !text.is_empty()) {
+        // Other control characters are escaped on their way out.
+        let text = text.replace("\r\n", "\n").replace('\t', "    ");
+        print(&format!("{}\n", text.strip_suffix('\n').unwrap_or(&text)))?;
+    }
+    let Outcome { verdict, reason, cause, .. } = &run.outcome;
+    let explanation = last.and_then(explanation).or(cause.as_deref());
+    let explanation = explanation.map_or(String::new(), |text| format!(" ({})", escaped(text)));
+    let summary = format!("{verdict}: {reason}{explanation}");
+    if *verdict != Verdict::Delivered {
+        return Err(CliError::new(Exit::Failed, summary).into());
+    }
+    complain(&summary);
+    Ok(())
+}
+
+/// The job's output, or else the body of the response.
+fn output(attempt: &Attempt) -> Option<&str> {
+    match (&attempt.report, &attempt.response) {
+        (Some(report), _) => report.output.as_deref(),
+        (None, response) => response.as_ref()?.body.as_deref(),
+    }
+}
+
+fn explanation(attempt: &Attempt) -> Option<&str> {
+    if let Some(report) = &attempt.report {
+        return report.message.as_deref();
+    }
+    match &attempt.response {
+        Some(response) if response.body_base64.is_some() => Some("the response is not text; -o json shows it"),
+        Some(response) => response.truncated.then_some("the response is truncated"),
+        None => attempt.error.as_ref()?.message.as_deref(),
+    }
+}

@@ -1,0 +1,173 @@
+//! `xcron worker`: a receiver that runs the commands in its own file as long jobs.
+//!
+//! `request.rs` checks a callback, `ledger.rs` decides whether it starts a run and remembers that, `command.rs` owns the processes,
+//! and `runs.rs` reports. This file has the start, the signals and the stop.
+
+mod command;
+pub(super) mod config;
+mod ledger;
+mod output;
+mod request;
+mod runs;
+
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use sd_notify::NotifyState;
+use tokio::net::TcpStream;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::time::{sleep, timeout};
+use tracing::{error, info, warn};
+
+use crate::cli::bench::counted;
+use crate::cli::receiver::accept_up_to;
+use crate::cli::{logging, print, systemd};
+use config::Config;
+use ledger::Ledger;
+use runs::Worker;
+use xcron_runtime::clock::Clock;
+use xcron_server::config::Log;
+use xcron_types::limits::WORKER_CONNECTIONS_MAX;
+
+/// The time for one request and its response. A connection is not reused, so an idle client cannot keep one.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a stopping worker tries to send its last reports. It sends the rest after its next start.
+const LAST_REPORTS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Supervisors and shells send some signals twice.
+const REPEAT_IGNORED_FOR: Duration = Duration::from_secs(1);
+
+const EXAMPLES: &str = r#"Examples:
+  xcron worker --config jobs.toml
+  xcron import --from crontab crontab.txt --worker jobs.toml      write the file from a crontab
+
+A minimal jobs.toml:
+  origins = ["http://127.0.0.1:8000"]
+  secret_file = "worker.secret"          # xcron secret worker > worker.secret
+
+  [jobs.clearing]
+  command = ["/opt/billing/clear", "--all"]
+
+A task for it:
+  xcron task create --cron @daily --to http://127.0.0.1:9100/ --body '{"job":"clearing"}' \
+      --sign-with worker --job-timeout 2h --job-heartbeat 5m
+
+SIGHUP reloads the file. SIGTERM waits for running commands, for up to stop_timeout."#;
+
+/// Arguments of `xcron worker`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct Args {
+    /// TOML file with the jobs and the worker's settings
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+    /// Check the file and exit
+    #[arg(long)]
+    check: bool,
+}
+
+/// Runs until a signal stops it.
+pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode> {
+    let config = Config::load(&args.config)?;
+    if args.check {
+        let jobs = counted(config.jobs.len() as u64, "job");
+        print(&format!("{} is valid: {jobs}\n", args.config.display()))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    config.check_user()?;
+    logging::start(&Log::default())?;
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime = runtime.worker_threads(2).enable_all().build()?;
+    let result = runtime.block_on(serve(&args.config, config, clock));
+    logging::flush();
+    result.map(|()| ExitCode::SUCCESS)
+}
+
+async fn serve(path: &Path, config: Config, clock: Arc<dyn Clock>) -> anyhow::Result<()> {
+    let mut stop_signals = [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
+    let mut hangup = signal(SignalKind::hangup())?;
+    let (address, ledger) = (config.listen, Ledger::open(&config.state, clock.wall_ms())?);
+    let listener = xcron_server::node::listen(address);
+    let listener = listener.with_context(|| format!("cannot listen on {address}; set `listen` to another address"))?;
+    let jobs = counted(config.jobs.len() as u64, "job");
+    print(&format!("listening on http://{}/ with {jobs}\n", listener.local_addr()?))?;
+    let worker = Worker::start(config, ledger, clock);
+    let serving = worker.clone();
+    tokio::spawn(accept_up_to(WORKER_CONNECTIONS_MAX, listener, move |stream| {
+        serve_connection(stream, serving.clone())
+    }));
+    systemd::ready();
+    loop {
+        tokio::select! {
+            _ = hangup.recv() => reload(path, &worker),
+            () = next_of(&mut stop_signals) => break,
+        }
+    }
+    stop(&worker, &mut stop_signals).await;
+    Ok(())
+}
+
+async fn serve_connection(stream: TcpStream, worker: Arc<Worker>) {
+    let service = service_fn(|request| async { Ok::<_, Infallible>(worker.respond(request).await) });
+    let connection = (http1::Builder::new().keep_alive(false)).serve_connection(TokioIo::new(stream), service);
+    // xcron retries a request that gets no response.
+    drop(timeout(CONNECTION_TIMEOUT, connection).await);
+}
+
+async fn next_of([terminate, interrupt]: &mut [Signal; 2]) {
+    tokio::select! {
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+    }
+}
+
+fn reload(path: &Path, worker: &Worker) {
+    let old = worker.config();
+    let loaded = Config::load(path).and_then(|new| {
+        new.check_user()?;
+        let is_in_place = (new.listen, &new.state) == (old.listen, &old.state);
+        anyhow::ensure!(is_in_place, "a change of `listen` or `state` needs a restart");
+        Ok(new)
+    });
+    match loaded {
+        Ok(config) => {
+            let jobs = config.jobs.len();
+            worker.replace_config(config);
+            info!(jobs, "configuration reloaded");
+        }
+        Err(cause) => error!("configuration not reloaded; the previous one stays in use: {cause:#}"),
+    }
+}
+
+async fn stop(worker: &Worker, signals: &mut [Signal; 2]) {
+    worker.refuse_new_runs();
+    systemd::notify(&[NotifyState::Stopping, NotifyState::Status("waiting for running jobs")]);
+    let patience = worker.config().stop_timeout;
+    info!("stopping: waiting up to {patience:?} for running jobs; another signal terminates them");
+    let signalled_again = async {
+        let ignored = async {
+            loop {
+                next_of(signals).await;
+            }
+        };
+        let _: Result<Infallible, _> = timeout(REPEAT_IGNORED_FOR, ignored).await;
+        next_of(signals).await;
+    };
+    tokio::select! {
+        () = worker.until(|ledger| ledger.running(None) == 0) => {}
+        () = sleep(patience) => {}
+        () = signalled_again => {}
+    }
+    worker.terminate_commands();
+    worker.until(|ledger| ledger.running(None) == 0).await;
+    let reported = worker.until(|ledger| ledger.unsettled().next().is_none());
+    if timeout(LAST_REPORTS_TIMEOUT, reported).await.is_err() {
+        warn!("some results are not reported yet; they will be sent after the next start");
+    }
+}

@@ -1,0 +1,421 @@
+//! The worker's file: its settings and its jobs. Every error names the file, the line and the field, and none quotes a secret.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::io::Read;
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::num::NonZeroUsize;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context;
+use serde::Deserialize;
+use toml::Spanned;
+use url::Url;
+
+use crate::cli::exit::usage;
+use crate::cli::tls;
+use xcron_client::{Client, Reporter};
+use xcron_types::id::TaskId;
+use xcron_types::json;
+use xcron_types::limits::{WORKER_CONFIG_BYTES_MAX, WORKER_RUNS_MAX};
+use xcron_types::signature::SigningSecret;
+
+pub(in crate::cli) const DEFAULT_LISTEN: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 9100));
+pub(in crate::cli) const DEFAULT_CONCURRENCY: usize = 16;
+pub(super) const DEFAULT_SHELL: &str = "/bin/sh";
+const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_mins(1);
+const DEFAULT_KILL_AFTER: Duration = Duration::from_secs(10);
+/// A node that is slower than this is passed over, so that a heartbeat reaches another one in time.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Far more than a node responds to a report.
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
+const SECRET_VARIABLE: &str = "WEBHOOK_SECRET";
+/// The worker's own variables that commands get. Others may hold its secrets.
+const INHERITED: [&str; 7] = ["HOME", "LANG", "LC_ALL", "LOGNAME", "PATH", "TZ", "USER"];
+
+#[derive(Debug)]
+pub(in crate::cli) struct Config {
+    pub(super) listen: SocketAddr,
+    pub(super) state: PathBuf,
+    /// Two while the cluster secret is being rotated.
+    pub(super) secrets: Vec<SigningSecret>,
+    pub(super) reporter: Reporter,
+    pub(super) concurrency: usize,
+    pub(super) stop_timeout: Duration,
+    pub(super) jobs: BTreeMap<String, Job>,
+    user: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Job {
+    /// The program and its arguments.
+    pub(super) argv: Vec<String>,
+    pub(super) directory: PathBuf,
+    /// The whole environment, but for the variables of a run.
+    pub(super) environment: BTreeMap<String, String>,
+    /// Replaces the request's body.
+    pub(super) stdin: Option<String>,
+    pub(super) concurrency: Option<usize>,
+    pub(super) timeout: Option<Duration>,
+    /// The time between SIGTERM and SIGKILL.
+    pub(super) kill_after: Duration,
+}
+
+type Variables = BTreeMap<Spanned<String>, Spanned<String>>;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct File {
+    listen: Option<SocketAddr>,
+    origins: Option<Spanned<Vec<Spanned<String>>>>,
+    ca_file: Option<Spanned<PathBuf>>,
+    secret: Option<Spanned<String>>,
+    secret_file: Option<Spanned<PathBuf>>,
+    state: Option<PathBuf>,
+    user: Option<String>,
+    concurrency: Option<Spanned<usize>>,
+    stop_timeout: Option<json::Duration>,
+    #[serde(default)]
+    environment: Variables,
+    #[serde(default)]
+    jobs: BTreeMap<Spanned<String>, JobTable>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct JobTable {
+    command: Option<Spanned<Vec<String>>>,
+    shell: Option<Spanned<String>>,
+    directory: Option<PathBuf>,
+    #[serde(default)]
+    environment: Variables,
+    stdin: Option<String>,
+    concurrency: Option<NonZeroUsize>,
+    timeout: Option<Spanned<json::Duration>>,
+    kill_after: Option<json::Duration>,
+}
+
+/// The text of a file, and what else its meaning depends on.
+struct Source<'a> {
+    path: &'a Path,
+    text: &'a str,
+    variable: &'a dyn Fn(&str) -> Option<String>,
+}
+
+impl Config {
+    pub(super) fn load(path: &Path) -> anyhow::Result<Self> {
+        let text = read_text(path).map_err(|cause| usage(format!("{cause:#}")))?;
+        Self::parse(&std::path::absolute(path)?, &text, &|name| std::env::var(name).ok())
+    }
+
+    /// Reads `text` as the content of the file at `path`. `variable` is the worker's environment.
+    pub(in crate::cli) fn parse(
+        path: &Path,
+        text: &str,
+        variable: &dyn Fn(&str) -> Option<String>,
+    ) -> anyhow::Result<Self> {
+        // A carriage return in a multi-line string would become part of a command.
+        let text = &text.strip_prefix('\u{feff}').unwrap_or(text).replace("\r\n", "\n");
+        let source = Source { path, text, variable };
+        let file: File = toml::from_str(text).map_err(|error| source.syntax_error(&error))?;
+        let concurrency = match &file.concurrency {
+            Some(count) if (1..=WORKER_RUNS_MAX).contains(count.get_ref()) => *count.get_ref(),
+            Some(count) => {
+                let why = format!("must be from 1 to {WORKER_RUNS_MAX}");
+                return Err(source.error(count.span(), "concurrency", why));
+            }
+            None => DEFAULT_CONCURRENCY,
+        };
+        let inherited = INHERITED.map(|name| Some((name.to_owned(), variable(name)?)));
+        let mut environment = inherited.into_iter().flatten().collect();
+        source.add_variables(&mut environment, &file.environment)?;
+        let mut jobs = BTreeMap::new();
+        for (name, table) in &file.jobs {
+            jobs.insert(name.get_ref().clone(), source.job(name, table, environment.clone())?);
+        }
+        if jobs.is_empty() {
+            return Err(source.lacks("it has no jobs: add a table such as [jobs.backup], with `command` or `shell`"));
+        }
+        // systemd sets it for a unit with StateDirectory=.
+        let of_systemd = || Some(PathBuf::from(variable("STATE_DIRECTORY")?.split(':').next()?));
+        let state = (file.state.as_deref().map(|state| source.resolved(state))).or_else(of_systemd);
+        Ok(Self {
+            listen: file.listen.unwrap_or(DEFAULT_LISTEN),
+            state: state.unwrap_or_else(|| path.with_extension("state")),
+            reporter: source.reporter(&file)?,
+            secrets: source.secrets(&file)?,
+            concurrency,
+            stop_timeout: file.stop_timeout.map_or(DEFAULT_STOP_TIMEOUT, Into::into),
+            jobs,
+            user: file.user,
+        })
+    }
+
+    /// Commands that were written for one user must not run with the rights of another.
+    pub(super) fn check_user(&self) -> anyhow::Result<()> {
+        let Some(wanted) = &self.user else { return Ok(()) };
+        // `id` knows the users of LDAP and the like too.
+        let id = std::process::Command::new("id").args(["-u", "--", wanted]).output();
+        let id = id.context("cannot run `id` to check `user`")?;
+        match String::from_utf8_lossy(&id.stdout).trim().parse::<u32>() {
+            Ok(uid) if uid == rustix::process::geteuid().as_raw() => Ok(()),
+            Ok(_) => Err(usage(format!("`user` is {wanted:?}: start the worker as that user"))),
+            Err(_) => Err(usage(format!("`user` is {wanted:?}, but there is no such user"))),
+        }
+    }
+}
+
+fn read_text(path: &Path) -> anyhow::Result<String> {
+    let (mut bytes, name) = (Vec::new(), path.display());
+    let limit = WORKER_CONFIG_BYTES_MAX as u64 + 1;
+    let read = std::fs::File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes));
+    let length = read.with_context(|| format!("cannot read {name}"))?;
+    anyhow::ensure!(
+        length <= WORKER_CONFIG_BYTES_MAX,
+        "{name} is larger than {WORKER_CONFIG_BYTES_MAX} bytes"
+    );
+    let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+    text.with_context(|| format!("{name} must be UTF-8 text: save it in that encoding"))
+}
+
+impl Source<'_> {
+    fn line(&self, span: &Range<usize>) -> usize {
+        self.text.bytes().take(span.start).filter(|byte| *byte == b'\n').count() + 1
+    }
+
+    fn error(&self, span: Range<usize>, field: &str, why: impl Display) -> anyhow::Error {
+        let (path, line) = (self.path.display(), self.line(&span));
+        usage(format!("{path}, line {line}: `{field}` {why}"))
+    }
+
+    fn lacks(&self, what: &str) -> anyhow::Error {
+        usage(format!("{}: {what}", self.path.display()))
+    }
+
+    /// The library's own text quotes the line, which may hold a secret.
+    fn syntax_error(&self, error: &toml::de::Error) -> anyhow::Error {
+        let Some(span) = error.span() else {
+            return self.lacks(error.message());
+        };
+        let (path, line) = (self.path.display(), self.line(&span));
+        let assignment = self.text.lines().nth(line - 1).and_then(|text| text.split_once('='));
+        let is_key = |key: &&str| key.chars().all(|c| c.is_alphanumeric() || "._-".contains(c)) && !key.contains("whsec_");
+        let key = assignment.map(|(key, _)| key.trim()).filter(is_key);
+        let hint = match key {
+            Some("command") => r#"; write command = ["program", "argument"], or shell = "a line for the shell""#,
+            _ => "",
+        };
+        let message = match error.message() {
+            message if message.contains("whsec_") => "a secret is not expected here",
+            message => message,
+        };
+        let field = key.map_or(String::new(), |key| format!("`{key}`: "));
+        usage(format!("{path}, line {line}: {field}{message}{hint}"))
+    }
+
+    /// Paths are relative to the file, and `~` is the worker's home directory.
+    fn resolved(&self, path: &Path) -> PathBuf {
+        match (path.strip_prefix("~"), (self.variable)("HOME")) {
+            (Ok(rest), Some(home)) => Path::new(&home).join(rest),
+            _ => self.path.parent().unwrap_or(Path::new("")).join(path),
+        }
+    }
+
+    fn secrets(&self, file: &File) -> anyhow::Result<Vec<SigningSecret>> {
+        const FORM: &str = "must hold what 'xcron secret NAME' prints, which starts with whsec_";
+        let parsed = |text: &str| {
+            let secrets = text.trim_start_matches('\u{feff}').split_whitespace();
+            let secrets: Option<Vec<_>> = secrets.map(SigningSecret::parse).collect();
+            secrets.filter(|secrets| !secrets.is_empty())
+        };
+        match (&file.secret, &file.secret_file, (self.variable)(SECRET_VARIABLE)) {
+            (Some(text), Some(_), _) => Err(self.error(text.span(), "secret", "cannot be used with `secret_file`")),
+            (Some(text), None, _) => parsed(text.get_ref()).ok_or_else(|| self.error(text.span(), "secret", FORM)),
+            (None, Some(path), _) => {
+                let error = |why: &str| self.error(path.span(), "secret_file", why);
+                let text = read_text(&self.resolved(path.get_ref()));
+                parsed(&text.map_err(|cause| error(&format!("is unusable: {cause:#}")))?).ok_or_else(|| error(FORM))
+            }
+            (None, None, Some(text)) => parsed(&text).ok_or_else(|| usage(format!("{SECRET_VARIABLE} {FORM}"))),
+            (None, None, None) => Err(self.lacks(
+                "`secret_file`, `secret` or WEBHOOK_SECRET is required: 'xcron secret NAME' prints the secret",
+            )),
+        }
+    }
+
+    fn reporter(&self, file: &File) -> anyhow::Result<Reporter> {
+        let listed = file.origins.as_ref().ok_or_else(|| {
+            self.lacks(r#"`origins` is required: the nodes to report to, such as ["http://127.0.0.1:8000"]"#)
+        })?;
+        let mut origins = Vec::new();
+        for text in listed.get_ref() {
+            let why = "must have only a scheme, a host and a port, such as http://127.0.0.1:8000";
+            origins.push(origin(text.get_ref()).ok_or_else(|| self.error(text.span(), "origins", why))?);
+        }
+        if origins.is_empty() {
+            return Err(self.error(listed.span(), "origins", "must list at least one node"));
+        }
+        let mut settings = (Client::builder().timeout(REPORT_TIMEOUT)).max_response_bytes(RESPONSE_BYTES_MAX);
+        if let Some(path) = &file.ca_file {
+            let config = tls::config(Some(&self.resolved(path.get_ref())));
+            let error = |cause| self.error(path.span(), "ca_file", format!("is unusable: {cause:#}"));
+            settings = settings.tls(config.map_err(error)?);
+        } else if origins.iter().any(|origin| origin.starts_with("https:")) {
+            settings = settings.tls(tls::config(None)?);
+        }
+        Ok(Reporter::with_settings(&settings, origins)?)
+    }
+
+    fn add_variables(&self, environment: &mut BTreeMap<String, String>, added: &Variables) -> anyhow::Result<()> {
+        for (name, value) in added {
+            let field = format!("environment.{}", name.get_ref());
+            // The shell that starts every command would drop any other name.
+            if !is_variable_name(name.get_ref()) {
+                let why = "must be a name of letters, digits and _ that does not start with a digit";
+                return Err(self.error(name.span(), &field, why));
+            }
+            if value.get_ref().contains('\0') {
+                return Err(self.error(value.span(), &field, "must not contain a zero byte"));
+            }
+            environment.insert(name.get_ref().clone(), value.get_ref().clone());
+        }
+        Ok(())
+    }
+
+    fn job(
+        &self,
+        name: &Spanned<String>,
+        table: &JobTable,
+        mut environment: BTreeMap<String, String>,
+    ) -> anyhow::Result<Job> {
+        let field = format!("jobs.{}", name.get_ref());
+        TaskId::parse(name.get_ref()).map_err(|why| self.error(name.span(), &field, format!("is a name, and {why}")))?;
+        self.add_variables(&mut environment, &table.environment)?;
+        let (key, span, argv) = match (&table.command, &table.shell) {
+            (Some(argv), None) => ("command", argv.span(), argv.get_ref().clone()),
+            (None, Some(line)) => {
+                let shell = environment.get("SHELL").map_or(DEFAULT_SHELL, String::as_str);
+                let argv = [shell, "-c", line.get_ref()].map(str::to_owned);
+                ("shell", line.span(), argv.to_vec())
+            }
+            _ => return Err(self.error(name.span(), &field, "must have either `command` or `shell`")),
+        };
+        let is_blank_line = table.shell.as_ref().is_some_and(|line| line.get_ref().trim().is_empty());
+        if is_blank_line || argv.first().is_none_or(String::is_empty) || argv.iter().any(|word| word.contains('\0')) {
+            return Err(self.error(span, &format!("{field}.{key}"), "must not be empty or contain a zero byte"));
+        }
+        if let Some(zero) = (table.timeout.as_ref()).filter(|timeout| timeout.get_ref().as_millis() == 0) {
+            return Err(self.error(zero.span(), &format!("{field}.timeout"), "must be longer than 0s"));
+        }
+        Ok(Job {
+            argv,
+            directory: self.resolved(table.directory.as_deref().unwrap_or(Path::new(""))),
+            environment,
+            stdin: table.stdin.clone(),
+            concurrency: table.concurrency.map(NonZeroUsize::get),
+            timeout: table.timeout.as_ref().map(|timeout| (*timeout.get_ref()).into()),
+            kill_after: table.kill_after.map_or(DEFAULT_KILL_AFTER, Into::into),
+        })
+    }
+}
+
+fn is_variable_name(name: &str) -> bool {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    is_plain && name.starts_with(|first: char| !first.is_ascii_digit())
+}
+
+/// The URL as an origin, if it is nothing more.
+fn origin(text: &str) -> Option<String> {
+    let url = Url::parse(text).ok()?;
+    let origin = url.origin().ascii_serialization();
+    let is_bare = url.as_str().strip_suffix('/') == Some(&origin);
+    (is_bare && matches!(url.scheme(), "http" | "https")).then_some(origin)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HEAD: &str = "origins = [\"http://127.0.0.1:8000/\"]\nsecret = \"whsec_c2VjcmV0\"\n";
+
+    fn parse(text: &str) -> anyhow::Result<Config> {
+        let variable = |name: &str| match name {
+            "HOME" => Some("/srv/ann".to_owned()),
+            "SHELL" | "XCRON_TOKEN" => Some("of the worker".to_owned()),
+            _ => None,
+        };
+        Config::parse(Path::new("/etc/x/jobs.toml"), text, &variable)
+    }
+
+    #[test]
+    fn a_job_has_the_variables_of_the_file_and_few_of_the_worker() {
+        let jobs = "[environment]\nA = 'all'\nB = 'all'\n[jobs.a]\nshell = 'x | y'\nenvironment = { B = 'own' }\n";
+        let config = parse(&format!("{HEAD}{jobs}")).expect("valid");
+        let job = &config.jobs["a"];
+        assert_eq!(job.argv, ["/bin/sh", "-c", "x | y"]);
+        let variables: Vec<_> = job.environment.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        assert_eq!(variables, ["A=all", "B=own", "HOME=/srv/ann"]);
+    }
+
+    #[test]
+    fn paths_are_relative_to_the_file_or_to_the_home_directory() {
+        let jobs = "[jobs.a]\ncommand = ['x']\n[jobs.b]\ncommand = ['x']\ndirectory = '~/b'\n";
+        let config = parse(&format!("{HEAD}{jobs}")).expect("valid");
+        assert_eq!(config.state, Path::new("/etc/x/jobs.state"));
+        assert_eq!(config.jobs["a"].directory, Path::new("/etc/x"));
+        assert_eq!(config.jobs["b"].directory, Path::new("/srv/ann/b"));
+    }
+
+    #[test]
+    fn a_file_from_windows_has_the_same_jobs() {
+        let text = format!("{HEAD}[jobs.a]\nshell = '''\none\ntwo\n'''\nstdin = \"\"\"\nthree\n\"\"\"\n");
+        let from_windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        assert_eq!(parse(&from_windows).expect("valid").jobs, parse(&text).expect("valid").jobs);
+    }
+
+    #[test]
+    fn an_error_names_the_file_the_line_and_the_field() {
+        for (rest, wanted) in [
+            ("[jobs.a]\ncomand = ['x']", "line 4: `comand`: unknown field"),
+            ("[jobs.a]\ncommand = 'x y'", "line 4: `command`: invalid type"),
+            ("[jobs.a]\ncommand = []", "line 4: `jobs.a.command` must not be empty"),
+            ("[jobs.a]\nshell = ' '", "line 4: `jobs.a.shell` must not be empty"),
+            ("[jobs.a]\nstdin = ''", "line 3: `jobs.a` must have either"),
+            ("[jobs.'a b']\nshell = 'x'", "line 3: `jobs.a b` is a name"),
+            ("[jobs.a]\nshell = 'x'\ntimeout = 'soon'", "line 5: `timeout`: "),
+            ("[jobs.a]\nshell = 'x'\ntimeout = '0s'", "line 5: `jobs.a.timeout` must be"),
+            ("[environment]\n'A-B' = 'x'", "line 4: `environment.A-B` must be a name"),
+            ("concurrency = 0", "line 3: `concurrency` must be from 1"),
+            ("listen = '9100'", "line 3: `listen`: invalid socket address"),
+            ("secret_file = 'x'\n[jobs.a]\nshell = 'x'", "line 2: `secret` cannot be used"),
+        ] {
+            let error = parse(&format!("{HEAD}{rest}\n")).expect_err(rest).to_string();
+            assert!(error.starts_with(&format!("/etc/x/jobs.toml, {wanted}")), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_worker_needs_origins_a_secret_and_a_job() {
+        for (text, wanted) in [
+            ("origins = ['http://a']\njobs.a.shell = 'x'", "WEBHOOK_SECRET is required"),
+            ("secret = 'whsec_YQ=='\njobs.a.shell = 'x'", "`origins` is required"),
+            ("origins = []\njobs.a.shell = 'x'", "at least one node"),
+            ("origins = ['http://a/v1']\njobs.a.shell = 'x'", "only a scheme"),
+            ("origins = ['a:8000']\njobs.a.shell = 'x'", "only a scheme"),
+            (HEAD, "no jobs"),
+        ] {
+            let error = parse(text).expect_err(text).to_string();
+            assert!(error.contains(wanted), "{error}");
+        }
+    }
+
+    #[test]
+    fn no_error_quotes_the_secret() {
+        for line in ["secret = whsec_c2VjcmV0", "whsec_c2VjcmV0==", "listen = ['whsec_c2VjcmV0']", "concurrency = 'whsec_c2VjcmV0'"] {
+            let error = parse(line).expect_err(line).to_string();
+            assert!(error.contains("line 1") && !error.contains("c2VjcmV0"), "{error}");
+        }
+    }
+}

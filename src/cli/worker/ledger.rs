@@ -1,0 +1,336 @@
+//! The runs that a worker knows, by `webhook-id`, and what a request for one of them leads to.
+//!
+//! Each run is a file in the state directory, which is replaced atomically and synced. One worker at a time holds the directory's
+//! lock. Every method may block on the disk.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail};
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use xcron_types::jobs::ReportRequest;
+use xcron_types::limits::{WORKER_REMEMBERED_MAX, WORKER_REMEMBERED_MS, WORKER_REPORT_URLS_MAX, WORKER_RUNS_MAX};
+
+/// A signature is fresh for five minutes either side of its timestamp. A run that is forgotten sooner could be replayed.
+const REPLAYABLE_MS: u64 = 10 * 60_000;
+
+/// One run. Stored as JSON: a new field needs a default.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Record {
+    pub(super) job: String,
+    /// The newest `webhook-timestamp` of its requests. It is signed, so a replay cannot have a newer one.
+    pub(super) sent_secs: u64,
+    /// The paths to report to, oldest first.
+    pub(super) reports: Vec<String>,
+    /// The time between two heartbeats.
+    pub(super) heartbeat_ms: u64,
+    pub(super) ended: Option<Ending>,
+    /// The final report, until a node has accepted it or none ever will.
+    pub(super) unreported: Option<ReportRequest>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Ending {
+    pub(super) at_ms: u64,
+    pub(super) has_succeeded: bool,
+}
+
+/// What an authentic request means for its run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// The run is unknown, or xcron knows that it failed and has sent it again.
+    Startable,
+    /// The command runs, or xcron has not heard of its failure yet.
+    Running,
+    Succeeded,
+    /// The run failed, and the request is no newer than those that led to that.
+    Replayed,
+}
+
+#[derive(Debug)]
+pub(super) struct Ledger {
+    directory: PathBuf,
+    records: BTreeMap<String, Record>,
+    _lock: File,
+}
+
+impl Record {
+    fn is_settled(&self) -> bool {
+        self.ended.is_some() && self.unreported.is_none()
+    }
+}
+
+impl Ledger {
+    pub(super) fn open(state: &Path, now_ms: u64) -> anyhow::Result<Self> {
+        let (directory, name) = (state.join("runs"), state.display());
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&directory);
+        let lock = created.and_then(|()| private_file(&state.join("lock")));
+        let lock = lock.with_context(|| format!("cannot use {name} for the worker's state; set `state`"))?;
+        match lock.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => bail!("another worker is using {name}; stop it, or set `state`"),
+            Err(TryLockError::Error(cause)) => return Err(cause).context(format!("cannot lock {name}")),
+        }
+        // A new directory must outlive a power cut too. Its parent need not be readable.
+        File::open(state)?.sync_all()?;
+        drop(File::open(state.join("..")).and_then(|parent| parent.sync_all()));
+        let mut records = BTreeMap::new();
+        for entry in fs::read_dir(&directory)? {
+            let path = entry?.path();
+            let name = path.file_name().and_then(|name| name.to_str());
+            if let Some(id) = name.and_then(|name| name.strip_suffix(".json")) {
+                let damaged = || format!("cannot read {}; if you delete it, its run may be repeated", path.display());
+                let record = serde_json::from_slice(&fs::read(&path).with_context(damaged)?);
+                records.insert(id.to_owned(), record.with_context(damaged)?);
+            }
+        }
+        let mut ledger = Self {
+            directory,
+            records,
+            _lock: lock,
+        };
+        ledger.forget_expired(now_ms);
+        Ok(ledger)
+    }
+
+    pub(super) fn get(&self, id: &str) -> Option<&Record> {
+        self.records.get(id)
+    }
+
+    /// A file that belongs to a run.
+    pub(super) fn path(&self, id: &str, extension: &str) -> PathBuf {
+        self.directory.join(format!("{id}.{extension}"))
+    }
+
+    /// The number of running commands: all, or those of one job.
+    pub(super) fn running(&self, job: Option<&str>) -> usize {
+        let running = self.records.values().filter(|record| record.ended.is_none());
+        running.filter(|record| job.is_none_or(|job| job == record.job)).count()
+    }
+
+    /// The runs that are running, or whose result is not reported yet.
+    pub(super) fn unsettled(&self) -> impl Iterator<Item = &str> {
+        let unsettled = self.records.iter().filter(|(_, record)| !record.is_settled());
+        unsettled.map(|(id, _)| id.as_str())
+    }
+
+    pub(super) fn standing(&self, id: &str, sent_secs: u64) -> Standing {
+        match self.records.get(id) {
+            None => Standing::Startable,
+            Some(record) if record.ended.is_some_and(|ended| ended.has_succeeded) => Standing::Succeeded,
+            Some(record) if !record.is_settled() => Standing::Running,
+            Some(record) if sent_secs > record.sent_secs => Standing::Startable,
+            Some(_) => Standing::Replayed,
+        }
+    }
+
+    /// Forgets what it must and may for one more run. The error says which limit remains.
+    pub(super) fn make_room(&mut self, now_ms: u64) -> Result<(), String> {
+        if self.unsettled().count() >= WORKER_RUNS_MAX {
+            return Err(format!("{WORKER_RUNS_MAX} runs are running or not reported yet; check `origins`"));
+        }
+        self.forget_expired(now_ms);
+        if self.records.len() >= WORKER_REMEMBERED_MAX {
+            let oldest = self.settled_before(now_ms.saturating_sub(REPLAYABLE_MS)).min();
+            let (_, id) = oldest.ok_or_else(|| format!("{WORKER_REMEMBERED_MAX} runs have ended in ten minutes"))?;
+            self.forget(&id.clone());
+        }
+        Ok(())
+    }
+
+    /// Records a run before its command starts. After an error the command must not start.
+    pub(super) fn begin(&mut self, id: &str, record: Record) -> io::Result<()> {
+        self.save(id, &record)?;
+        self.records.insert(id.to_owned(), record);
+        Ok(())
+    }
+
+    /// Notes a repeated request for a run that is [`Standing::Running`]. A replay changes nothing.
+    pub(super) fn repeat(&mut self, id: &str, sent_secs: u64, report: &str) {
+        if self.records.get(id).is_none_or(|record| sent_secs <= record.sent_secs) {
+            return;
+        }
+        self.update(id, |record| {
+            record.sent_secs = sent_secs;
+            record.reports.retain(|known| known != report);
+            record.reports.push(report.to_owned());
+            if record.reports.len() > WORKER_REPORT_URLS_MAX {
+                record.reports.remove(0);
+            }
+        });
+    }
+
+    pub(super) fn end(&mut self, id: &str, ending: Ending, report: ReportRequest) {
+        self.update(id, |record| (record.ended, record.unreported) = (Some(ending), Some(report)));
+        for extension in ["guard", "progress"] {
+            // Most commands write no progress.
+            drop(fs::remove_file(self.path(id, extension)));
+        }
+    }
+
+    /// Notes that the final report needs no further try at the paths in `reports`. Returns `false` if a request has brought
+    /// another path since.
+    pub(super) fn settle(&mut self, id: &str, reports: &[String]) -> bool {
+        if self.records.get(id).is_some_and(|record| record.reports != reports) {
+            return false;
+        }
+        self.update(id, |record| (record.reports, record.unreported) = (Vec::new(), None));
+        true
+    }
+
+    /// A full disk must not keep a result from being reported, so memory changes in any case.
+    fn update(&mut self, id: &str, change: impl FnOnce(&mut Record)) {
+        let Some(record) = self.records.get_mut(id) else { return };
+        change(record);
+        if let Err(error) = self.save(id, &self.records[id]) {
+            warn!(id, %error, "cannot save a run; a restart would lose its latest state");
+        }
+    }
+
+    fn save(&self, id: &str, record: &Record) -> io::Result<()> {
+        let draft = self.directory.join("draft");
+        let mut file = private_file(&draft)?;
+        file.write_all(&serde_json::to_vec(record)?)?;
+        file.sync_all()?;
+        fs::rename(draft, self.path(id, "json"))?;
+        File::open(&self.directory)?.sync_all()
+    }
+
+    fn settled_before(&self, before_ms: u64) -> impl Iterator<Item = (u64, &String)> {
+        let settled = self.records.iter().filter(|(_, record)| record.is_settled());
+        let ends = settled.filter_map(|(id, record)| Some((record.ended?.at_ms, id)));
+        ends.filter(move |(at_ms, _)| *at_ms < before_ms)
+    }
+
+    fn forget_expired(&mut self, now_ms: u64) {
+        let expired = self.settled_before(now_ms.saturating_sub(WORKER_REMEMBERED_MS));
+        for id in expired.map(|(_, id)| id.clone()).collect::<Vec<_>>() {
+            self.forget(&id);
+        }
+    }
+
+    fn forget(&mut self, id: &str) {
+        self.records.remove(id);
+        if let Err(error) = fs::remove_file(self.path(id, "json")) {
+            warn!(id, %error, "cannot delete the file of an old run");
+        }
+    }
+}
+
+/// Creates or empties a file that only this user can read: report URLs are credentials.
+pub(super) fn private_file(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).truncate(true).mode(0o600).open(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use xcron_types::jobs::ReportStatus;
+
+    const SENT: u64 = 100;
+
+    fn running() -> Record {
+        Record {
+            job: "clearing".to_owned(),
+            sent_secs: SENT,
+            reports: vec!["/1".to_owned()],
+            heartbeat_ms: 1_000,
+            ended: None,
+            unreported: None,
+        }
+    }
+
+    /// A ledger in which the run `a` is running.
+    fn ledger() -> (Ledger, tempfile::TempDir) {
+        let state = tempfile::tempdir().expect("a temporary directory");
+        let mut ledger = Ledger::open(state.path(), 0).expect("writable");
+        ledger.begin("a", running()).expect("writable");
+        (ledger, state)
+    }
+
+    fn end(ledger: &mut Ledger, has_succeeded: bool) {
+        let ending = Ending { at_ms: 0, has_succeeded };
+        ledger.end("a", ending, ReportRequest::new(ReportStatus::Failed));
+    }
+
+    #[test]
+    fn a_failed_run_starts_again_only_after_its_report_and_for_a_newer_request() {
+        let (mut ledger, _state) = ledger();
+        end(&mut ledger, false);
+        assert_eq!(ledger.standing("a", SENT + 1), Standing::Running);
+        assert!(ledger.settle("a", &running().reports));
+        assert_eq!(ledger.standing("a", SENT), Standing::Replayed);
+        assert_eq!(ledger.standing("a", SENT + 1), Standing::Startable);
+    }
+
+    #[test]
+    fn only_a_newer_request_adds_its_report_url() {
+        let (mut ledger, _state) = ledger();
+        ledger.repeat("a", SENT, "/replayed");
+        ledger.repeat("a", SENT + 1, "/2");
+        ledger.repeat("a", SENT + 1, "/replayed");
+        assert_eq!(ledger.records["a"].reports, ["/1", "/2"]);
+        for later in 2..=WORKER_REPORT_URLS_MAX as u64 {
+            ledger.repeat("a", SENT + later, &format!("/later/{later}"));
+        }
+        assert_eq!(ledger.records["a"].reports[0], "/2");
+    }
+
+    #[test]
+    fn a_report_url_that_arrives_during_the_final_report_is_not_missed() {
+        let (mut ledger, _state) = ledger();
+        end(&mut ledger, false);
+        ledger.repeat("a", SENT + 1, "/2");
+        assert!(!ledger.settle("a", &running().reports));
+        assert_eq!(ledger.unsettled().count(), 1);
+    }
+
+    #[test]
+    fn a_reported_run_is_forgotten_with_age_and_an_unreported_one_is_not() {
+        let (mut ledger, _state) = ledger();
+        end(&mut ledger, true);
+        ledger.forget_expired(WORKER_REMEMBERED_MS + 1);
+        ledger.settle("a", &running().reports);
+        ledger.forget_expired(WORKER_REMEMBERED_MS);
+        assert_eq!(ledger.standing("a", SENT), Standing::Succeeded);
+        ledger.forget_expired(WORKER_REMEMBERED_MS + 1);
+        assert_eq!(ledger.standing("a", SENT), Standing::Startable);
+        assert!(!ledger.path("a", "json").exists());
+    }
+
+    #[test]
+    fn a_full_ledger_forgets_its_oldest_run_once_that_cannot_be_replayed() {
+        let (mut ledger, _state) = ledger();
+        for at_ms in 1..WORKER_REMEMBERED_MAX as u64 {
+            let ended = Some(Ending { at_ms, has_succeeded: true });
+            ledger.records.insert(at_ms.to_string(), Record { ended, ..running() });
+        }
+        assert!(ledger.make_room(REPLAYABLE_MS).is_err());
+        assert_eq!(ledger.make_room(2 * REPLAYABLE_MS), Ok(()));
+        assert_eq!(["a", "1", "2"].map(|id| ledger.get(id).is_some()), [true, false, true]);
+    }
+
+    #[test]
+    fn a_run_is_stored_in_these_bytes() {
+        let (mut ledger, _state) = ledger();
+        end(&mut ledger, false);
+        let stored = fs::read_to_string(ledger.path("a", "json")).expect("saved");
+        let golden = r#"{"job":"clearing","sent_secs":100,"reports":["/1"],"heartbeat_ms":1000,"ended":{"at_ms":0,"has_succeeded":false},"unreported":{"status":"failed"}}"#;
+        assert_eq!(stored, golden);
+    }
+
+    #[test]
+    fn a_damaged_file_is_named() {
+        let state = tempfile::tempdir().expect("a temporary directory");
+        fs::create_dir(state.path().join("runs")).expect("writable");
+        fs::write(state.path().join("runs/a.json"), "{").expect("writable");
+        let error = Ledger::open(state.path(), 0).expect_err("damaged").to_string();
+        assert!(error.contains("runs/a.json"), "{error}");
+    }
+}

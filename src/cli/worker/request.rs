@@ -1,0 +1,129 @@
+//! Checks a request to the worker, and extracts what a run needs. No I/O.
+//!
+//! The signature covers the id, the timestamp and the body. So the body chooses the job, and the id is the run's only identity.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+use http::{HeaderMap, StatusCode};
+use serde::Deserialize;
+
+use xcron_client::{JobHeaders, SignatureError, verify_callback};
+use xcron_types::id::FireId;
+use xcron_types::signature::SigningSecret;
+use xcron_types::webhook;
+
+/// The headers that become variables. The list is fixed: a header such as `xcron-api` must not steer a command that calls xcron.
+const PASSED: [&str; 8] = [
+    webhook::ID,
+    webhook::TASK_ID,
+    webhook::NAMESPACE,
+    webhook::DUE,
+    webhook::TRIGGER,
+    webhook::ATTEMPT,
+    webhook::RUN,
+    webhook::GENERATION,
+];
+
+/// A request with a valid, fresh signature.
+#[derive(Debug)]
+pub(super) struct RunRequest {
+    /// The `webhook-id`, which is safe as a file name.
+    pub(super) id: String,
+    pub(super) sent_secs: u64,
+    pub(super) job: String,
+    pub(super) headers: JobHeaders,
+    pub(super) variables: Vec<(String, String)>,
+    pub(super) body: Bytes,
+}
+
+/// A response that starts nothing. xcron shows its text in the task's history.
+#[derive(Debug)]
+pub(super) struct Refusal(pub(super) StatusCode, pub(super) String);
+
+#[derive(Deserialize)]
+struct Body {
+    job: String,
+}
+
+impl RunRequest {
+    pub(super) fn parse(secrets: &[SigningSecret], now_ms: u64, headers: &HeaderMap, body: Bytes) -> Result<Self, Refusal> {
+        authenticate(secrets, now_ms, headers, &body)?;
+        let invalid = |why: &str| Refusal(StatusCode::BAD_REQUEST, why.to_owned());
+        let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
+        let id = header(webhook::ID).filter(|id| FireId::parse(id).is_some());
+        let id = id.ok_or_else(|| invalid("webhook-id must be 32 hexadecimal digits"))?;
+        let sent_secs = header(webhook::TIMESTAMP).and_then(|text| text.parse().ok());
+        let Body { job } = serde_json::from_slice(&body)
+            .map_err(|_| invalid(r#"the body must be JSON that names a job, such as {"job":"backup"}"#))?;
+        let variable = |name: &'static str| Some((name.to_uppercase().replace('-', "_"), header(name)?.to_owned()));
+        Ok(Self {
+            id: id.to_owned(),
+            sent_secs: sent_secs.unwrap_or_default(),
+            job,
+            headers: JobHeaders::parse(headers).map_err(|error| invalid(&error.to_string()))?,
+            variables: PASSED.into_iter().filter_map(variable).collect(),
+            body,
+        })
+    }
+}
+
+fn authenticate(secrets: &[SigningSecret], now_ms: u64, headers: &HeaderMap, body: &[u8]) -> Result<(), Refusal> {
+    let now = UNIX_EPOCH + Duration::from_millis(now_ms);
+    let mut results = secrets.iter().map(|secret| verify_callback(secret, headers, body, now));
+    let result = results.find(|result| *result != Err(SignatureError::Mismatch));
+    result.unwrap_or(Err(SignatureError::Mismatch)).map_err(|error| {
+        let advice = match error {
+            SignatureError::Header(_) => "set `callback.sign_with` in the task",
+            SignatureError::Mismatch => "the worker needs what 'xcron secret' prints for the task's `sign_with` and namespace",
+            SignatureError::Stale => "check the worker's clock",
+        };
+        Refusal(StatusCode::UNAUTHORIZED, format!("{error}: {advice}"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ID: &str = "0123456789abcdef0123456789abcdef";
+    const BODY: &str = r#"{"job":"a","n":1}"#;
+
+    /// A request that was signed with `secret` at second 1000, as a worker with the secrets `old` and `new` sees it.
+    fn parse(secret: &str, id: &str, body: &'static str, now_secs: u64) -> Result<RunRequest, Refusal> {
+        let signature = SigningSecret::new(secret.as_bytes()).sign(id, "1000", body.as_bytes());
+        let headers = [
+            ("webhook-id", id),
+            ("webhook-timestamp", "1000"),
+            ("webhook-signature", &signature),
+            ("xcron-report-url", &format!("http://a/v1/reports/{id}.x")),
+            ("xcron-task-id", "t"),
+            ("xcron-api", "http://b"),
+        ];
+        let headers = headers.map(|(name, value)| (name.parse().expect("a name"), value.parse().expect("a value")));
+        let secrets = [b"old", b"new"].map(|secret| SigningSecret::new(secret));
+        RunRequest::parse(&secrets, now_secs * 1_000, &HeaderMap::from_iter(headers), body.into())
+    }
+
+    #[test]
+    fn either_secret_is_accepted_and_only_known_headers_become_variables() {
+        for secret in ["old", "new"] {
+            let request = parse(secret, ID, BODY, 1_000).expect("authentic");
+            let variables = [("WEBHOOK_ID".to_owned(), ID.to_owned()), ("XCRON_TASK_ID".to_owned(), "t".to_owned())];
+            assert_eq!((request.job.as_str(), &request.variables[..]), ("a", &variables[..]));
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_its_cause() {
+        for (result, status, cause) in [
+            (parse("other", ID, BODY, 1_000), 401, "no signature matches"),
+            (parse("new", ID, BODY, 1_301), 401, "clock"),
+            (parse("new", "../lock", BODY, 1_000), 400, "webhook-id"),
+            (parse("new", ID, r#"{"command":"ls"}"#, 1_000), 400, "names a job"),
+        ] {
+            let Refusal(actual, text) = result.expect_err(cause);
+            assert!(actual == status && text.contains(cause), "{actual} {text}");
+        }
+    }
+}
