@@ -37,6 +37,7 @@ mod task;
 mod terminal;
 mod tls;
 mod token;
+mod worker;
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -94,6 +95,8 @@ enum Command {
     Dev(dev::Args),
     /// Run a test receiver that prints every callback
     Listen(listen::Args),
+    /// Run the commands in a file as long jobs
+    Worker(worker::Args),
     /// Print the secret that receivers use to verify callback signatures
     Secret(secret::Args),
     /// Rate-limit or pause the callbacks of a group of tasks
@@ -166,6 +169,7 @@ fn start(command: Command) -> anyhow::Result<ExitCode> {
         Command::Clock(args) => clock::run(&args),
         Command::Dev(args) => dev::run(&args),
         Command::Listen(args) => listen::run(args, SystemClock::default()),
+        Command::Worker(args) => worker::run(&args, Arc::new(SystemClock::default())),
         Command::Secret(args) => secret::run(&args),
         Command::Flow(args) => flow::run(args),
         Command::Channel(args) => channel::run(args),

@@ -28,6 +28,7 @@ mod paging;
 mod schedule;
 mod selection;
 mod update;
+mod wait;
 
 use backfill::Backfill;
 use definition::DefinitionFlags;
@@ -52,7 +53,7 @@ Examples:
   xcron task update clearing --replace-body '{\"night\":1}'
   xcron task pause hello clearing
   xcron task pause --label team=billing
-  xcron task run clearing
+  xcron task run clearing --wait
   xcron task failed --since 24h
   xcron task redrive --since 24h --label team=billing
 
@@ -108,7 +109,13 @@ enum Command {
     /// Resume paused tasks
     Resume(Selection),
     /// Run tasks now, in addition to their schedule
-    Run(Selection),
+    Run {
+        #[command(flatten)]
+        tasks: Selection,
+        /// Follow the run of one task, print its response or output, and exit with 1 unless it succeeds
+        #[arg(long, conflicts_with_all = ["labels", "prefix", "status"])]
+        wait: bool,
+    },
     /// Reschedule the next run
     #[command(group(ArgGroup::new("when").required(true).args(["at", "after"])))]
     Touch {
@@ -176,8 +183,9 @@ impl Command {
             }
             Self::Resume(tasks) if tasks.is_filter() => tasks.apply(api, BulkAction::Resume, None).await,
             Self::Resume(tasks) => act(show, &tasks.ids, "resumed", |id| sdk.resume_task(id)).await,
-            Self::Run(tasks) if tasks.is_filter() => tasks.apply(api, BulkAction::Run, None).await,
-            Self::Run(tasks) => act(show, &tasks.ids, "queued a run of", |id| sdk.run_task(id)).await,
+            Self::Run { tasks, wait: true } => wait::run(api, show, &tasks.ids).await,
+            Self::Run { tasks, .. } if tasks.is_filter() => tasks.apply(api, BulkAction::Run, None).await,
+            Self::Run { tasks, .. } => act(show, &tasks.ids, "queued a run of", |id| sdk.run_task(id)).await,
             Self::Touch { tasks, at, after } => {
                 let touch = TouchRequest { at, after };
                 act(show, &tasks.ids, "rescheduled", |id| sdk.touch_task(id, &touch)).await

@@ -29,6 +29,7 @@ pub(crate) mod page_tokens;
 mod paging;
 mod redrive;
 pub(crate) mod secrets;
+mod started_run;
 mod tasks;
 mod tokens;
 mod writes;

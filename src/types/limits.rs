@@ -219,6 +219,17 @@ pub const REPORT_ORIGINS_MAX: usize = 16;
 pub const JOB_TAKEOVER_MS: u64 = 10_000;
 /// Ended jobs that a task remembers, to answer their late reports. Those of runs that are being retried may exceed it.
 pub const JOBS_ENDED_KEPT: usize = 16;
+/// Largest file of `xcron worker`, in bytes.
+pub const WORKER_CONFIG_BYTES_MAX: usize = 4 << 20;
+/// Most open connections to a worker: far below the usual limit of open files, which its commands inherit.
+pub const WORKER_CONNECTIONS_MAX: usize = 128;
+/// Most runs of a worker that are running, or whose result is not reported yet.
+pub const WORKER_RUNS_MAX: usize = 1_000;
+/// Most report URLs that a worker keeps for one run: the newest.
+pub const WORKER_REPORT_URLS_MAX: usize = 4;
+/// How many runs a worker remembers to recognise repeats, and for how long in milliseconds: as long as they can be redriven.
+pub const WORKER_REMEMBERED_MAX: usize = 20_000;
+pub const WORKER_REMEMBERED_MS: u64 = 14 * 24 * 60 * 60 * 1_000;
 /// Most failed fires of a task that can be listed and sent again: the newest.
 pub const FAILED_KEPT: usize = 32;
 /// How long a failed fire can be listed and sent again, in milliseconds: two weeks. It ends with the next failed fire of the task.

@@ -15,7 +15,10 @@ mod list;
 #[cfg(test)]
 mod tests;
 
-pub use actions::{BackfillRequest, BackfillResponse, EmptyRequest, PauseRequest, TouchRequest};
+pub use actions::{
+    BackfillRequest, BackfillResponse, EmptyRequest, PauseRequest, RunTaskRequest, RunTaskResponse, StartedRun,
+    TouchRequest,
+};
 pub use batch::{BatchResponse, BatchResult};
 pub use list::{Filter, Health, KindFilter, ListOrder, StatusFilter, TaskPage};
 

@@ -5,6 +5,7 @@
 mod access;
 mod backup;
 mod calls;
+mod clearing;
 mod cli;
 mod clock;
 mod cluster;
@@ -40,3 +41,4 @@ mod targets;
 mod teams;
 mod text;
 mod watching;
+mod worker;

@@ -141,7 +141,12 @@ pub const ONLY: &[Only] = &[
     },
     Only {
         path: "toml",
-        within: &["src/server/config", "src/fire/deliver/credentials"],
+        within: &[
+            "src/cli/import/worker",
+            "src/cli/worker/config",
+            "src/server/config",
+            "src/fire/deliver/credentials",
+        ],
     },
     Only {
         path: "tracing_subscriber",

@@ -7,13 +7,14 @@ use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 
-use crate::http::call::{show, write};
+use crate::http::call::{random_key, show, write};
 use crate::http::error::Words;
 use crate::http::search::searched;
 use crate::http::{
     ApiError, IdempotencyKey, Incoming, Input, Json, NoConditions, Operation, Routes, Signature, Tagged, TaskInPath,
     WRITES,
 };
+use crate::v1::started_run;
 use crate::v1::writes::{RETRY_NEEDS_KEY, request_key, words, words_with};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::Consistency;
@@ -22,7 +23,10 @@ use xcron_types::id::TaskId;
 use xcron_types::json::{self, Invalid, Timestamp, malformed, must_be};
 use xcron_types::limits::{NOTE_CHARS_MAX, REPLAYS_MAX, REQUEST_BYTES_MAX};
 use xcron_types::problem::Code;
-use xcron_types::tasks::{BackfillRequest, BackfillResponse, EmptyRequest, PauseRequest, TaskRevision, TouchRequest};
+use xcron_types::tasks::{
+    BackfillRequest, BackfillResponse, EmptyRequest, PauseRequest, RunTaskRequest, RunTaskResponse, TaskRevision,
+    TouchRequest,
+};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -81,12 +85,27 @@ static RUN: Operation = Operation {
     description: "The run is in addition to the schedule, and works for paused and finished tasks too. Send an `Idempotency-Key` \
                   to make the request safe to retry.",
     problems: &[WRITES, ACTIONS],
+    examples: &[r#"{"identify":true}"#],
     ..Operation::post("/v1/tasks/{id}/run")
 };
 
-async fn run(State(api): Shared, Action(target, _): Action<EmptyRequest, false>) -> ActionResult {
+async fn run(
+    State(api): Shared,
+    Action(mut target, request): Action<RunTaskRequest, false>,
+) -> Result<Tagged<Json<RunTaskResponse>>, ApiError> {
     let words = target.words_if_repeatable("run");
-    target.apply(&api, "run", Intent::Run, words).await
+    let mut stored_key = None;
+    if request.identify {
+        target.key.get_or_insert_with(|| random_key(api.entropy.as_ref()));
+        stored_key = request_key(target.key, "run", Condition::None, &target.body);
+    }
+    let (task, limit) = (target.id.clone(), target.limit);
+    let Tagged(_, Json(TaskRevision { id, revision })) = target.apply(&api, "run", Intent::Run, words).await?;
+    let run = match stored_key {
+        Some(key) => started_run::find(&api, limit, task, key).await?,
+        None => None,
+    };
+    Ok(Tagged(revision, Json(RunTaskResponse { id, revision, run })))
 }
 
 static TOUCH: Operation = Operation {
