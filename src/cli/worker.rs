@@ -96,7 +96,10 @@ async fn serve(path: &Path, config: Config, clock: Arc<dyn Clock>) -> anyhow::Re
     let listener = xcron_server::node::listen(address);
     let listener = listener.with_context(|| format!("cannot listen on {address}; set `listen` to another address"))?;
     let jobs = counted(config.jobs.len() as u64, "job");
-    print(&format!("listening on http://{}/ with {jobs}\n", listener.local_addr()?))?;
+    print(&format!(
+        "listening on http://{}/ with {jobs}\n",
+        listener.local_addr()?
+    ))?;
     let worker = Worker::start(config, ledger, clock);
     let serving = worker.clone();
     tokio::spawn(accept_up_to(WORKER_CONNECTIONS_MAX, listener, move |stream| {

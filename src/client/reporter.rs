@@ -33,7 +33,9 @@ impl JobHeaders {
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let url = header(webhook::REPORT_URL).ok_or_else(|| {
             let name = webhook::REPORT_URL;
-            Error::Invalid(format!("the header {name} is missing: set `callback.completion` in the task"))
+            Error::Invalid(format!(
+                "the header {name} is missing: set `callback.completion` in the task"
+            ))
         })?;
         let foreign = || Error::Invalid(format!("{} is not a report URL of this run", webhook::REPORT_URL));
         let (origin, report) = url.split_once(REPORTS_PATH).ok_or_else(foreign)?;
@@ -43,7 +45,10 @@ impl JobHeaders {
         if header(webhook::ID) != Some(id) || !is_plain(id) || !is_plain(signed) || url.len() > URL_BYTES_MAX {
             return Err(foreign());
         }
-        let listed = header(webhook::REPORT_ORIGINS).unwrap_or_default().split(',').map(str::trim);
+        let listed = header(webhook::REPORT_ORIGINS)
+            .unwrap_or_default()
+            .split(',')
+            .map(str::trim);
         let others = listed.filter(|other| *other != origin && other.parse::<Uri>().is_ok());
         let origins = std::iter::once(origin).chain(others).take(REPORT_ORIGINS_MAX);
         let seconds = |name| Some(Duration::from_secs(header(name)?.parse::<u32>().ok()?.into()));
@@ -73,7 +78,14 @@ impl Reporter {
 
     /// The same with the timeout, TLS settings and transport of a builder that has no endpoint.
     pub fn with_settings(settings: &Builder, origins: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self> {
-        let client = |origin: &str| settings.clone().endpoint(origin).retries(0).no_idempotency_keys().build();
+        let client = |origin: &str| {
+            settings
+                .clone()
+                .endpoint(origin)
+                .retries(0)
+                .no_idempotency_keys()
+                .build()
+        };
         let clients = origins.into_iter().map(|origin| client(origin.as_ref()));
         let clients = clients.collect::<Result<Arc<[Client]>>>()?;
         if clients.is_empty() {

@@ -37,10 +37,15 @@ pub(super) async fn run(api: &Api, show: Show, ids: &[String]) -> anyhow::Result
     let id = checked(id)?;
     api.refuse_curl()?;
     let client = api.with_failover().await?;
-    let request = client.run_task(id).json(serde_json::to_vec(&RunTaskRequest { identify: true })?);
+    let request = client
+        .run_task(id)
+        .json(serde_json::to_vec(&RunTaskRequest { identify: true })?);
     let started = request.decode_as::<RunTaskResponse>().await?.run.ok_or_else(|| {
-        CliError::new(Exit::Unavailable, format!("a run of {id} was queued, but cannot be identified"))
-            .next(format!("'xcron task history {id}' shows its outcome"))
+        CliError::new(
+            Exit::Unavailable,
+            format!("a run of {id} was queued, but cannot be identified"),
+        )
+        .next(format!("'xcron task history {id}' shows its outcome"))
     })?;
     complain(&format!("started run {} of {id}", started.fire_id));
     let (mut pause, mut shown) = (POLL_INTERVAL.0, String::new());
@@ -82,7 +87,8 @@ async fn look_patiently(client: &Client, id: &str, started: &StartedRun) -> anyh
 async fn look(client: &Client, id: &str, started: &StartedRun) -> anyhow::Result<Look> {
     let task = client.get_task(id).await?;
     let state = state(&task, started);
-    let is_own = |outcome: &Outcome| outcome.trigger == Trigger::Manual && outcome.fire_id.as_ref() == Some(&started.fire_id);
+    let is_own =
+        |outcome: &Outcome| outcome.trigger == Trigger::Manual && outcome.fire_id.as_ref() == Some(&started.fire_id);
     if let Some(state) = state.filter(|_| !task.outcomes.iter().any(is_own)) {
         return Ok(Look::Open(state));
     }
@@ -96,7 +102,12 @@ async fn look(client: &Client, id: &str, started: &StartedRun) -> anyhow::Result
             alike = Some(Box::new(run));
         }
     }
-    let gone = || CliError::new(Exit::NotFound, "the run has ended, and is no longer in the task's history");
+    let gone = || {
+        CliError::new(
+            Exit::NotFound,
+            "the run has ended, and is no longer in the task's history",
+        )
+    };
     Ok(Look::Ended(alike.ok_or_else(gone)?))
 }
 
@@ -108,10 +119,17 @@ fn state(task: &Task, started: &StartedRun) -> Option<String> {
     if let Some(job) = running.max_by_key(|job| job.fire_id == started.fire_id) {
         let progress = job.progress.map(|fraction| format!(" {:.0}%", fraction * 100.0));
         let message = job.message.as_ref().map(|message| format!(": {message}"));
-        return Some(format!("running{}{}", progress.unwrap_or_default(), message.unwrap_or_default()));
+        return Some(format!(
+            "running{}{}",
+            progress.unwrap_or_default(),
+            message.unwrap_or_default()
+        ));
     }
     if let Some(run) = task.retrying.iter().find(|run| is_own(run.due_at, run.run)) {
-        return Some(format!("attempt {} failed: {}; retrying at {}", run.attempts, run.reason, run.retry_at));
+        return Some(format!(
+            "attempt {} failed: {}; retrying at {}",
+            run.attempts, run.reason, run.retry_at
+        ));
     }
     let is_claimed = task.claimed.iter().any(|run| is_own(run.due_at, run.run));
     let is_queued = (task.queued.iter()).any(|run| run.due_at == started.due_at && run.trigger == Trigger::Manual);
@@ -127,7 +145,9 @@ fn conclude(show: Show, run: &Fire) -> anyhow::Result<()> {
         let text = text.replace("\r\n", "\n").replace('\t', "    ");
         print(&format!("{}\n", text.strip_suffix('\n').unwrap_or(&text)))?;
     }
-    let Outcome { verdict, reason, cause, .. } = &run.outcome;
+    let Outcome {
+        verdict, reason, cause, ..
+    } = &run.outcome;
     let explanation = last.and_then(explanation).or(cause.as_deref());
     let explanation = explanation.map_or(String::new(), |text| format!(" ({})", escaped(text)));
     let summary = format!("{verdict}: {reason}{explanation}");

@@ -121,7 +121,10 @@ impl Process {
         // However slow this machine is, what the command itself wrote is read.
         let written = rustix::io::ioctl_fionread(&self.stdout).unwrap_or(0);
         read_into(&mut (&mut self.stdout).take(written), &mut tail).await;
-        if timeout(LATE_OUTPUT_TIMEOUT, read_into(&mut self.stdout, &mut tail)).await.is_err() {
+        if timeout(LATE_OUTPUT_TIMEOUT, read_into(&mut self.stdout, &mut tail))
+            .await
+            .is_err()
+        {
             // A closed pipe would kill the process that still has it.
             let mut stdout = self.stdout;
             tokio::spawn(async move { drop(tokio::io::copy(&mut stdout, &mut tokio::io::sink()).await) });

@@ -201,7 +201,8 @@ impl Source<'_> {
         };
         let (path, line) = (self.path.display(), self.line(&span));
         let assignment = self.text.lines().nth(line - 1).and_then(|text| text.split_once('='));
-        let is_key = |key: &&str| key.chars().all(|c| c.is_alphanumeric() || "._-".contains(c)) && !key.contains("whsec_");
+        let is_key =
+            |key: &&str| key.chars().all(|c| c.is_alphanumeric() || "._-".contains(c)) && !key.contains("whsec_");
         let key = assignment.map(|(key, _)| key.trim()).filter(is_key);
         let hint = match key {
             Some("command") => r#"; write command = ["program", "argument"], or shell = "a line for the shell""#,
@@ -239,9 +240,8 @@ impl Source<'_> {
                 parsed(&text.map_err(|cause| error(&format!("is unusable: {cause:#}")))?).ok_or_else(|| error(FORM))
             }
             (None, None, Some(text)) => parsed(&text).ok_or_else(|| usage(format!("{SECRET_VARIABLE} {FORM}"))),
-            (None, None, None) => Err(self.lacks(
-                "`secret_file`, `secret` or WEBHOOK_SECRET is required: 'xcron secret NAME' prints the secret",
-            )),
+            (None, None, None) => Err(self
+                .lacks("`secret_file`, `secret` or WEBHOOK_SECRET is required: 'xcron secret NAME' prints the secret")),
         }
     }
 
@@ -291,7 +291,8 @@ impl Source<'_> {
         mut environment: BTreeMap<String, String>,
     ) -> anyhow::Result<Job> {
         let field = format!("jobs.{}", name.get_ref());
-        TaskId::parse(name.get_ref()).map_err(|why| self.error(name.span(), &field, format!("is a name, and {why}")))?;
+        TaskId::parse(name.get_ref())
+            .map_err(|why| self.error(name.span(), &field, format!("is a name, and {why}")))?;
         self.add_variables(&mut environment, &table.environment)?;
         let (key, span, argv) = match (&table.command, &table.shell) {
             (Some(argv), None) => ("command", argv.span(), argv.get_ref().clone()),
@@ -302,9 +303,16 @@ impl Source<'_> {
             }
             _ => return Err(self.error(name.span(), &field, "must have either `command` or `shell`")),
         };
-        let is_blank_line = table.shell.as_ref().is_some_and(|line| line.get_ref().trim().is_empty());
+        let is_blank_line = table
+            .shell
+            .as_ref()
+            .is_some_and(|line| line.get_ref().trim().is_empty());
         if is_blank_line || argv.first().is_none_or(String::is_empty) || argv.iter().any(|word| word.contains('\0')) {
-            return Err(self.error(span, &format!("{field}.{key}"), "must not be empty or contain a zero byte"));
+            return Err(self.error(
+                span,
+                &format!("{field}.{key}"),
+                "must not be empty or contain a zero byte",
+            ));
         }
         if let Some(zero) = (table.timeout.as_ref()).filter(|timeout| timeout.get_ref().as_millis() == 0) {
             return Err(self.error(zero.span(), &format!("{field}.timeout"), "must be longer than 0s"));
@@ -355,7 +363,11 @@ mod tests {
         let config = parse(&format!("{HEAD}{jobs}")).expect("valid");
         let job = &config.jobs["a"];
         assert_eq!(job.argv, ["/bin/sh", "-c", "x | y"]);
-        let variables: Vec<_> = job.environment.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let variables: Vec<_> = job
+            .environment
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect();
         assert_eq!(variables, ["A=all", "B=own", "HOME=/srv/ann"]);
     }
 
@@ -372,7 +384,10 @@ mod tests {
     fn a_file_from_windows_has_the_same_jobs() {
         let text = format!("{HEAD}[jobs.a]\nshell = '''\none\ntwo\n'''\nstdin = \"\"\"\nthree\n\"\"\"\n");
         let from_windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
-        assert_eq!(parse(&from_windows).expect("valid").jobs, parse(&text).expect("valid").jobs);
+        assert_eq!(
+            parse(&from_windows).expect("valid").jobs,
+            parse(&text).expect("valid").jobs
+        );
     }
 
     #[test]
@@ -385,11 +400,17 @@ mod tests {
             ("[jobs.a]\nstdin = ''", "line 3: `jobs.a` must have either"),
             ("[jobs.'a b']\nshell = 'x'", "line 3: `jobs.a b` is a name"),
             ("[jobs.a]\nshell = 'x'\ntimeout = 'soon'", "line 5: `timeout`: "),
-            ("[jobs.a]\nshell = 'x'\ntimeout = '0s'", "line 5: `jobs.a.timeout` must be"),
+            (
+                "[jobs.a]\nshell = 'x'\ntimeout = '0s'",
+                "line 5: `jobs.a.timeout` must be",
+            ),
             ("[environment]\n'A-B' = 'x'", "line 4: `environment.A-B` must be a name"),
             ("concurrency = 0", "line 3: `concurrency` must be from 1"),
             ("listen = '9100'", "line 3: `listen`: invalid socket address"),
-            ("secret_file = 'x'\n[jobs.a]\nshell = 'x'", "line 2: `secret` cannot be used"),
+            (
+                "secret_file = 'x'\n[jobs.a]\nshell = 'x'",
+                "line 2: `secret` cannot be used",
+            ),
         ] {
             let error = parse(&format!("{HEAD}{rest}\n")).expect_err(rest).to_string();
             assert!(error.starts_with(&format!("/etc/x/jobs.toml, {wanted}")), "{error}");
@@ -399,7 +420,10 @@ mod tests {
     #[test]
     fn a_worker_needs_origins_a_secret_and_a_job() {
         for (text, wanted) in [
-            ("origins = ['http://a']\njobs.a.shell = 'x'", "WEBHOOK_SECRET is required"),
+            (
+                "origins = ['http://a']\njobs.a.shell = 'x'",
+                "WEBHOOK_SECRET is required",
+            ),
             ("secret = 'whsec_YQ=='\njobs.a.shell = 'x'", "`origins` is required"),
             ("origins = []\njobs.a.shell = 'x'", "at least one node"),
             ("origins = ['http://a/v1']\njobs.a.shell = 'x'", "only a scheme"),
@@ -413,7 +437,12 @@ mod tests {
 
     #[test]
     fn no_error_quotes_the_secret() {
-        for line in ["secret = whsec_c2VjcmV0", "whsec_c2VjcmV0==", "listen = ['whsec_c2VjcmV0']", "concurrency = 'whsec_c2VjcmV0'"] {
+        for line in [
+            "secret = whsec_c2VjcmV0",
+            "whsec_c2VjcmV0==",
+            "listen = ['whsec_c2VjcmV0']",
+            "concurrency = 'whsec_c2VjcmV0'",
+        ] {
             let error = parse(line).expect_err(line).to_string();
             assert!(error.contains("line 1") && !error.contains("c2VjcmV0"), "{error}");
         }

@@ -84,7 +84,12 @@ impl Ledger {
             let path = entry?.path();
             let name = path.file_name().and_then(|name| name.to_str());
             if let Some(id) = name.and_then(|name| name.strip_suffix(".json")) {
-                let damaged = || format!("cannot read {}; if you delete it, its run may be repeated", path.display());
+                let damaged = || {
+                    format!(
+                        "cannot read {}; if you delete it, its run may be repeated",
+                        path.display()
+                    )
+                };
                 let record = serde_json::from_slice(&fs::read(&path).with_context(damaged)?);
                 records.insert(id.to_owned(), record.with_context(damaged)?);
             }
@@ -132,7 +137,9 @@ impl Ledger {
     /// Forgets what it must and may for one more run. The error says which limit remains.
     pub(super) fn make_room(&mut self, now_ms: u64) -> Result<(), String> {
         if self.unsettled().count() >= WORKER_RUNS_MAX {
-            return Err(format!("{WORKER_RUNS_MAX} runs are running or not reported yet; check `origins`"));
+            return Err(format!(
+                "{WORKER_RUNS_MAX} runs are running or not reported yet; check `origins`"
+            ));
         }
         self.forget_expired(now_ms);
         if self.records.len() >= WORKER_REMEMBERED_MAX {
@@ -166,7 +173,9 @@ impl Ledger {
     }
 
     pub(super) fn end(&mut self, id: &str, ending: Ending, report: ReportRequest) {
-        self.update(id, |record| (record.ended, record.unreported) = (Some(ending), Some(report)));
+        self.update(id, |record| {
+            (record.ended, record.unreported) = (Some(ending), Some(report))
+        });
         for extension in ["guard", "progress"] {
             // Most commands write no progress.
             drop(fs::remove_file(self.path(id, extension)));
@@ -255,7 +264,10 @@ mod tests {
     }
 
     fn end(ledger: &mut Ledger, has_succeeded: bool) {
-        let ending = Ending { at_ms: 0, has_succeeded };
+        let ending = Ending {
+            at_ms: 0,
+            has_succeeded,
+        };
         ledger.end("a", ending, ReportRequest::new(ReportStatus::Failed));
     }
 
@@ -308,7 +320,10 @@ mod tests {
     fn a_full_ledger_forgets_its_oldest_run_once_that_cannot_be_replayed() {
         let (mut ledger, _state) = ledger();
         for at_ms in 1..WORKER_REMEMBERED_MAX as u64 {
-            let ended = Some(Ending { at_ms, has_succeeded: true });
+            let ended = Some(Ending {
+                at_ms,
+                has_succeeded: true,
+            });
             ledger.records.insert(at_ms.to_string(), Record { ended, ..running() });
         }
         assert!(ledger.make_room(REPLAYABLE_MS).is_err());

@@ -48,7 +48,8 @@ pub(super) fn read_progress(path: &Path) -> Option<ReportRequest> {
     // Opening a named pipe would block.
     let length = path.metadata().ok().filter(std::fs::Metadata::is_file)?.len();
     let (mut file, mut bytes) = (File::open(path).ok()?, Vec::new());
-    file.seek(SeekFrom::Start(length.saturating_sub(PROGRESS_BYTES_MAX))).ok()?;
+    file.seek(SeekFrom::Start(length.saturating_sub(PROGRESS_BYTES_MAX)))
+        .ok()?;
     file.take(PROGRESS_BYTES_MAX).read_to_end(&mut bytes).ok()?;
     String::from_utf8_lossy(&bytes).trim().lines().next_back().map(progress)
 }
@@ -89,7 +90,11 @@ mod tests {
 
     #[test]
     fn longer_output_keeps_its_end_within_the_limit() {
-        for (chunk, times) in [(&b"a"[..], JOB_OUTPUT_BYTES_MAX), ("料".as_bytes(), 9_000), (b"\xff", 6_000)] {
+        for (chunk, times) in [
+            (&b"a"[..], JOB_OUTPUT_BYTES_MAX),
+            ("料".as_bytes(), 9_000),
+            (b"\xff", 6_000),
+        ] {
             let text = text(chunk, times);
             assert!((JOB_OUTPUT_BYTES_MAX - 3..=JOB_OUTPUT_BYTES_MAX).contains(&text.len()));
             let rest = text.strip_prefix(CUT).expect("marked as cut");

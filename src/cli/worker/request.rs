@@ -47,7 +47,12 @@ struct Body {
 }
 
 impl RunRequest {
-    pub(super) fn parse(secrets: &[SigningSecret], now_ms: u64, headers: &HeaderMap, body: Bytes) -> Result<Self, Refusal> {
+    pub(super) fn parse(
+        secrets: &[SigningSecret],
+        now_ms: u64,
+        headers: &HeaderMap,
+        body: Bytes,
+    ) -> Result<Self, Refusal> {
         authenticate(secrets, now_ms, headers, &body)?;
         let invalid = |why: &str| Refusal(StatusCode::BAD_REQUEST, why.to_owned());
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
@@ -75,7 +80,9 @@ fn authenticate(secrets: &[SigningSecret], now_ms: u64, headers: &HeaderMap, bod
     result.unwrap_or(Err(SignatureError::Mismatch)).map_err(|error| {
         let advice = match error {
             SignatureError::Header(_) => "set `callback.sign_with` in the task",
-            SignatureError::Mismatch => "the worker needs what 'xcron secret' prints for the task's `sign_with` and namespace",
+            SignatureError::Mismatch => {
+                "the worker needs what 'xcron secret' prints for the task's `sign_with` and namespace"
+            }
             SignatureError::Stale => "check the worker's clock",
         };
         Refusal(StatusCode::UNAUTHORIZED, format!("{error}: {advice}"))
@@ -109,7 +116,10 @@ mod tests {
     fn either_secret_is_accepted_and_only_known_headers_become_variables() {
         for secret in ["old", "new"] {
             let request = parse(secret, ID, BODY, 1_000).expect("authentic");
-            let variables = [("WEBHOOK_ID".to_owned(), ID.to_owned()), ("XCRON_TASK_ID".to_owned(), "t".to_owned())];
+            let variables = [
+                ("WEBHOOK_ID".to_owned(), ID.to_owned()),
+                ("XCRON_TASK_ID".to_owned(), "t".to_owned()),
+            ];
             assert_eq!((request.job.as_str(), &request.variables[..]), ("a", &variables[..]));
         }
     }

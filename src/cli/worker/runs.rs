@@ -97,7 +97,12 @@ impl Worker {
     pub(super) async fn respond(self: &Arc<Self>, request: Request<Incoming>) -> Response<Full<Bytes>> {
         let (head, body) = request.into_parts();
         let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
-        let too_large = |_| Refusal(StatusCode::PAYLOAD_TOO_LARGE, "the body is truncated or too large".to_owned());
+        let too_large = |_| {
+            Refusal(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                "the body is truncated or too large".to_owned(),
+            )
+        };
         // Nothing is awaited from here on, so a client that hangs up cannot leave a run half started.
         let admitted = body.map_err(too_large).and_then(|body| {
             let (config, now_ms) = (self.config(), self.clock.wall_ms());
@@ -111,7 +116,9 @@ impl Worker {
                 (status, text)
             }
         };
-        let response = Response::builder().status(status).header("content-type", "text/plain; charset=utf-8");
+        let response = Response::builder()
+            .status(status)
+            .header("content-type", "text/plain; charset=utf-8");
         response.body(Full::from(text)).expect("the head is a valid constant")
     }
 
@@ -123,7 +130,11 @@ impl Worker {
     ) -> Result<(StatusCode, &'static str), Refusal> {
         let (id, name) = (request.id.clone(), &request.job);
         let refusal = |status, text: &str| Refusal(status, text.to_owned());
-        match ledger.standing(&id, request.sent_secs) {
+        let standing = ledger.standing(&id, request.sent_secs);
+        if standing != Standing::Startable {
+            info!(job = name, id, "request repeated");
+        }
+        match standing {
             Standing::Startable => {}
             Standing::Succeeded => return Ok((StatusCode::OK, "already succeeded")),
             Standing::Running => {
@@ -135,14 +146,22 @@ impl Worker {
                 return Err(refusal(StatusCode::CONFLICT, text));
             }
         }
-        let unknown = || Refusal(StatusCode::NOT_FOUND, message(&format!("the worker's file has no job {name:?}")));
+        let unknown = || {
+            Refusal(
+                StatusCode::NOT_FOUND,
+                message(&format!("the worker's file has no job {name:?}")),
+            )
+        };
         let job = config.jobs.get(name).ok_or_else(unknown)?;
         if self.is_stopping.load(Ordering::SeqCst) {
             return Err(refusal(StatusCode::SERVICE_UNAVAILABLE, "the worker is stopping"));
         }
         let busy = |text| Refusal(StatusCode::TOO_MANY_REQUESTS, text);
         if ledger.running(None) >= config.concurrency {
-            return Err(busy(format!("the worker has reached its `concurrency` of {}", config.concurrency)));
+            return Err(busy(format!(
+                "the worker has reached its `concurrency` of {}",
+                config.concurrency
+            )));
         }
         if let Some(limit) = job.concurrency.filter(|limit| ledger.running(Some(name)) >= *limit) {
             return Err(busy(format!("the job {name} has reached its `concurrency` of {limit}")));
@@ -158,7 +177,12 @@ impl Worker {
             ended: None,
             unreported: None,
         };
-        let unsaved = |cause| Refusal(StatusCode::SERVICE_UNAVAILABLE, format!("the worker cannot save its state: {cause}"));
+        let unsaved = |cause| {
+            Refusal(
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("the worker cannot save its state: {cause}"),
+            )
+        };
         ledger.begin(&id, record).map_err(unsaved)?;
         let (worker, job) = (self.clone(), job.clone());
         tokio::spawn(async move { Run { worker, id }.execute(&job, request).await });
@@ -194,7 +218,10 @@ impl Run {
                 let finished = process.finish(self.reason_to_stop(timeout, &cancelled));
                 final_report(self.with_heartbeats(finished, &cancelled).await)
             }
-            Err(cause) => failure(&format!("cannot start the command in {}: {cause}", job.directory.display())),
+            Err(cause) => failure(&format!(
+                "cannot start the command in {}: {cause}",
+                job.directory.display()
+            )),
         };
         let has_failed = report.status == ReportStatus::Failed;
         self.end(report);
@@ -206,7 +233,8 @@ impl Run {
 
     async fn resume(&self) {
         if self.record().ended.is_none() {
-            self.with_heartbeats(orphan_gone(&self.path("guard")), &Notify::new()).await;
+            self.with_heartbeats(orphan_gone(&self.path("guard")), &Notify::new())
+                .await;
             self.end(failure(
                 "the worker or its machine crashed during this run; the command may have done all, part or none of its work",
             ));
@@ -260,12 +288,19 @@ impl Run {
                 if let Some(cause) = &failure {
                     next = next.min(clock.monotonic() + TICK);
                     if !is_failing {
-                        warn!(id = self.id, "heartbeats fail, and the job goes on; check `origins`: {cause}");
+                        warn!(
+                            id = self.id,
+                            "heartbeats fail, and the job goes on; check `origins`: {cause}"
+                        );
                     }
                 }
                 is_failing = failure.is_some();
             }
-            sleep(next.saturating_sub(clock.monotonic()).clamp(HEARTBEAT_INTERVAL.0 / 3, TICK)).await;
+            sleep(
+                next.saturating_sub(clock.monotonic())
+                    .clamp(HEARTBEAT_INTERVAL.0 / 3, TICK),
+            )
+            .await;
         }
     }
 
@@ -291,7 +326,9 @@ impl Run {
         let mut pause = REPORT_BACKOFF.0;
         loop {
             let record = self.record();
-            let (Some(ended), Some(report)) = (record.ended, &record.unreported) else { return };
+            let (Some(ended), Some(report)) = (record.ended, &record.unreported) else {
+                return;
+            };
             let results = self.send(&record.reports, report).await;
             let is_expired = self.worker.clock.wall_ms() > ended.at_ms.saturating_add(WORKER_REMEMBERED_MS);
             let is_open = |result: &Result<_, _>| result.as_ref().is_err_and(|error| !Reporter::is_permanent(error));
@@ -304,7 +341,11 @@ impl Run {
                     return;
                 }
             } else if pause == REPORT_BACKOFF.0 {
-                warn!(id = self.id, "the result is not reported yet; retrying: {}", causes(&results));
+                warn!(
+                    id = self.id,
+                    "the result is not reported yet; retrying: {}",
+                    causes(&results)
+                );
             } else {
                 debug!(id = self.id, "the result is not reported yet: {}", causes(&results));
             }
@@ -326,9 +367,12 @@ fn is_cancelled(results: &[Result<ReportResponse, Error>]) -> bool {
 /// The errors for the log, without the secret part of their URLs.
 fn causes(results: &[Result<ReportResponse, Error>]) -> String {
     let errors = results.iter().filter_map(|result| result.as_ref().err());
-    let chains = errors.flat_map(|error| std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source()));
+    let chains =
+        errors.flat_map(|error| std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source()));
     let text = chains.map(ToString::to_string).collect::<Vec<_>>().join(": ");
-    let words = text.split(' ').map(|word| word.split(REPORTS_PATH).next().unwrap_or_default());
+    let words = text
+        .split(' ')
+        .map(|word| word.split(REPORTS_PATH).next().unwrap_or_default());
     words.collect::<Vec<_>>().join(" ")
 }
 

@@ -24,24 +24,37 @@ pub(super) async fn find(
 ) -> Result<Option<StartedRun>, ApiError> {
     let task = id.key();
     // The read's own error would claim that nothing was done.
-    let view = show(api, limit, id, Consistency::Linearizable, "id").await.map_err(|_| {
-        let message = "the run was queued, but could not be identified; repeat the request with the same Idempotency-Key";
-        ApiError::new(Code::Unknown, message)
-    })?;
+    let view = show(api, limit, id, Consistency::Linearizable, "id")
+        .await
+        .map_err(|_| {
+            let message =
+                "the run was queued, but could not be identified; repeat the request with the same Idempotency-Key";
+            ApiError::new(Code::Unknown, message)
+        })?;
     let state = &view.state;
-    let writes: Vec<_> = state.answered.iter().map(|write| (write.request, write.at_ms)).collect();
+    let writes: Vec<_> = state
+        .answered
+        .iter()
+        .map(|write| (write.request, write.at_ms))
+        .collect();
     let live = state.live.iter().map(|live| (live.fire, state.revision));
     let runs = live.chain(state.outcomes.iter().map(|ended| (ended.fire, ended.revision)));
-    Ok(started_by(key, &writes, runs.collect()).map(|(fire, revision)| StartedRun {
-        fire_id: fire.id(task, revision).to_string(),
-        due_at: Timestamp::from_millis(fire.due_ms),
-    }))
+    Ok(
+        started_by(key, &writes, runs.collect()).map(|(fire, revision)| StartedRun {
+            fire_id: fire.id(task, revision).to_string(),
+            due_at: Timestamp::from_millis(fire.due_ms),
+        }),
+    )
 }
 
 /// `writes` has keys and times, oldest first. Runs that were started in one millisecond are numbered in that order.
 fn started_by(key: u128, writes: &[(u128, u64)], mut runs: Vec<(FireKey, u32)>) -> Option<(FireKey, u32)> {
     let &(_, at_ms) = writes.iter().find(|(request, _)| *request == key)?;
-    let writes: Vec<u128> = writes.iter().filter(|write| write.1 == at_ms).map(|write| write.0).collect();
+    let writes: Vec<u128> = writes
+        .iter()
+        .filter(|write| write.1 == at_ms)
+        .map(|write| write.0)
+        .collect();
     runs.retain(|(fire, _)| fire.trigger == Trigger::Manual && fire.due_ms == at_ms);
     runs.sort_unstable();
     let position = writes.iter().position(|request| *request == key)?;
@@ -61,8 +74,17 @@ mod tests {
             number,
         };
         let writes = [(10, 4), (11, 5), (12, 5), (13, 6), (14, 6)];
-        let runs = [manual(5, 3), FireKey::scheduled(5), manual(5, 2), manual(4, 1), manual(6, 5)];
+        let runs = [
+            manual(5, 3),
+            FireKey::scheduled(5),
+            manual(5, 2),
+            manual(4, 1),
+            manual(6, 5),
+        ];
         let number = |key| started_by(key, &writes, runs.map(|fire| (fire, 1)).to_vec()).map(|(fire, _)| fire.number);
-        assert_eq!([10, 11, 12, 13, 99].map(number), [Some(1), Some(2), Some(3), None, None]);
+        assert_eq!(
+            [10, 11, 12, 13, 99].map(number),
+            [Some(1), Some(2), Some(3), None, None]
+        );
     }
 }
