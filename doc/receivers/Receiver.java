@@ -7,19 +7,27 @@ import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
 import java.net.InetSocketAddress;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
 import java.security.GeneralSecurityException;
 import java.security.MessageDigest;
+import java.time.Duration;
 import java.util.Base64;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
+import java.util.stream.Stream;
 import javax.crypto.Mac;
 import javax.crypto.spec.SecretKeySpec;
 
 public class Receiver {
-    record Job(String task, String body) {}
+    record Job(String fire, String task, String body) {}
 
     /** Forgets its oldest entries. */
     static class Memory<V> extends LinkedHashMap<String, V> {
@@ -32,6 +40,9 @@ public class Receiver {
     private final Map<String, Boolean> handled = new Memory<>();
     private final Map<String, Long> newest = new Memory<>();
     private final BlockingQueue<Job> jobs = new ArrayBlockingQueue<>(1_000);
+    /** The report URLs of each running long job, by webhook-id. */
+    private final Map<String, List<String>> running = new ConcurrentHashMap<>();
+    private final HttpClient client = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
 
     /** Not if somebody sends an old request again: its time is signed too. */
     private static boolean isSigned(com.sun.net.httpserver.Headers headers, byte[] body) {
@@ -57,20 +68,66 @@ public class Receiver {
         return false;
     }
 
-    private synchronized String take(String fire, String task, long generation, String body) {
+    /** The report URL of a long job, at each origin. Empty for a plain callback. */
+    private static List<String> reportUrls(com.sun.net.httpserver.Headers headers) {
+        if (!headers.containsKey("xcron-report-url")) return List.of();
+        String path = URI.create(headers.getFirst("xcron-report-url")).getRawPath();
+        return Stream.of(headers.getFirst("xcron-report-origins").split(",")).map(origin -> origin.trim() + path).toList();
+    }
+
+    /** Tries each origin. True if xcron wants the job to stop. */
+    private boolean report(List<String> urls, String json, int rounds) throws InterruptedException {
+        for (int attempt = 0; attempt < rounds * urls.size(); attempt++) {
+            var request = HttpRequest.newBuilder(URI.create(urls.get(attempt % urls.size()))).timeout(Duration.ofSeconds(5))
+                .header("content-type", "application/json").POST(HttpRequest.BodyPublishers.ofString(json));
+            try {
+                var response = client.send(request.build(), HttpResponse.BodyHandlers.ofString());
+                if (response.statusCode() == 200) return response.body().contains("\"cancel\":true");
+                System.err.println("report failed: " + response.body());
+            } catch (IOException error) {
+                System.err.println("report failed: " + error);
+            }
+            Thread.sleep(1_000);
+        }
+        return false;
+    }
+
+    /** Reports nothing for a plain callback, which has no report URLs. */
+    private void run(Job job) throws InterruptedException {
+        boolean hasSucceeded = false;
+        try {
+            // A heartbeat. Send one between the steps of real work.
+            if (report(running.getOrDefault(job.fire, List.of()), "{\"status\":\"running\",\"progress\":0}", 1)) return;
+            System.out.println("working on " + job.task + " " + job.body);
+            hasSucceeded = true;
+        } finally {
+            String result = hasSucceeded ? "{\"status\":\"succeeded\",\"output\":\"done\"}" : "{\"status\":\"failed\"}";
+            report(finish(job.fire, hasSucceeded), result, 20);
+        }
+    }
+
+    private synchronized List<String> finish(String fire, boolean hasSucceeded) {
+        if (!hasSucceeded) handled.remove(fire); // so that a retry runs it again
+        List<String> urls = running.remove(fire);
+        return urls == null ? List.of() : urls;
+    }
+
+    private synchronized String take(String fire, String task, long generation, String body, List<String> urls) {
         if (generation < newest.getOrDefault(task, 0L)) return "outdated";
+        if (running.replace(fire, urls) != null) return "running";
         if (handled.containsKey(fire)) return "repeated";
-        if (!jobs.offer(new Job(task, body))) return "busy";
+        if (jobs.remainingCapacity() == 0) return "busy";
         newest.put(task, generation);
         handled.put(fire, true);
-        return "accepted";
+        if (!urls.isEmpty()) running.put(fire, urls);
+        jobs.add(new Job(fire, task, body));
+        return urls.isEmpty() ? "accepted" : "running";
     }
 
     private void work() {
         while (true) {
             try {
-                Job job = jobs.take();
-                System.out.println("working on " + job.task + " " + job.body);
+                run(jobs.take());
             } catch (InterruptedException | RuntimeException error) {
                 System.err.println(error); // It was answered: xcron does not send it again.
             }
@@ -86,9 +143,10 @@ public class Receiver {
             String fire = headers.getFirst("webhook-id");
             // Two namespaces may have a task of the same name.
             String task = headers.getFirst("xcron-namespace") + "/" + headers.getFirst("xcron-task-id");
-            text = take(fire, task, generation, new String(bytes, "UTF-8"));
+            text = take(fire, task, generation, new String(bytes, "UTF-8"), reportUrls(headers));
         }
         int status = switch (text) {
+            case "running" -> 202;
             case "unsigned" -> 401;
             case "outdated" -> 409;
             case "busy" -> 503; // xcron sends it again

@@ -6,9 +6,12 @@
 package main
 
 import (
+	"bytes"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/base64"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -23,7 +26,7 @@ import (
 
 const rememberedMax = 100_000
 
-type job struct{ task, body string }
+type job struct{ fire, task, body string }
 
 // memory forgets its oldest keys.
 type memory struct {
@@ -50,6 +53,8 @@ var (
 	handled = newMemory() // by webhook-id
 	newest  = newMemory() // the highest generation of each task
 	jobs    = make(chan job, 1_000)
+	// The report URLs of each running long job, by webhook-id.
+	running = map[string][]string{}
 )
 
 // isSigned refuses an old request that somebody sends again: its time is signed too.
@@ -79,22 +84,86 @@ func isSigned(header http.Header, body []byte) bool {
 	return len(secrets) == 0
 }
 
-func take(fire, task string, generation int, body string) (int, string) {
+// reportURLs is the report URL of a long job at each origin, and empty for a plain callback.
+func reportURLs(header http.Header) (urls []string) {
+	if _, rest, found := strings.Cut(header.Get("xcron-report-url"), "/v1/reports/"); found {
+		for _, origin := range strings.Split(header.Get("xcron-report-origins"), ",") {
+			urls = append(urls, strings.TrimSpace(origin)+"/v1/reports/"+rest)
+		}
+	}
+	return urls
+}
+
+// report tries each origin, and says whether xcron wants the job to stop.
+func report(urls []string, fields map[string]any, rounds int) bool {
+	body, _ := json.Marshal(fields)
+	client := http.Client{Timeout: 5 * time.Second}
+	for try := 0; try < rounds*len(urls); try++ {
+		if response, err := client.Post(urls[try%len(urls)], "application/json", bytes.NewReader(body)); err == nil {
+			var reply struct{ Cancel bool }
+			err = json.NewDecoder(response.Body).Decode(&reply)
+			response.Body.Close()
+			if err == nil && response.StatusCode == http.StatusOK {
+				return reply.Cancel
+			}
+		}
+		log.Print("report failed")
+		time.Sleep(time.Second)
+	}
+	return false
+}
+
+func work(job job) error {
+	_, err := fmt.Println("working on", job.task, job.body)
+	return err
+}
+
+// run reports nothing for a plain callback, which has no report URLs.
+func run(job job) {
+	lock.Lock()
+	urls := running[job.fire]
+	lock.Unlock()
+	err := errors.New("cancelled")
+	// A heartbeat. Send one between the steps of real work.
+	if !report(urls, map[string]any{"status": "running", "progress": 0}, 1) {
+		err = work(job)
+	}
+	result := map[string]any{"status": "succeeded", "output": "done"}
+	lock.Lock()
+	if err != nil {
+		result = map[string]any{"status": "failed", "message": err.Error()}
+		handled.put(job.fire, 0) // so that a retry runs it again
+	}
+	urls = running[job.fire]
+	delete(running, job.fire)
+	lock.Unlock()
+	report(urls, result, 20)
+}
+
+func take(fire, task string, generation int, body string, urls []string) (int, string) {
 	lock.Lock()
 	defer lock.Unlock()
 	if generation < newest.values[task] {
 		return http.StatusConflict, "outdated"
 	}
-	if _, known := handled.values[fire]; known {
+	if running[fire] != nil {
+		running[fire] = urls
+		return http.StatusAccepted, "repeated"
+	}
+	if handled.values[fire] == 1 {
 		return http.StatusOK, "repeated"
 	}
 	select {
-	case jobs <- job{task, body}:
+	case jobs <- job{fire, task, body}:
 	default:
 		return http.StatusServiceUnavailable, "busy" // xcron sends it again
 	}
 	newest.put(task, generation)
 	handled.put(fire, 1)
+	if urls != nil {
+		running[fire] = urls
+		return http.StatusAccepted, "accepted"
+	}
 	return http.StatusOK, "accepted"
 }
 
@@ -112,7 +181,7 @@ func answer(response http.ResponseWriter, request *http.Request) {
 	}
 	// Two namespaces may have a task of the same name.
 	task := request.Header.Get("xcron-namespace") + "/" + request.Header.Get("xcron-task-id")
-	status, text := take(request.Header.Get("webhook-id"), task, generation, string(body))
+	status, text := take(request.Header.Get("webhook-id"), task, generation, string(body), reportURLs(request.Header))
 	response.WriteHeader(status)
 	fmt.Fprint(response, text)
 }
@@ -124,7 +193,7 @@ func main() {
 	}
 	go func() {
 		for job := range jobs {
-			fmt.Println("working on", job.task, job.body)
+			run(job)
 		}
 	}()
 	fmt.Printf("listening on http://%s/\n", listener.Addr())

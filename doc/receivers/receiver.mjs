@@ -9,6 +9,7 @@ import { createServer } from "node:http";
 const REMEMBERED_MAX = 100_000;
 const WAITING_MAX = 1_000;
 const handled = new Map(); // webhook-id -> true
+const running = new Map(); // webhook-id of a long job -> its report URLs
 const newest = new Map(); // task -> highest generation
 let waiting = 0;
 
@@ -37,27 +38,70 @@ function remember(map, key, value) {
   if (map.size > REMEMBERED_MAX) map.delete(map.keys().next().value);
 }
 
+/** The report URL of a long job, at each origin. Empty for a plain callback. */
+function reportUrls({ "xcron-report-url": url = "", "xcron-report-origins": origins = "" }) {
+  const path = url.match(/\/v1\/reports\/.*/);
+  return path ? origins.split(",").map((origin) => origin.trim() + path[0]) : [];
+}
+
+/** Tries each origin. True if xcron wants the job to stop. */
+async function report(urls, fields, rounds) {
+  const request = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(fields) };
+  for (const url of Array(rounds).fill(urls).flat()) {
+    try {
+      const response = await fetch(url, { ...request, signal: AbortSignal.timeout(5_000) });
+      if (!response.ok) throw new Error(await response.text());
+      return (await response.json()).cancel;
+    } catch (error) {
+      console.error("report failed:", error.message);
+      await new Promise((resolve) => setTimeout(resolve, 1_000));
+    }
+  }
+  return false;
+}
+
+async function runLongJob(fire, task, body) {
+  let result = { status: "succeeded", output: "done" };
+  try {
+    // A heartbeat. Send one between the steps of real work.
+    if (await report(running.get(fire), { status: "running", progress: 0 }, 1)) throw new Error("cancelled");
+    await work(task, body);
+  } catch (error) {
+    result = { status: "failed", message: String(error).slice(0, 200) };
+    handled.delete(fire); // so that a retry runs it again
+  }
+  const urls = running.get(fire);
+  running.delete(fire);
+  await report(urls, result, 20);
+}
+
 function take(headers, body) {
   const fire = headers["webhook-id"];
   // Two namespaces may have a task of the same name.
   const task = `${headers["xcron-namespace"]}/${headers["xcron-task-id"]}`;
   const generation = Number(headers["xcron-generation"]);
   if (generation < (newest.get(task) ?? 0)) return [409, "outdated"];
+  const urls = reportUrls(headers);
+  if (running.has(fire)) {
+    running.set(fire, urls);
+    return [202, "repeated"];
+  }
   if (handled.has(fire)) return [200, "repeated"];
   if (waiting >= WAITING_MAX) return [503, "busy"]; // xcron sends it again
   remember(newest, task, generation);
   remember(handled, fire, true);
+  if (urls.length > 0) running.set(fire, urls);
   waiting += 1;
   setImmediate(async () => {
     try {
-      await work(task, body);
+      await (urls.length > 0 ? runLongJob(fire, task, body) : work(task, body));
     } catch (error) {
       console.error(task, error); // It was answered: xcron does not send it again.
     } finally {
       waiting -= 1;
     }
   });
-  return [200, "accepted"];
+  return [urls.length > 0 ? 202 : 200, "accepted"];
 }
 
 async function work(task, body) {

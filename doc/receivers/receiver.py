@@ -6,12 +6,15 @@ With a secret of `xcron secret` in WEBHOOK_SECRET it refuses what xcron has not 
 """
 import base64
 import hmac
+import json
 import os
 import sqlite3
 import sys
 import threading
 import time
 import traceback
+import urllib.parse
+import urllib.request
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 port, file = int(sys.argv[1]), sys.argv[2]
@@ -20,6 +23,7 @@ db = sqlite3.connect(file, check_same_thread=False)
 db.executescript("""
     CREATE TABLE IF NOT EXISTS job (fire TEXT PRIMARY KEY, task TEXT, generation INTEGER, body BLOB, done INTEGER);
     CREATE TABLE IF NOT EXISTS result (task TEXT PRIMARY KEY, generation INTEGER, body BLOB);
+    CREATE TABLE IF NOT EXISTS long_job (fire TEXT PRIMARY KEY, urls TEXT);
     CREATE INDEX IF NOT EXISTS newest ON job (task, generation);
     CREATE INDEX IF NOT EXISTS open ON job (fire) WHERE done = 0;
 """)
@@ -41,13 +45,36 @@ def is_signed(headers, body):
     return is_new and any(hmac.compare_digest(one, other) for one in right for other in given)
 
 
-def take(fire, task, generation, body):
+def report_urls(headers) -> list[str]:
+    """The report URL of a long job, at each origin. Empty for a plain callback."""
+    path = urllib.parse.urlsplit(headers.get("xcron-report-url", "")).path
+    return [origin.strip() + path for origin in headers.get("xcron-report-origins", "").split(",") if path]
+
+
+def report(urls: list[str], fields: dict[str, object], rounds: int) -> bool:
+    """Tries each origin. True if xcron wants the job to stop."""
+    for url in urls * rounds:
+        request = urllib.request.Request(url, json.dumps(fields).encode(), {"content-type": "application/json"})
+        try:
+            with urllib.request.urlopen(request, timeout=5) as response:
+                return bool(json.load(response)["cancel"])
+        except (OSError, ValueError) as error:
+            print("report failed:", error, file=sys.stderr)
+            time.sleep(1)
+    return False
+
+
+def take(fire, task, generation, body, urls: list[str]):
     with lock, db:  # one transaction
         newest, = db.execute("SELECT max(generation) FROM job WHERE task = ?", (task,)).fetchone()
         if newest is not None and generation < newest:
             return 409, "outdated"
         added = db.execute("INSERT OR IGNORE INTO job VALUES (?, ?, ?, ?, 0)", (fire, task, generation, body))
-        return 200, "accepted" if added.rowcount else "repeated"
+        text = "accepted" if added.rowcount else "repeated"
+        if not urls or db.execute("SELECT done FROM job WHERE fire = ?", (fire,)).fetchone()[0]:
+            return 200, text
+        db.execute("INSERT OR REPLACE INTO long_job VALUES (?, ?)", (fire, json.dumps(urls)))
+        return 202, text
 
 
 def work(task, generation, body):
@@ -59,6 +86,28 @@ def work(task, generation, body):
                    (task, generation, body))
 
 
+def urls_of(fire: str) -> list[str]:
+    with lock:
+        row = db.execute("SELECT urls FROM long_job WHERE fire = ?", (fire,)).fetchone()
+    return json.loads(row[0]) if row else []
+
+
+def run_long_job(fire: str, task: str, generation: int, body: bytes) -> None:
+    result: dict[str, object] = {"status": "succeeded", "output": "done"}
+    try:
+        # A heartbeat. Send one between the steps of real work.
+        if report(urls_of(fire), {"status": "running", "progress": 0}, rounds=1):
+            raise RuntimeError("cancelled")
+        work(task, generation, body)
+        change = "UPDATE job SET done = 1 WHERE fire = ?"
+    except Exception as error:
+        result = {"status": "failed", "message": str(error)[:200]}
+        change = "DELETE FROM job WHERE fire = ?"  # so that a retry runs it again
+    with lock, db:
+        db.execute(change, (fire,))
+    report(urls_of(fire), result, rounds=20)
+
+
 def work_for_ever():
     while True:
         with lock:
@@ -68,6 +117,9 @@ def work_for_ever():
             has_work.clear()
             continue
         fire, *what = job
+        if urls_of(fire):
+            run_long_job(fire, *what)
+            continue
         try:
             work(*what)
         except Exception:
@@ -84,7 +136,7 @@ class Receiver(BaseHTTPRequestHandler):
         # Two namespaces may have a task of the same name.
         fire, task = self.headers["webhook-id"], "/".join(map(self.headers.get, ("xcron-namespace", "xcron-task-id")))
         if is_signed(self.headers, body):
-            status, text = take(fire, task, int(self.headers["xcron-generation"]), body)
+            status, text = take(fire, task, int(self.headers["xcron-generation"]), body, report_urls(self.headers))
         else:
             status, text = 401, "unsigned"
         has_work.set()

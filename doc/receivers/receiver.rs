@@ -10,7 +10,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const REMEMBERED_MAX: usize = 100_000;
 /// More than xcron sends: 64 KiB of body.
@@ -109,12 +109,59 @@ fn is_signed(headers: &HashMap<String, String>, body: &str) -> bool {
     secrets.is_empty() || is_new && secrets.split(' ').any(is_right)
 }
 
+/// The origins of a long job, each with the path of its report URL. Empty for a plain callback.
+fn report_urls(headers: &HashMap<String, String>) -> Vec<(String, String)> {
+    let header = |name| headers.get(name).map_or("", String::as_str);
+    let Some(start) = header("xcron-report-url").find("/v1/reports/") else { return Vec::new() };
+    let origins = header("xcron-report-origins").split(',');
+    origins.map(|origin| (origin.trim().to_owned(), header("xcron-report-url")[start..].to_owned())).collect()
+}
+
+/// Tries each origin, without TLS. `true` if xcron wants the job to stop.
+fn report(urls: &[(String, String)], json: &str, rounds: usize) -> bool {
+    let post = |(origin, path): &(String, String)| {
+        let (host, length) = (origin.trim_start_matches("http://"), json.len());
+        let mut stream = TcpStream::connect(host)?;
+        stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+        let head = format!("host: {host}\r\ncontent-type: application/json\r\ncontent-length: {length}\r\nconnection: close");
+        stream.write_all(format!("POST {path} HTTP/1.1\r\n{head}\r\n\r\n{json}").as_bytes())?;
+        io::read_to_string(stream)
+    };
+    for url in urls.iter().cycle().take(rounds * urls.len()) {
+        match post(url) {
+            Ok(response) if response.starts_with("HTTP/1.1 200") => return response.contains(r#""cancel":true"#),
+            failure => eprintln!("report failed: {failure:?}"),
+        }
+        thread::sleep(Duration::from_secs(1));
+    }
+    false
+}
+
+/// Reports nothing for a plain callback, which has no report URLs.
+fn run(receiver: &Mutex<Receiver>, (fire, task, body): (String, String, String)) {
+    let lock = || receiver.lock().expect("no thread panics");
+    let urls = lock().running.get(&fire).cloned().unwrap_or_default();
+    // A heartbeat. Send one between the steps of real work.
+    let is_cancelled = report(&urls, r#"{"status":"running","progress":0}"#, 1);
+    let has_succeeded = !is_cancelled && writeln!(io::stdout(), "working on {task} {body}").is_ok();
+    let urls = {
+        let mut receiver = lock();
+        // A retry runs a failed job again.
+        receiver.handled.put(&fire, has_succeeded.into());
+        receiver.running.remove(&fire).unwrap_or_default()
+    };
+    let result = if has_succeeded { r#"{"status":"succeeded","output":"done"}"# } else { r#"{"status":"failed"}"# };
+    report(&urls, result, 20);
+}
+
 struct Receiver {
     /// By `webhook-id`.
     handled: Memory,
     /// The highest generation of each task.
     newest: Memory,
-    jobs: SyncSender<(String, String)>,
+    /// The report URLs of each running long job, by `webhook-id`.
+    running: HashMap<String, Vec<(String, String)>>,
+    jobs: SyncSender<(String, String, String)>,
 }
 
 impl Receiver {
@@ -129,15 +176,24 @@ impl Receiver {
         if self.newest.values.get(task).is_some_and(|newest| generation < *newest) {
             return (409, "outdated");
         }
-        if self.handled.values.contains_key(fire) {
+        let urls = report_urls(headers);
+        if let Some(known) = self.running.get_mut(fire) {
+            *known = urls;
+            return (202, "repeated");
+        }
+        if self.handled.values.get(fire) == Some(&1) {
             return (200, "repeated");
         }
-        if self.jobs.try_send((task.to_owned(), body)).is_err() {
+        if self.jobs.try_send((fire.to_owned(), task.to_owned(), body)).is_err() {
             return (503, "busy"); // xcron sends it again
         }
         self.newest.put(task, generation);
         self.handled.put(fire, 1);
-        (200, "accepted")
+        if urls.is_empty() {
+            return (200, "accepted");
+        }
+        self.running.insert(fire.to_owned(), urls);
+        (202, "accepted")
     }
 }
 
@@ -171,8 +227,9 @@ fn main() -> io::Result<()> {
     let listener = TcpListener::bind(format!("127.0.0.1:{port}"))?;
     let (jobs, waiting) = sync_channel(1_000);
     let (handled, newest) = (Memory::default(), Memory::default());
-    let receiver = Arc::new(Mutex::new(Receiver { handled, newest, jobs }));
-    thread::spawn(move || waiting.iter().for_each(|(task, body)| println!("working on {task} {body}")));
+    let receiver = Arc::new(Mutex::new(Receiver { handled, newest, running: HashMap::new(), jobs }));
+    let shared = receiver.clone();
+    thread::spawn(move || waiting.iter().for_each(|job| run(&shared, job)));
     println!("listening on http://{}/", listener.local_addr()?);
     for stream in listener.incoming() {
         let (stream, receiver) = (stream?, receiver.clone());

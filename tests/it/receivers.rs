@@ -1,4 +1,5 @@
-//! The example receivers of doc/receivers/ take a callback of a cluster of three nodes once, and refuse what comes from a replaced node.
+//! The example receivers of doc/receivers/ take a callback of a cluster of three nodes once, refuse what comes from a replaced node,
+//! and report a long job.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -10,6 +11,7 @@ use xcron::clock::{Clock, SystemClock};
 use xcron::signature::SigningSecret;
 
 use crate::harness::cluster::Cluster;
+use crate::harness::command::ends;
 use crate::harness::eventually;
 use crate::harness::node::Place;
 
@@ -107,8 +109,17 @@ async fn receivers_take_a_callback_once() {
         assert_eq!(post("another", generation - 1), "outdated 409", "{tool}");
         assert_eq!(post("another", generation + 1), "accepted 200", "{tool}");
         assert_eq!(post("a third", generation), "outdated 409", "{tool}");
+        assert_eq!(long_job(&cluster, tool, &url), "done\n", "{tool}");
     }
     cluster.terminate().await;
+}
+
+/// Runs a long job on the receiver, and returns its output.
+fn long_job(cluster: &Cluster, tool: &str, url: &str) -> String {
+    let task = format!("task --api {}", cluster.apis()[0]);
+    let flags = format!("--after 1h --to {url} --body {{}} --sign-with billing --job-timeout 2m");
+    ends(&format!("{task} create --id long-{tool} {flags}"), 0, "created");
+    ends(&format!("{task} run long-{tool} --wait"), 0, "delivered: job_succeeded")
 }
 
 /// Has the cluster call the receiver. Returns the id and the generation of the callback.
