@@ -51,14 +51,14 @@ pub(super) fn url(to: Option<&str>, api: &Api) -> anyhow::Result<String> {
     });
     if !is_local {
         return Err(usage(
-            "--to is required: the URL at which the nodes reach the worker, such as http://10.0.0.7:9100/",
+            "--to is required: the URL at which the nodes reach the worker, such as http://10.0.0.7:8700/",
         ));
     }
     Ok(format!("http://{DEFAULT_LISTEN}/"))
 }
 
 fn listen_address(to: &str) -> anyhow::Result<SocketAddr> {
-    let invalid = || usage("--to must be the worker's URL, such as http://10.0.0.7:9100/");
+    let invalid = || usage("--to must be the worker's URL, such as http://10.0.0.7:8700/");
     let url = Url::parse(to).map_err(|_| invalid())?;
     let port = url.port_or_known_default().ok_or_else(invalid)?;
     Ok(match url.host().ok_or_else(invalid)? {
@@ -171,10 +171,10 @@ mod tests {
             ("http://10.0.0.7:9000/x", "10.0.0.7:9000"),
             ("http://localhost:9000", "127.0.0.1:9000"),
             ("http://batch.internal", "0.0.0.0:80"),
-            ("https://batch.example", "127.0.0.1:9100"),
+            ("https://batch.example", "127.0.0.1:8700"),
         ] {
             assert_eq!(listen_address(to).expect(to).to_string(), address);
         }
-        assert!(listen_address("10.0.0.7:9100").is_err());
+        assert!(listen_address("10.0.0.7:8700").is_err());
     }
 }

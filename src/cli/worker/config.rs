@@ -22,7 +22,7 @@ use xcron_types::json;
 use xcron_types::limits::{WORKER_CONFIG_BYTES_MAX, WORKER_RUNS_MAX};
 use xcron_types::signature::SigningSecret;
 
-pub(in crate::cli) const DEFAULT_LISTEN: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 9100));
+pub(in crate::cli) const DEFAULT_LISTEN: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 8700));
 pub(in crate::cli) const DEFAULT_CONCURRENCY: usize = 16;
 pub(super) const DEFAULT_SHELL: &str = "/bin/sh";
 const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_mins(1);
@@ -406,7 +406,7 @@ mod tests {
             ),
             ("[environment]\n'A-B' = 'x'", "line 4: `environment.A-B` must be a name"),
             ("concurrency = 0", "line 3: `concurrency` must be from 1"),
-            ("listen = '9100'", "line 3: `listen`: invalid socket address"),
+            ("listen = '8700'", "line 3: `listen`: invalid socket address"),
             (
                 "secret_file = 'x'\n[jobs.a]\nshell = 'x'",
                 "line 2: `secret` cannot be used",
