@@ -160,7 +160,7 @@ fn worker_job(
         let first = found.user.get_or_insert_with(|| user.to_owned());
         if first != user {
             return Err(format!(
-                "it runs as {user}, but this worker as {first}: import it with another --worker and --to"
+                "it runs as {user}, but this worker as {first}: import it from a file of its own, for another worker"
             ));
         }
     }
