@@ -5,7 +5,7 @@
 use crate::alert::message::EventKind;
 use crate::reason::Reason;
 use crate::rule::When;
-use crate::task::{FireKey, Life, Outcome, Overdue, Phase, TaskState, Trigger, Verdict};
+use crate::task::{FireKey, Lasting, Life, Outcome, Phase, TaskState, Trigger, Verdict};
 use xcron_types::limits::ALERT_DURATION_MS_MIN;
 
 /// Something that a rule reports.
@@ -21,11 +21,11 @@ impl Finding {
         Self { kind, elapsed_ms: None }
     }
 
-    pub fn lasting(overdue: Overdue, elapsed_ms: u64) -> Self {
+    pub fn lasting(overdue: Lasting, elapsed_ms: u64) -> Self {
         let kind = match overdue {
-            Overdue::Late(_) => EventKind::Late,
-            Overdue::Running(_) => EventKind::RunningTooLong,
-            Overdue::NoSuccess => EventKind::NoSuccess,
+            Lasting::Late(_) => EventKind::Late,
+            Lasting::Running(_) => EventKind::RunningTooLong,
+            Lasting::NoSuccess => EventKind::NoSuccess,
         };
         Self {
             kind,
@@ -41,7 +41,7 @@ pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
         _ if outcome.fire.trigger == Trigger::Result => true,
         _ if !state.alerted.is_empty() => false,
         Verdict::Delivered => is_prompt(),
-        Verdict::Cancelled => state.life == Life::Deleted,
+        Verdict::Cancelled => state.life == Life::Deleted || !state.is_recurring(),
         Verdict::Failed | Verdict::Skipped => false,
     }
 }
@@ -49,7 +49,7 @@ pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
 /// What a rule reports at an outcome, in order. `reported` is [`crate::task::Alerted::by`] the rule.
 pub fn at_outcome(
     when: &When,
-    reported: Option<&[Overdue]>,
+    reported: Option<&[Lasting]>,
     state: &TaskState,
     outcome: &Outcome,
     created_ms: u64,
@@ -85,11 +85,11 @@ pub struct Look {
 /// The lasting conditions that a rule has not reported yet, each with its duration in milliseconds.
 pub fn overdue(
     when: &When,
-    reported: &[Overdue],
+    reported: &[Lasting],
     state: &TaskState,
     look: Look,
     created_ms: u64,
-) -> Vec<(Overdue, u64)> {
+) -> Vec<(Lasting, u64)> {
     if state.life != Life::Pending {
         return Vec::new();
     }
@@ -99,11 +99,11 @@ pub fn overdue(
     let jobs = state.jobs.running();
     let started = (jobs.iter()).filter_map(|job| Some((job.fire, began_ms(state, job.fire, 1)?)));
     let late = (waiting.chain(started)).filter_map(|(fire, start_ms)| lateness(state, fire, start_ms, created_ms));
-    let running = (jobs.iter()).map(|job| (Overdue::Running(job.fire), look.at_ms.saturating_sub(job.accepted_ms)));
+    let running = (jobs.iter()).map(|job| (Lasting::Running(job.fire), look.at_ms.saturating_sub(job.accepted_ms)));
     let silent = when.no_success_for_ms.and_then(|limit_ms| {
         let since_ms = no_success_since_ms(state).max(created_ms);
         let is_over = is_success_overdue(state, since_ms, limit_ms, look.at_ms);
-        is_over.then(|| (Overdue::NoSuccess, look.at_ms.saturating_sub(since_ms)))
+        is_over.then(|| (Lasting::NoSuccess, look.at_ms.saturating_sub(since_ms)))
     });
     let all = late.chain(running).chain(silent);
     all.filter(|timing| is_news(when, reported, *timing)).collect()
@@ -122,11 +122,11 @@ pub fn is_open(state: &TaskState, fire: FireKey) -> bool {
     state.next_due_ms.map(FireKey::scheduled) == Some(fire) || state.live.iter().any(|live| live.fire == fire)
 }
 
-fn is_news(when: &When, reported: &[Overdue], (overdue, elapsed_ms): (Overdue, u64)) -> bool {
+fn is_news(when: &When, reported: &[Lasting], (overdue, elapsed_ms): (Lasting, u64)) -> bool {
     let limit_ms = match overdue {
-        Overdue::Late(_) => when.late_ms,
-        Overdue::Running(_) => when.running_longer_than_ms,
-        Overdue::NoSuccess => when.no_success_for_ms,
+        Lasting::Late(_) => when.late_ms,
+        Lasting::Running(_) => when.running_longer_than_ms,
+        Lasting::NoSuccess => when.no_success_for_ms,
     };
     limit_ms.is_some_and(|limit_ms| elapsed_ms > limit_ms) && !reported.contains(&overdue)
 }
@@ -143,7 +143,7 @@ fn runs(state: &TaskState) -> impl Iterator<Item = &Outcome> {
 }
 
 /// How late the run of an outcome was, and how long its last attempt or its job took.
-fn timings(state: &TaskState, outcome: &Outcome, created_ms: u64) -> impl Iterator<Item = (Overdue, u64)> + use<> {
+fn timings(state: &TaskState, outcome: &Outcome, created_ms: u64) -> impl Iterator<Item = (Lasting, u64)> + use<> {
     let fire = outcome.fire;
     let (first_ms, last_ms) = match (outcome.verdict, outcome.reason) {
         (Verdict::Cancelled, _) => (None, None),
@@ -151,7 +151,7 @@ fn timings(state: &TaskState, outcome: &Outcome, created_ms: u64) -> impl Iterat
         _ => (began_ms(state, fire, 1), began_ms(state, fire, outcome.attempts)),
     };
     let late = first_ms.and_then(|first_ms| lateness(state, fire, first_ms, created_ms));
-    let running = last_ms.map(|last_ms| (Overdue::Running(fire), outcome.at_ms.saturating_sub(last_ms)));
+    let running = last_ms.map(|last_ms| (Lasting::Running(fire), outcome.at_ms.saturating_sub(last_ms)));
     late.into_iter().chain(running)
 }
 
@@ -163,13 +163,13 @@ fn began_ms(state: &TaskState, fire: FireKey, number: u16) -> Option<u64> {
 
 /// How late a run is that starts at `at_ms`. It cannot be late before the write that created, changed or resumed its task. `None` for
 /// a replay, whose due time is old on purpose.
-fn lateness(state: &TaskState, fire: FireKey, at_ms: u64, created_ms: u64) -> Option<(Overdue, u64)> {
+fn lateness(state: &TaskState, fire: FireKey, at_ms: u64, created_ms: u64) -> Option<(Lasting, u64)> {
     let writes = state.answered.iter().map(|write| write.at_ms);
     let written_ms = writes
         .filter(|written_ms| *written_ms <= at_ms)
         .fold(created_ms, u64::max);
     let late_ms = at_ms.saturating_sub(state.start_ms(fire).max(written_ms));
-    (!fire.trigger.is_aside()).then_some((Overdue::Late(fire), late_ms))
+    (!fire.trigger.is_aside()).then_some((Lasting::Late(fire), late_ms))
 }
 
 /// The runs without any attempt that no pause holds.

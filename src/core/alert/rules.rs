@@ -8,7 +8,7 @@ use crate::directory::Directory;
 use crate::flow::parts_of;
 use crate::rule::{Rule, When};
 use crate::secondary_index;
-use crate::task::{Overdue, RuleId, TaskState};
+use crate::task::{Lasting, RuleId, TaskState};
 use xcron_types::id::{DEFAULT, TaskId, TaskKey};
 
 /// All rules of the cluster. Stored: frozen.
@@ -98,7 +98,7 @@ impl GroupRule {
     }
 
     /// [`conditions::overdue`] for a task that it matches.
-    pub fn overdue(&self, key: TaskKey, state: &TaskState, look: Look, created_ms: u64) -> Vec<(Overdue, u64)> {
+    pub fn overdue(&self, key: TaskKey, state: &TaskState, look: Look, created_ms: u64) -> Vec<(Lasting, u64)> {
         if !self.matches(key, state) {
             return Vec::new();
         }

@@ -12,7 +12,7 @@ use crate::op::Reply;
 use crate::op::alert::AlertOp;
 use crate::rule::When;
 use crate::stored::decode_task;
-use crate::task::{Alerted, FireKey, Life, Outcome, Overdue, RuleId, Task, TaskState, Verdict};
+use crate::task::{Alerted, FireKey, Lasting, Life, Outcome, RuleId, Task, TaskState, Verdict};
 use xcron_types::id::TaskKey;
 
 mod relay;
@@ -128,7 +128,7 @@ impl<V: View> Batch<'_, V> {
             let run = overdue.fire().map(|fire| open_run(key, state, fire));
             let event = event::describe(Finding::lasting(overdue, elapsed_ms), look.at_ms, &task, state, run);
             // A client may have moved a due time that was marked.
-            let is_current = |mark: &Overdue| mark.fire().is_none_or(|fire| conditions::is_open(state, fire));
+            let is_current = |mark: &Lasting| mark.fire().is_none_or(|fire| conditions::is_open(state, fire));
             let marks = state.alerted.by(rule).into_iter().flatten().copied();
             let marks = marks.filter(is_current).chain([overdue]).collect();
             state.alerted.edit(|all| drop(all.rules.insert(rule, marks)));

@@ -12,13 +12,13 @@ pub struct RuleId(pub [u8; 8]);
 
 /// A condition that lasts, and is reported only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Overdue {
+pub enum Lasting {
     Late(FireKey),
     Running(FireKey),
     NoSuccess,
 }
 
-impl Overdue {
+impl Lasting {
     pub fn fire(self) -> Option<FireKey> {
         match self {
             Self::Late(fire) | Self::Running(fire) => Some(fire),
@@ -30,7 +30,7 @@ impl Overdue {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlertMarks {
     /// The rules that owe a recovery, each with the lasting conditions that it has reported.
-    pub rules: BTreeMap<RuleId, Vec<Overdue>>,
+    pub rules: BTreeMap<RuleId, Vec<Lasting>>,
     /// The time of the last success, kept when a run ends without one: the state has only a few outcomes.
     pub no_success_since_ms: Option<u64>,
 }
@@ -45,7 +45,7 @@ impl Alerted {
     }
 
     /// The lasting conditions that the rule has reported. `None` if it owes no recovery.
-    pub fn by(&self, rule: RuleId) -> Option<&[Overdue]> {
+    pub fn by(&self, rule: RuleId) -> Option<&[Lasting]> {
         self.0.as_ref()?.rules.get(&rule).map(Vec::as_slice)
     }
 
