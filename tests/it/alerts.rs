@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -10,9 +11,9 @@ use serde_json::{Value, json};
 use crate::flows::call;
 use crate::harness::client::Client;
 use crate::harness::cluster::Cluster;
-use crate::harness::command::xcron;
+use crate::harness::command::{ends, xcron};
 use crate::harness::eventually;
-use crate::harness::node::Place;
+use crate::harness::node::{Launch, Place};
 use crate::harness::sink::Sink;
 
 async fn put(client: &mut Client, path: &str, body: Value) -> Value {
@@ -195,6 +196,39 @@ async fn a_deleted_rule_takes_its_unsent_messages_with_it() {
     alert_on_failures(client, &sink.url("/ok/chat")).await;
     one_shot(client, "new", &sink.url("/fail/t")).await;
     assert_eq!(events(&sink, "/ok/chat", 1).await, ["failed new"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_into_other_groups_keeps_unsent_messages_and_holds_them_with_the_runs() {
+    let (sink, place) = (Sink::start().await, Place::new());
+    let node = place.node().start().await;
+    let client = &mut node.client();
+    alert_on_failures(client, &sink.url("/fail/chat")).await;
+    one_shot(client, "old", &sink.url("/fail/t")).await;
+    problem(client).await;
+    let (backup, data) = (place.path("backup"), place.path("restored"));
+    ends(
+        &format!("backup create {} --api {}", backup.display(), node.address()),
+        0,
+        "saved",
+    );
+    node.kill();
+    let restore = format!(
+        "backup restore {} --groups 20 --hold-firing --data {}",
+        backup.display(),
+        data.display()
+    );
+    ends(&restore, 0, "on hold");
+
+    let node = Launch::new(&data, &place.path("restored.log")).start().await;
+    let client = &mut node.client();
+    channel(client, "chat", &sink.url("/ok/chat")).await;
+    one_shot(client, "new", &sink.url("/fail/t")).await;
+    // Three rounds of the sender.
+    tokio::time::sleep(Duration::from_millis(1_500)).await;
+    assert_eq!(messages(&sink, "/ok/chat").len(), 0);
+    ends(&format!("cluster resume-firing --api {}", node.address()), 0, "");
+    assert_eq!(events(&sink, "/ok/chat", 2).await, ["failed old", "failed new"]);
 }
 
 /// Accepts connections until it is dropped, and responds to each request with the status of the moment.

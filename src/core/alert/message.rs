@@ -84,7 +84,7 @@ pub struct EventCount {
 
 /// Any number of events, in bounded space.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Digest {
+pub struct EventDigest {
     /// At most `ALERT_SAMPLES_MAX` events. Those of one task are in the order in which they happened.
     pub samples: Vec<AlertEvent>,
     /// The first `ALERT_COUNTS_MAX` combinations of kind, target and reason. They include the samples.
@@ -96,7 +96,9 @@ pub struct Digest {
     pub last_ms: u64,
 }
 
-impl From<AlertEvent> for Digest {
+pub use EventDigest as Digest;
+
+impl From<AlertEvent> for EventDigest {
     fn from(event: AlertEvent) -> Self {
         Self {
             counts: vec![EventCount {
@@ -113,7 +115,7 @@ impl From<AlertEvent> for Digest {
     }
 }
 
-impl Digest {
+impl EventDigest {
     pub fn is_empty(&self) -> bool {
         self.totals.is_empty()
     }
@@ -190,7 +192,7 @@ pub struct AlertMessage {
     pub rule: String,
     /// When it was composed, in milliseconds since the Unix epoch.
     pub created_ms: u64,
-    pub events: Digest,
+    pub events: EventDigest,
 }
 
 impl AlertMessage {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alert::message::{AlertMessage, Digest};
+use crate::alert::message::{AlertMessage, EventDigest};
 use crate::alert::rules::{GroupRule, RuleSet, home_of};
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::task::RuleId;
@@ -47,7 +47,7 @@ pub struct BatchNumber {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventBatch {
     pub number: BatchNumber,
-    pub events: Digest,
+    pub events: EventDigest,
 }
 
 /// The events of one rule that the home of its namespace has not acknowledged. An empty one has no row.
@@ -55,7 +55,7 @@ pub struct EventBatch {
 pub struct Outbox {
     pub sealed: Option<EventBatch>,
     /// The events after those.
-    pub open: Digest,
+    pub open: EventDigest,
 }
 
 impl AuxRow for Outbox {
@@ -120,7 +120,7 @@ pub struct Mailbox {
     /// It does not change until it is sent.
     pub message: Option<AlertMessage>,
     /// The events for the next message.
-    pub pending: Digest,
+    pub pending: EventDigest,
     /// The number of messages so far.
     pub composed: u32,
     /// When the latest one was sent, in milliseconds since the Unix epoch.
@@ -138,7 +138,7 @@ impl Mailbox {
         Self {
             id,
             message: None,
-            pending: Digest::default(),
+            pending: EventDigest::default(),
             composed: 0,
             sent_ms: None,
             failure: None,

@@ -82,7 +82,7 @@ impl Pacer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alert::message::{AlertMessage, Digest, EventKind};
+    use crate::alert::message::{AlertMessage, EventDigest, EventKind};
     use crate::alert::rows::MailboxId;
     use crate::channel::{ChannelKind, Secret};
     use crate::task::RuleId;
@@ -106,9 +106,9 @@ mod tests {
             channel: "chat".to_owned(),
             rule: RuleId([rule; 8]),
         };
-        let events = Digest {
+        let events = EventDigest {
             totals: [(EventKind::Failed, 1)].into(),
-            ..Digest::default()
+            ..EventDigest::default()
         };
         let message = AlertMessage {
             id: FireId::new(TaskKey([rule; 16]), 0, 0, None),

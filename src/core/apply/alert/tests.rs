@@ -6,7 +6,7 @@ mod relay;
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::alert::message::Digest;
+use crate::alert::message::EventDigest;
 use crate::alert::rows::{BatchNumber, Collected, EventBatch, Mailbox, MailboxId, SendFailure};
 use crate::apply::testing::MemoryGroup;
 use crate::auxiliary::AuxRow;
@@ -135,9 +135,9 @@ fn run(group: &mut MemoryGroup, id: &str, statuses: &[u16]) {
 }
 
 /// Removes the outboxes, and returns their open events.
-fn take_events(group: &mut MemoryGroup) -> Digest {
+fn take_events(group: &mut MemoryGroup) -> EventDigest {
     let version = group.rows::<RuleSet>()[0].1.version;
-    let mut events = Digest::default();
+    let mut events = EventDigest::default();
     for (row, outbox) in group.rows::<Outbox>() {
         events.merge(outbox.open);
         assert!(apply(group, AlertOp::Discard { row, version }));
@@ -174,7 +174,7 @@ fn the_stored_bytes_are_frozen() {
     let rules = rule_set(5, &[("n/r", rule)]);
     let (rule, fire) = (rules.rules[0].id, FireKey::scheduled(6));
     let message = FireId::parse(&"77".repeat(16)).expect("valid");
-    let events = Digest::from(AlertEvent {
+    let events = EventDigest::from(AlertEvent {
         kind: EventKind::Recovered,
         at_ms: 8,
         task: "t".to_owned(),
@@ -197,7 +197,7 @@ fn the_stored_bytes_are_frozen() {
     };
     let batch = EventBatch {
         number,
-        events: Digest::default(),
+        events: EventDigest::default(),
     };
     let outbox = OutboxId {
         rule: RuleId([1; 8]),
@@ -277,7 +277,7 @@ fn the_stored_bytes_are_frozen() {
         rules.encode(),
         Outbox {
             sealed: Some(batch),
-            open: Digest::default(),
+            open: EventDigest::default(),
         }
         .encode(),
         Collected([(1, number)].into()).encode(),

@@ -136,7 +136,7 @@ struct Cluster {
     groups: [MemoryGroup; 3],
     proposed: Vec<(usize, AlertOp)>,
     /// What each channel has got, by the id of the message.
-    received: BTreeMap<String, BTreeMap<String, Digest>>,
+    received: BTreeMap<String, BTreeMap<String, EventDigest>>,
     now_ms: u64,
 }
 
@@ -260,7 +260,7 @@ proptest! {
             cluster.send(which, None);
             cluster.send(which, None);
             let messages = cluster.received.get(channel).into_iter().flat_map(BTreeMap::values);
-            prop_assert_eq!(messages.map(Digest::total).sum::<u64>(), failures);
+            prop_assert_eq!(messages.map(EventDigest::total).sum::<u64>(), failures);
         }
         prop_assert!(cluster.groups.iter().all(|group| group.rows::<Outbox>().is_empty()));
     }
