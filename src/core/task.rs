@@ -20,7 +20,7 @@ mod state;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
-pub use alerted::{AlertMarks, Alerted, Overdue, RuleId};
+pub use alerted::{AlertMarks, Alerted, Lasting, RuleId};
 pub use callback::{BodyForm, Callback, OnResult, SEALED, Success};
 pub use definition::{Bounds, Definition, Exclusion, Schedule};
 pub use detail::{AttemptDetail, AttemptKey, Captured, StoredReport};

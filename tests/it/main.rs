@@ -3,6 +3,7 @@
 #![allow(clippy::print_stdout, reason = "what a failing test has to tell")]
 
 mod access;
+mod alerts;
 mod backup;
 mod calls;
 mod clearing;

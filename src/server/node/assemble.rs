@@ -64,6 +64,8 @@ impl Node {
         };
         let router = Arc::new(router(&world, &replicas, &routes, &trusted_clock));
         let directory = follow_directory(&world, &router, &replicas, &dispatcher, &mut watches);
+        let calls = (router.clone(), directory.as_ref());
+        watches.spawn(keep_alerts(&world, &groups, &windows, calls, &trusted_clock, &failure));
         let known = (directory.as_ref(), space, dispatcher.clone());
         let cluster = part_in_cluster(&config, &world, &groups, known, (routes, peers), &trusted_clock);
         let is_alone = world.peers.is_none();
@@ -162,6 +164,27 @@ fn follow_directory<P>(
         clock: world.clock.clone(),
     }));
     directory
+}
+
+fn keep_alerts<P>(
+    world: &World<P>,
+    groups: &Groups,
+    windows: &Windows,
+    (router, directory): (Arc<Router>, &DirectoryFollower),
+    trusted_clock: &TrustedClock,
+    failure: &Failure,
+) -> impl Future<Output = ()> + use<P> {
+    xcron_fire::alerts::keep_alerts(xcron_fire::alerts::AlertParts {
+        groups: groups.clone(),
+        router,
+        directory: directory.watch(),
+        windows: windows.clone(),
+        messenger: world.messenger.clone(),
+        clock: world.clock.clone(),
+        trusted_clock: trusted_clock.clone(),
+        metrics: world.metrics.fire.clone(),
+        failure: failure.clone(),
+    })
 }
 
 /// How this node presents itself to its peers, and the way to them; `None` for a node alone.
