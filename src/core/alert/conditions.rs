@@ -197,7 +197,8 @@ fn is_success_overdue(state: &TaskState, since_ms: u64, limit_ms: u64, now_ms: u
         .min();
     let end_ms = since_ms.saturating_add(limit_ms);
     let end_ms = match due_ms {
-        Some(due_ms) if !has_missed && due_ms > end_ms => due_ms.saturating_add(limit_ms),
+        // With 0 the creation is not known yet, and may be within the limit of the due time.
+        Some(due_ms) if !has_missed && since_ms > 0 && due_ms > end_ms => due_ms.saturating_add(limit_ms),
         _ => end_ms,
     };
     state.is_recurring() && now_ms > end_ms

@@ -1,9 +1,10 @@
 //! Which events a rule raises.
 
 use super::*;
-use crate::op::job::JobOp;
+use crate::alert::conditions::overdue;
 use crate::op::{Delete, Pause, Redrive, SkipNext, Stamp};
-use crate::task::{JobTerms, Schedule};
+use crate::task::Schedule;
+use crate::task::job::{Job, JobTerms};
 use EventKind::{Failed, Late, NoSuccess, Recovered, RunningTooLong};
 
 fn inspect(group: &mut MemoryGroup, at_ms: u64) -> Vec<EventKind> {
@@ -255,22 +256,51 @@ fn a_job_that_runs_too_long_is_reported_once() {
         running_longer_than_ms: Some(HOUR),
         ..When::default()
     };
-    let mut group = group_with(when, hourly());
-    let accept = JobOp::Accept {
-        settle: Settle {
-            result: AttemptResult::Delivered,
-            ..attempt(&group, "t", 202)
-        },
-        captured: None,
+    let (mut state, fire) = (group_with(when, hourly()).state_of(key("t")), FireKey::scheduled(DUE));
+    state.jobs.begin(Job {
+        fire,
+        revision: 1,
         terms: JobTerms {
             timeout_ms: 9 * HOUR,
             heartbeat_ms: None,
         },
+        accepted_ms: DUE,
+        heard_ms: None,
+        progress: None,
+        message: String::new(),
+    });
+    let overdue = |reported, at_ms| {
+        overdue(
+            &when,
+            reported,
+            &state,
+            Look {
+                at_ms,
+                is_sending: false,
+            },
+            0,
+        )
     };
-    assert_eq!(group.apply(Op::Job(Box::new(accept))), Reply::Done);
-    assert_eq!(inspect(&mut group, DUE + HOUR), []);
-    assert_eq!(inspect(&mut group, DUE + 2 * HOUR), [RunningTooLong]);
-    assert_eq!(inspect(&mut group, DUE + 3 * HOUR), []);
+    let reported = [Lasting::Running(fire)];
+    assert_eq!(overdue(&[], DUE + HOUR), []);
+    assert_eq!(overdue(&[], DUE + 2 * HOUR), [(reported[0], 2 * HOUR)]);
+    assert_eq!(overdue(&reported, DUE + 3 * HOUR), []);
+}
+
+#[test]
+fn a_slow_request_is_reported_when_it_ends() {
+    let when = When {
+        running_longer_than_ms: Some(5_000),
+        ..When::default()
+    };
+    let mut group = group_with(when, hourly());
+    let slow = Settle {
+        at_ms: DUE + 6_000,
+        took_ms: Some(6_000),
+        ..attempt(&group, "t", 500)
+    };
+    record(&mut group, slow);
+    assert_eq!(take_kinds(&mut group), [RunningTooLong]);
 }
 
 #[test]
