@@ -101,6 +101,7 @@ pub fn due_attempts(state: &TaskState, rules: &Rules, firing_since_ms: u64, now_
             .live
             .iter()
             .filter(is_ready)
+            .filter(|live| !live.is_running())
             .map(|live| DueAttempt::of(live, state))
             .collect(),
         waits_until_ms: None,
@@ -113,7 +114,7 @@ pub fn due_attempts(state: &TaskState, rules: &Rules, firing_since_ms: u64, now_
         .next_due_ms
         .filter(|_| state.pause.is_none() && state.next_start_ms() <= Some(now_ms));
     if let Some(expected_ms) = next {
-        let earlier = state.live.iter().filter(|live| live.fire.trigger == Trigger::Schedule);
+        let earlier = (state.live.iter()).filter(|live| live.fire.trigger == Trigger::Schedule || live.is_running());
         match earlier.map(LiveFire::at_ms).min() {
             // Its entry comes into the index when that one has ended.
             Some(_) if rules.overlap == Overlap::QueueOne => {}
@@ -191,7 +192,7 @@ fn first_attempt(state: &TaskState, rules: &Rules, expected_ms: u64, clock: Cloc
     }
 }
 
-/// Why a due time is skipped that has come. `has_earlier`: an earlier fire waits for another attempt.
+/// Why a due time is skipped that has come. `has_earlier`: an earlier fire waits for another attempt, or a job is running.
 fn why_skip(state: &TaskState, rules: &Rules, first: &DueAttempt, has_earlier: bool, clock: Clock) -> Option<Reason> {
     let due_ms = first.fire.due_ms;
     // The attempt of the earlier fire may have ended after this one was to start.

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use crate::deliver::{Deliver, LocalLimit};
+use crate::jobs::{JobCounts, ReportUrls};
 use crate::metrics::Metrics;
 use crate::queues::{FireQuotas, PROBES, QueueLimits, Queues, TargetLoad};
 use crate::recorder::Recorder;
@@ -53,6 +54,7 @@ mod attempt;
 mod count;
 mod enqueue;
 mod fired;
+mod jobs;
 mod record;
 mod responses;
 mod slot;
@@ -117,6 +119,8 @@ pub struct DispatchParts {
     pub space: Space,
     /// Knows the oldest release in the cluster.
     pub nodes: Arc<dyn LeaderHints>,
+    /// Signs the report URLs of long jobs.
+    pub report_urls: ReportUrls,
     /// For tasks without a policy of their own.
     pub retry: RetryPolicy,
     /// How long a finished task is kept, in milliseconds.
@@ -268,6 +272,12 @@ impl Dispatcher {
     pub fn loads(&self, targets: impl Iterator<Item = Target>) -> Vec<TargetLoad> {
         let queues = self.0.queues.lock();
         targets.map(|target| queues.load(target)).collect()
+    }
+
+    /// An empty count of this node's running jobs.
+    pub(crate) fn job_counts(&self) -> JobCounts {
+        let parts = &self.0.parts;
+        JobCounts::new(parts.groups.clone(), parts.windows.changed_jobs.clone())
     }
 
     /// Lets so many more fires of each target begin.

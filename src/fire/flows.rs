@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use crate::Metrics;
 use crate::dispatch::Dispatcher;
+use crate::jobs::JobCounts;
 use crate::queues::{FireQuotas, TargetLoad};
 use xcron_core::directory::Directory;
 use xcron_core::flow::{Ask, Grant, Pace, Rate, TELL_US, target_of_flow};
@@ -107,6 +108,7 @@ impl Turns {
 struct Keeper {
     parts: FlowParts,
     flows: BTreeMap<Target, Flow>,
+    jobs: JobCounts,
     /// The directory was read once.
     is_known: bool,
     /// The revision of the directory whose quotas the dispatcher has, and when it got them.
@@ -123,6 +125,7 @@ pub async fn keep_flows(parts: FlowParts) {
     let mut keeper = Keeper {
         parts,
         flows: BTreeMap::new(),
+        jobs: dispatcher.job_counts(),
         is_known: false,
         quotas_of: None,
     };
@@ -201,18 +204,25 @@ impl Keeper {
         }
         let limited: BTreeSet<Target> = self.flows.keys().copied().collect();
         self.parts.dispatcher.limit(&limited);
+        let is_counted = |flow: &Flow| flow.pace.is_some_and(|pace| pace.concurrency.is_some());
+        let counted = self.flows.iter().filter(|(_, flow)| is_counted(flow));
+        self.jobs.watch(counted.map(|(target, _)| *target));
     }
 
     /// Lets callbacks begin whose time has come, and asks for more. Returns how long there is nothing to do.
     fn pass(&mut self, asking: &mut Asking) -> Duration {
         let (now_us, mut next_us) = (self.now_us(), u64::MAX);
         let loads = self.parts.dispatcher.loads(self.flows.keys().copied());
+        // After the loads, so that a request that has just become a job is counted twice rather than not at all.
+        self.jobs.update(now_us);
         let led = self.parts.ledgers.led();
         let mut permits = Vec::new();
-        for ((target, flow), load) in self.flows.iter_mut().zip(loads) {
+        for ((target, flow), mut load) in self.flows.iter_mut().zip(loads) {
             flow.waiting.set(load.wanting);
             flow.in_flight.set(load.held);
             let Some(pace) = flow.pace else { continue };
+            let jobs = self.jobs.of(*target);
+            load.held += jobs;
             let begin = flow.take_turns(now_us);
             if begin > 0 {
                 permits.push((*target, begin));
@@ -227,7 +237,7 @@ impl Keeper {
                 flow.told = load.held + begin as usize;
                 let (target, asked) = (*target, self.parts.ledgers.ask(*target, ask, pace));
                 asking.push(Box::pin(async move { (target, asked.await) }));
-            } else if flow.is_alone(now_us) && load.wanting > 0 && flow.turns.is_empty() {
+            } else if flow.is_alone(now_us) && load.wanting > 0 && flow.turns.is_empty() && jobs == 0 {
                 flow.bridge.left = 0;
                 flow.turns.extend(own_part(pace, led, now_us));
             }

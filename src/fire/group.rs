@@ -10,6 +10,7 @@ use crate::metrics::Metrics;
 use crate::window::{Next, Refill, Ticket, Window};
 use crate::windows::Windows;
 use xcron_cluster::raft::{Group, Leadership};
+use xcron_core::job::Watch;
 use xcron_core::op::Op;
 use xcron_runtime::blocking::Blocking;
 use xcron_runtime::clock::Clock;
@@ -26,6 +27,8 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 const DISTRUST_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often expired records are searched for.
 const EXPIRE_EVERY: Duration = Duration::from_secs(1);
+/// How often overdue jobs are searched for.
+const JOBS_EVERY: Duration = Duration::from_secs(1);
 const LOW_WATER_EVERY: Duration = Duration::from_secs(10);
 
 pub struct GroupFiring {
@@ -95,6 +98,7 @@ impl GroupFiring {
             biased;
             fault = self.fire(lead) => fault,
             fault = self.keep_low_water(lead) => fault,
+            fault = self.end_overdue_jobs(lead) => fault,
             never = self.expire() => never,
         }
     }
@@ -264,6 +268,40 @@ impl GroupFiring {
             let is_due = shared.with(|window| window.next_due_ms().is_some_and(|due_ms| due_ms <= at_ms));
             if !may_go_on || is_due != Some(false) {
                 tokio::time::sleep(self.until_next(EXPIRE_EVERY)).await;
+            }
+        }
+    }
+
+    /// Ends the long jobs that have not reported in time. It needs no permit, so no limit or pause of a flow delays it. Ends only after a
+    /// fault of the store.
+    async fn end_overdue_jobs(&self, lead: Leadership) -> StoreError {
+        let shared = self.windows.of(self.group.id());
+        loop {
+            tokio::time::sleep(self.until_next(JOBS_EVERY)).await;
+            let mut may_go_on = true;
+            while may_go_on
+                && let Some(now_ms) = self.trusted_clock.wall_ms()
+                && let Some((since_ms, keys)) = shared.with(|window| window.take_overdue_jobs(now_ms)).flatten()
+            {
+                let watch = Watch {
+                    generation: lead.generation,
+                    since_ms,
+                    now_ms,
+                };
+                let ends = keys.iter().map(|key| self.dispatcher.end_overdue(&self.group, *key, watch));
+                for (key, ended) in keys.iter().zip(futures_util::future::join_all(ends).await) {
+                    // What is still in the index must be in the window.
+                    match ended {
+                        Ok(None) => {}
+                        Ok(Some((at_ms, entry))) => {
+                            may_go_on &= at_ms > now_ms;
+                            shared.with(|window| window.added(at_ms, *key, entry));
+                        }
+                        Err(fault) => return fault,
+                    }
+                }
+                // More of them may have been left in the index.
+                shared.wake();
             }
         }
     }

@@ -6,6 +6,7 @@
 
 mod checksum;
 mod page_tokens;
+mod reports;
 
 use std::fmt;
 
@@ -30,6 +31,7 @@ const GOSSIP: &[u8] = b"gossip";
 const SIGNATURES: &[u8] = b"callback signatures";
 const OPERATOR: &[u8] = b"operator token";
 const PAGES: &[u8] = b"page tokens";
+const REPORTS: &[u8] = b"job reports";
 
 /// A key for a cipher, derived from a line of the secret.
 pub type Key = [u8; 32];
@@ -85,6 +87,7 @@ struct Keys {
     gossip: Vec<Key>,
     signing: Vec<Key>,
     pages: Vec<Key>,
+    reports: Vec<Key>,
     /// The tokens of those who know the secret, and their digests.
     operators: Vec<(String, TokenDigest)>,
 }
@@ -105,6 +108,7 @@ impl ClusterSecret {
             gossip: keys.iter().map(|key| derive(key, GOSSIP)).collect(),
             signing: keys.iter().map(|key| derive(key, SIGNATURES)).collect(),
             pages: keys.iter().map(|key| derive(key, PAGES)).collect(),
+            reports: keys.iter().map(|key| derive(key, REPORTS)).collect(),
         });
         Ok(Self {
             keys,

@@ -1,18 +1,80 @@
-//! The calls for long jobs.
+//! The calls for long jobs: a receiver's report, and a client's request to cancel a run. `call/jobs.rs` sends them to the task's leader,
+//! and `replica/jobs.rs` serves them there.
 
 use serde::{Deserialize, Serialize};
 
-/// Sent between nodes: append-only.
+use crate::peer::BoxFuture;
+use crate::raft::Group;
+use crate::router::CallResult;
+use xcron_core::job::JobDefaults;
+use xcron_core::op::job::{JobOp, JobTicket};
+use xcron_core::task::{Callback, StoredReport};
+use xcron_types::id::{FireId, TaskId};
+use xcron_types::jobs::ReportResponse;
+
+/// The long jobs of the cluster. After a success the change is durable.
+pub trait JobCalls: Send + Sync + 'static {
+    /// Does what a report asks for. The leader sets its time. Repeating it is safe.
+    fn report(&self, ticket: JobTicket, report: StoredReport) -> BoxFuture<'_, CallResult<ReportResponse>>;
+
+    /// Cancels runs of a task. Returns the task's revision, or `None` if there is no such run.
+    fn cancel(&self, request: CancelRuns) -> BoxFuture<'_, CallResult<Option<u32>>>;
+}
+
+/// What a leader needs from the firing to end jobs.
+pub trait JobHost: Send + Sync + 'static {
+    fn defaults(&self, group: &Group) -> JobDefaults;
+
+    /// At most `bytes_max` of a report's text, without the secrets of this callback.
+    fn redact(&self, callback: &Callback, text: &str, bytes_max: usize) -> String;
+
+    /// Counts, logs and announces an operation that has taken effect.
+    fn recorded(&self, group: &Group, op: &JobOp);
+}
+
+/// For tests of replicas without the firing.
+#[cfg(test)]
+impl JobHost for JobDefaults {
+    fn defaults(&self, _: &Group) -> JobDefaults {
+        *self
+    }
+
+    fn redact(&self, _: &Callback, text: &str, _: usize) -> String {
+        text.to_owned()
+    }
+
+    fn recorded(&self, _: &Group, _: &JobOp) {}
+}
+
+/// Sent between nodes: frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum JobsCall {}
+pub struct CancelRuns {
+    pub id: TaskId,
+    /// Identifies the request: a repetition has the same key.
+    pub key: u128,
+    /// `None`: all runs that are running or waiting for a retry.
+    pub fire: Option<FireId>,
+}
 
 /// Sent between nodes: append-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum JobsReply {}
+pub(super) enum JobsCall {
+    Report(Box<(JobTicket, StoredReport)>),
+    Cancel(Box<CancelRuns>),
+}
+
+/// Sent between nodes: append-only.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum JobsReply {
+    Reported { cancel: bool, late: bool },
+    Cancelled(Option<u32>),
+}
 
 impl JobsCall {
     /// Whether a missing response leaves the result unknown.
     pub(super) fn is_write(&self) -> bool {
-        match *self {}
+        match self {
+            Self::Report(_) | Self::Cancel(_) => true,
+        }
     }
 }

@@ -1,6 +1,8 @@
 //! Operations on the fires of a task: a claim, a report of an attempt, and a corrected due time.
 
+use crate::apply::job::settle_accepted;
 use crate::apply::{Batch, Tally, View};
+use crate::job::job_of_attempt;
 use crate::op::{AttemptResult, Claim, FireRef, Reply, Reschedule, Settle, Skipped};
 use crate::reason::Reason;
 use crate::task::{AttemptRecord, FireKey, Life, LiveFire, Outcome, Phase, TaskState, Trigger, Verdict};
@@ -15,6 +17,10 @@ impl<V: View> Batch<'_, V> {
         }
         let (node, log_index) = (self.group.leader.unwrap_or_default(), self.log_index);
         let (touched, tally) = self.touch(of.key)?;
+        let job = (touched.after.as_ref()).and_then(|state| job_of_attempt(state, of.revision, of.fire, settle.attempt));
+        if let Some(standing) = job {
+            return Ok(settle_accepted(touched, settle, standing, (node, log_index), tally));
+        }
         let Some(state) = touched.firing(of.revision) else {
             if let Some(state) = &mut touched.after {
                 complete_cancelled(state, settle, node, log_index);
@@ -22,6 +28,10 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Repeat);
         };
         let Some(taken) = take(state, of, settle.attempt, settle.at_ms, tally) else {
+            let was_asked = |outcome: &Outcome| outcome.fire == of.fire && outcome.reason == Reason::Cancelled;
+            if state.outcomes.iter().any(was_asked) {
+                complete_cancelled(state, settle, node, log_index);
+            }
             state.repeated += 1;
             return Ok(Reply::Repeat);
         };
@@ -130,15 +140,22 @@ fn complete_cancelled(state: &mut TaskState, settle: &Settle, node: NodeId, log_
             && outcome.revision == settle.of.revision
             && outcome.verdict == Verdict::Cancelled
     };
-    let is_known = |known: &AttemptRecord| known.fire == settle.of.fire && known.number == settle.attempt;
     let Some(outcome) = state.outcomes.iter_mut().find(is_of) else {
         return;
     };
     outcome.attempts = outcome.attempts.max(settle.attempt);
     outcome.is_sent |= settle.is_sent;
-    if !state.attempts.iter().any(is_known) {
+    record_new_attempt(state, settle, (node, log_index));
+}
+
+/// Adds the attempt to the history, unless it is there. Returns whether it has added one.
+pub(super) fn record_new_attempt(state: &mut TaskState, settle: &Settle, (node, log_index): (NodeId, u64)) -> bool {
+    let is_known = |known: &AttemptRecord| known.fire == settle.of.fire && known.number == settle.attempt;
+    let is_new = settle.took_ms.is_some() && !state.attempts.iter().any(is_known);
+    if is_new {
         record_attempt(state, settle, node, log_index);
     }
+    is_new
 }
 
 /// The final verdict after an attempt, or the time of the next attempt as the error.
@@ -159,7 +176,7 @@ fn verdict(settle: &Settle, is_claimed: bool, is_full: bool) -> Result<Verdict, 
 
 /// Removes the reported fire from the state: a live fire, or the next due time, after which the schedule advances. `None` if the
 /// fire has its final outcome already, or if this attempt or a later one was reported before.
-fn take(state: &mut TaskState, of: &FireRef, attempt: u16, at_ms: u64, tally: &mut Tally) -> Option<LiveFire> {
+pub(super) fn take(state: &mut TaskState, of: &FireRef, attempt: u16, at_ms: u64, tally: &mut Tally) -> Option<LiveFire> {
     if let Some(at) = state.live.iter().position(|live| live.fire == of.fire) {
         let is_next = attempt > state.live[at].attempts;
         return is_next.then(|| state.live.remove(at));
@@ -225,7 +242,7 @@ fn outcome(fire: FireKey, settle: &Settle, verdict: Verdict) -> Outcome {
 }
 
 /// Counts a final outcome and adds it to the state. `archive.rs` moves old ones into the history.
-fn conclude(state: &mut TaskState, outcome: Outcome, tally: &mut Tally) {
+pub(super) fn conclude(state: &mut TaskState, outcome: Outcome, tally: &mut Tally) {
     let FireKey { trigger, number, .. } = outcome.fire;
     if trigger == Trigger::Schedule {
         *state.counts.of(outcome.verdict) += outcome.count;
@@ -282,6 +299,16 @@ pub(super) fn cancel_all(state: &mut TaskState, at_ms: u64, reason: Reason, tall
     cancel(state, is_kept, next, (at_ms, reason), tally);
 }
 
+/// The same because the target has asked for it, except for the fire whose job it has accepted.
+pub(super) fn end_task(state: &mut TaskState, accepted: FireKey, at_ms: u64, tally: &mut Tally) {
+    let place = state.live.iter().position(|live| live.fire == accepted && live.is_running());
+    let kept = place.map(|place| state.live.remove(place));
+    cancel_all(state, at_ms, Reason::Gone, tally);
+    if let Some(kept) = kept {
+        put_back(state, kept);
+    }
+}
+
 /// Cancels the calls to `on_result`.
 pub(super) fn cancel_results(state: &mut TaskState, at_ms: u64, reason: Reason, tally: &mut Tally) {
     let is_kept = |live: &LiveFire| live.fire.trigger != Trigger::Result;
@@ -289,7 +316,7 @@ pub(super) fn cancel_results(state: &mut TaskState, at_ms: u64, reason: Reason, 
 }
 
 /// Cancels the live fires that are not kept, and `next`.
-fn cancel(
+pub(super) fn cancel(
     state: &mut TaskState,
     is_kept: impl FnMut(&LiveFire) -> bool,
     next: Option<FireKey>,
@@ -304,9 +331,10 @@ fn cancel(
         (live.fire, attempts, live.is_sent())
     });
     for (fire, attempts, is_sent) in live.chain(next.map(|fire| (fire, 0, false))) {
+        let job = state.end_job(fire, attempts, reason);
         let cancelled = Outcome {
             fire,
-            revision: state.revision,
+            revision: job.map_or(state.revision, |job| job.revision),
             count: 1,
             attempts,
             verdict: Verdict::Cancelled,

@@ -17,6 +17,8 @@ pub enum TimerKind {
     Expire = 3,
     /// The next attempt of a call to `on_result`.
     Result = 4,
+    /// The earliest instant at which a long job of the task is overdue.
+    Job = 5,
 }
 
 /// The value of an entry of the due index: enough to queue a fire without reading its task.
@@ -30,8 +32,9 @@ pub struct DueEntry {
 /// All instants at which the leader must look at a task, each with one entry. These are exactly its entries in the due index.
 pub fn timers_of(state: &TaskState) -> BTreeMap<u64, DueEntry> {
     let next = (state.next_start_ms()).filter(|_| state.pause.is_none() && state.first_in_line().is_none());
-    let next = next.map(|at_ms| (at_ms, TimerKind::Fire));
+    let next = (next.filter(|_| !state.waits_for_job())).map(|at_ms| (at_ms, TimerKind::Fire));
     let (results, live): (Vec<&LiveFire>, Vec<_>) = (state.live.iter())
+        .filter(|live| !live.is_running())
         .filter(|live| !state.must_stay(live))
         .partition(|live| live.fire.trigger == Trigger::Result);
     let live = live.into_iter().map(|live| (live.at_ms(), TimerKind::Retry));
@@ -47,10 +50,20 @@ pub fn timers_of(state: &TaskState) -> BTreeMap<u64, DueEntry> {
     // They have a target of their own, so they cannot share an entry.
     let target = state.lane(Trigger::Result);
     for live in results {
-        let mut next = (0..=timers.len() as u64).map(|later| live.at_ms().saturating_add(later));
-        let free = next.find(|at_ms| !timers.contains_key(at_ms));
         let kind = TimerKind::Result;
-        timers.extend(free.map(|at_ms| (at_ms, DueEntry { kind, target })));
+        add_apart(&mut timers, live.at_ms(), DueEntry { kind, target });
+    }
+    // A timeout waits for no target and no pause.
+    if let Some(at_ms) = state.running_jobs().map(|(live, _)| live.at_ms()).min() {
+        let (kind, target) = (TimerKind::Job, Target::default());
+        add_apart(&mut timers, at_ms, DueEntry { kind, target });
     }
     timers
+}
+
+/// Adds an entry at the first free instant from `at_ms` on.
+fn add_apart(timers: &mut BTreeMap<u64, DueEntry>, at_ms: u64, entry: DueEntry) {
+    let mut next = (0..=timers.len() as u64).map(|later| at_ms.saturating_add(later));
+    let free = next.find(|at_ms| !timers.contains_key(at_ms));
+    timers.extend(free.map(|at_ms| (at_ms, entry)));
 }

@@ -1,16 +1,113 @@
-//! The operations on long jobs.
+//! The operations on long jobs. `core/job.rs` decides them, and `core/apply/job.rs` has their effect.
+//!
+//! Logs contain all types in here: append-only. Instants are in milliseconds since the Unix epoch.
 
 use serde::{Deserialize, Serialize};
 
-use xcron_types::id::TaskKey;
+use crate::op::{Settle, Skipped, Stamp};
+use crate::reason::Reason;
+use crate::task::{AttemptKey, Captured, FireKey, JobTerms, StoredReport};
+use xcron_types::id::{FireId, TaskKey};
 
-/// Logs contain it: append-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum JobOp {}
+pub enum JobOp {
+    /// Records an attempt that was answered with 202.
+    Accept {
+        settle: Settle,
+        captured: Option<Box<Captured>>,
+        terms: JobTerms,
+    },
+    /// Stores a heartbeat. It accepts the job if its 202 is not recorded.
+    Heartbeat { ticket: JobTicket, report: StoredReport },
+    /// Ends a job with its final report. It accepts the job first, likewise.
+    Finish {
+        ticket: JobTicket,
+        report: StoredReport,
+        ending: Ending,
+    },
+    /// Keeps a report of a job that has ended.
+    Late {
+        key: TaskKey,
+        attempt: AttemptKey,
+        report: StoredReport,
+    },
+    /// Gives an overdue job more time, because its reports could not reach a leader.
+    Extend { job: Overdue, until_ms: u64 },
+    /// Ends an overdue job.
+    TimeOut {
+        job: Overdue,
+        reason: Reason,
+        at_ms: u64,
+        ending: Ending,
+    },
+    /// Cancels live fires, as a client asked.
+    Cancel {
+        key: TaskKey,
+        /// The revision for which this was decided.
+        revision: u32,
+        fires: Vec<FireKey>,
+        stamp: Stamp,
+        /// When the task expires, if nothing is due any more.
+        expire_ms: u64,
+    },
+}
+
+/// The attempt that a report is about. The report URL contains it.
+///
+/// It has all that [`crate::op::FireRef`] has, because the leader that made the attempt may die without recording it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobTicket {
+    pub key: TaskKey,
+    pub revision: u32,
+    pub fire: FireKey,
+    /// Number of the attempt, from 1.
+    pub attempt: u16,
+    pub expected_ms: u64,
+    pub skipped: Skipped,
+    pub next_due_ms: Option<u64>,
+    pub terms: JobTerms,
+    /// When the URL stops being valid.
+    pub expire_ms: u64,
+}
+
+/// What follows from the end of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ending {
+    /// The number of attempts for which this was decided.
+    pub attempts: u16,
+    /// When the fire is attempted again. `None`: it has its outcome.
+    pub retry_ms: Option<u64>,
+    /// When the task expires, if nothing is due any more.
+    pub expire_ms: u64,
+}
+
+/// A job whose time has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Overdue {
+    pub key: TaskKey,
+    /// Generation of the leader that found it.
+    pub generation: u64,
+    pub fire: FireKey,
+    /// The instant in its phase. A report that came first has changed it.
+    pub expected_ms: u64,
+}
+
+impl JobTicket {
+    /// The `webhook-id` of the attempt.
+    pub fn fire_id(&self) -> FireId {
+        self.fire.id(self.key, self.revision)
+    }
+}
 
 impl JobOp {
     /// The task of which this operation may end fires.
     pub fn ends_fires_of(&self) -> Option<TaskKey> {
-        match *self {}
+        match self {
+            Self::Accept { settle, .. } => Some(settle.of.key),
+            Self::Heartbeat { ticket, .. } | Self::Finish { ticket, .. } => Some(ticket.key),
+            Self::TimeOut { job, .. } => Some(job.key),
+            Self::Cancel { key, .. } => Some(*key),
+            Self::Late { .. } | Self::Extend { .. } => None,
+        }
     }
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::reason::Reason;
 use crate::task::fire::{FireKey, LiveFire, Phase};
+use crate::task::handling::Completion;
 use crate::task::state::TaskState;
 use xcron_types::limits::{HEARTBEAT_STORED_EVERY_MS, JOBS_ENDED_KEPT};
 
@@ -52,6 +53,15 @@ pub struct EndedJob {
     /// The last attempt that belongs to the job. Later ones start another job.
     pub attempt: u16,
     pub reason: Reason,
+}
+
+impl From<Completion> for JobTerms {
+    fn from(completion: Completion) -> Self {
+        Self {
+            timeout_ms: completion.timeout_ms,
+            heartbeat_ms: completion.heartbeat_ms,
+        }
+    }
 }
 
 impl Job {
@@ -112,28 +122,33 @@ impl TaskState {
         (self.live.iter()).filter_map(|live| Some((live, self.jobs.get(live.fire)?)))
     }
 
+    /// Whether the schedule's next due time waits for a job, whatever has started that.
+    pub fn waits_for_job(&self) -> bool {
+        self.extract.is_queued && self.is_running()
+    }
+
     /// Whether a job of this fire has ended recently.
     pub fn was_job(&self, fire: FireKey) -> bool {
         self.jobs.ended().iter().any(|ended| ended.fire == fire)
     }
 
-    /// Ends the job of a fire, if it has one.
-    pub fn end_job(&mut self, live: &LiveFire, reason: Reason) -> Option<Job> {
+    /// Ends the job of a fire, if it has one. `attempt` is the number of the fire's attempts.
+    pub fn end_job(&mut self, fire: FireKey, attempt: u16, reason: Reason) -> Option<Job> {
         let jobs = self.jobs.0.as_mut()?;
-        let place = jobs.running.iter().position(|job| job.fire == live.fire)?;
+        let place = jobs.running.iter().position(|job| job.fire == fire)?;
         // A fire that is run again must remember its last job, or a report of that one would end the next.
         let is_needed = |place: usize, old: &EndedJob| {
             let is_last = jobs.ended[place + 1..].iter().all(|later| later.fire != old.fire);
-            is_last && old.fire != live.fire && self.live.iter().any(|open| open.fire == old.fire)
+            is_last && old.fire != fire && self.live.iter().any(|open| open.fire == old.fire)
         };
         let oldest = (jobs.ended.iter().enumerate()).position(|(place, old)| !is_needed(place, old));
         if let Some(oldest) = oldest.filter(|_| jobs.ended.len() >= JOBS_ENDED_KEPT) {
             jobs.ended.remove(oldest);
         }
         jobs.ended.push(EndedJob {
-            fire: live.fire,
+            fire,
             revision: self.revision,
-            attempt: live.attempts,
+            attempt,
             reason,
         });
         Some(jobs.running.remove(place))

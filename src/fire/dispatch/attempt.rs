@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::deliver::{Attempt, Delivered, Exchanged, LocalLimit, MaySend, Reading};
+use crate::deliver::{Attempt, Delivered, Exchanged, Extras, LocalLimit, MaySend, Reading};
 use crate::dispatch::fired::{Ended, Fired, Settled};
+use crate::dispatch::jobs::is_acceptance;
 use crate::dispatch::{Dispatcher, Queued, REQUEUE_MS};
 use crate::window::Window;
 use xcron_cluster::raft::{FireGuard, Group};
@@ -15,7 +16,7 @@ use xcron_core::apply::{DueEntry, TimerKind, View, timers_of};
 use xcron_core::due::{DueAttempt, DueNow, Rules, due_attempts, due_results};
 use xcron_core::reason::NoAnswer;
 use xcron_core::retry::TargetAnswer;
-use xcron_core::task::{Delivery, MisfirePolicy, TaskState};
+use xcron_core::task::{Delivery, JobTerms, MisfirePolicy, TaskState};
 use xcron_types::limits::LIVE_FIRES_MAX;
 
 /// How often a leader that has claimed a fire checks whether it may make the attempt.
@@ -80,6 +81,11 @@ impl Dispatcher {
             // The target may have ended the task. Then nothing else is due.
             let is_last = due.len() == 1 && waits_until_ms.is_none() && !task.is_each;
             if is_last || settle.settle.result.ends_task() {
+                // The request counts for its flow's concurrency until the job does.
+                if settle.job.is_some() && self.0.queues.lock().needs_permit(fire.target) {
+                    let is_recorded = self.report(group, fire, Some(&settle)).await;
+                    return is_recorded.then(Made::default).ok_or(Requeue);
+                }
                 return Ok(Made {
                     settle: Some(settle),
                     then: Then::Nothing,
@@ -209,7 +215,8 @@ impl Dispatcher {
                         took_ms,
                     };
                     let settle = self.settle(group, fire, task, attempt, ended);
-                    return Ok(Settled { settle, captured });
+                    let job = task.job.filter(|_| is_acceptance(&answer));
+                    return Ok(Settled { settle, captured, job });
                 }
                 Delivered::NotTried(limit) => {
                     self.log_not_tried(limit);
@@ -258,7 +265,11 @@ impl Dispatcher {
         let began = parts.clock.monotonic();
         self.0.recorder.lock().begin(now_ms, fire.target, || task.flow_key());
         self.0.calling.fetch_add(1, Ordering::SeqCst);
-        let (delivered, captured) = parts.deliver.exchange(request, self.extras(task), may_send).await;
+        let extras = Extras {
+            report_to: self.report_to(fire, task, attempt, now_ms),
+            ..self.extras(task)
+        };
+        let (delivered, captured) = parts.deliver.exchange(request, extras, may_send).await;
         self.0.calling.fetch_sub(1, Ordering::SeqCst);
         parts
             .metrics
@@ -328,6 +339,7 @@ impl Dispatcher {
         let task = Fired {
             id: stored.id,
             reading: Reading::of(&definition.callback, parts.capture),
+            job: definition.callback.completion().map(JobTerms::from),
             is_each: rules.misfire.policy == MisfirePolicy::All,
             overlap: rules.overlap,
             timetable: rules.timetable,
@@ -406,7 +418,7 @@ impl Blocked {
 
 /// The entries of the task in the index that are for the same work.
 fn put_back(fire: Queued, state: &TaskState) -> Then {
-    let is_its = |entry: &DueEntry| fire.is_result == (entry.kind == TimerKind::Result);
+    let is_its = |entry: &DueEntry| entry.kind != TimerKind::Job && fire.is_result == (entry.kind == TimerKind::Result);
     let entries = timers_of(state).into_iter().filter(|(_, entry)| is_its(entry));
     Then::PutBack(entries.collect())
 }

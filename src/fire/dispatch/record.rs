@@ -7,6 +7,7 @@ use url::Url;
 
 use crate::deliver::{LocalLimit, traceparent};
 use crate::dispatch::fired::{Ended, Fired, Settled};
+use crate::dispatch::jobs::is_acceptance;
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::{Group, ProposeError};
 use xcron_core::apply::View;
@@ -17,8 +18,9 @@ use xcron_core::reason::Reason;
 use xcron_core::retry::Tried;
 use xcron_core::schedule::Timetable;
 use xcron_core::secondary_index::Facet;
-use xcron_core::task::{GONE, LiveFire, Outcome, TaskState, Trigger};
+use xcron_core::task::{FireKey, GONE, LiveFire, Outcome, TaskState, Trigger};
 use xcron_runtime::events::Event;
+use xcron_types::id::TaskKey;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits::FAILED_TASKS_MAX;
 
@@ -50,6 +52,9 @@ impl Dispatcher {
         };
         let decided = task.retry.decide(tried, &answer, at_ms, parts.entropy.next_u64());
         let result = match decided {
+            // Whatever `success` lists.
+            _ if task.job.is_some() && is_acceptance(&answer) && decided.ends_task() => AttemptResult::DeliveredLast,
+            _ if task.job.is_some() && is_acceptance(&answer) => AttemptResult::Delivered,
             // The request may have done its work. An attempt that sent no byte may be repeated.
             AttemptResult::Retry { .. } if task.at_most_once && is_sent => AttemptResult::Failed,
             // It says that nobody wants to be told. The task goes on.
@@ -175,24 +180,29 @@ impl Dispatcher {
         let Some(settled) = settled else { return true };
         let is_recorded = self.record(group, fire, &self.attempted(settled)).await.is_some();
         if is_recorded && self.0.events.is_heard() {
-            self.tell(group, &settled.settle);
+            let Settle { of, at_ms, reason, .. } = settled.settle;
+            self.tell(group, (of.key, of.fire), of.expected_ms, (at_ms, Some(reason)));
         }
         is_recorded
     }
 
-    /// Tells those who listen of the outcomes that this report has made: of its fire, and of the due times that were skipped before.
-    fn tell(&self, group: &Group, settle: &Settle) {
-        let FireRef {
-            key, fire, expected_ms, ..
-        } = settle.of;
+    /// Tells those who listen of the outcomes that an operation has made: of its fire, if it has ended that for `reason`, and of the due
+    /// times that were skipped from `expected_ms` on.
+    pub(super) fn tell(
+        &self,
+        group: &Group,
+        (key, fire): (TaskKey, FireKey),
+        expected_ms: u64,
+        (at_ms, reason): (u64, Option<Reason>),
+    ) {
         let (Ok(Some(task)), Ok(Some(state))) = (group.store().task(key), group.store().state(key)) else {
             return;
         };
         let is_new = |outcome: &&Outcome| {
             let due_ms = outcome.fire.due_ms;
-            outcome.at_ms == settle.at_ms
+            outcome.at_ms == at_ms
                 && outcome.fire.trigger == fire.trigger
-                && (outcome.fire == fire || (expected_ms..fire.due_ms).contains(&due_ms))
+                && ((outcome.fire, Some(outcome.reason)) == (fire, reason) || (expected_ms..fire.due_ms).contains(&due_ms))
         };
         for outcome in state.outcomes.iter().filter(is_new) {
             self.0.events.tell(Event::Fire {
@@ -290,7 +300,7 @@ fn log_span(task: &Fired, settle: &Settle) {
 }
 
 /// Whether a finished task with failed fires is kept longer than others: unless the group has very many of them.
-fn keeps_failed(group: &Group) -> bool {
+pub(super) fn keeps_failed(group: &Group) -> bool {
     let count = group.store().facet_count(Facet::Failed);
     count.is_ok_and(|count| count.tasks < FAILED_TASKS_MAX)
 }

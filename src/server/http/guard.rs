@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use crate::http::error::ApiError;
 use crate::http::operation::{ALIVE_PATH, READY_PATH};
+use xcron_types::jobs::REPORTS_PATH;
 use xcron_types::problem::Code;
 
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
@@ -79,6 +80,10 @@ impl Guard {
             return Err(Refused::Coding);
         }
         let host = host(headers, request.version())?;
+        // Its signature is all that a report needs, and it may come through any name in `public_url`.
+        if request.method() == Method::POST && request.uri().path().starts_with(REPORTS_PATH) {
+            return Ok(());
+        }
         let host = request.uri().authority().map(ToString::to_string).or(host);
         let host = host.map(|host| host.to_ascii_lowercase());
         if is_foreign_page(headers, host.as_deref(), is_proxied) && !is_visit(request) {

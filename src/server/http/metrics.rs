@@ -25,6 +25,8 @@ declare! {
         batch_failures: Counter = "api_batch_failures";
         /// Requests refused for their token, their origin or a limit, by HTTP status.
         refusals: Counters = "api_refusals", "status";
+        /// Reports of long jobs, by result. `forged` and `expired` count the report URLs that were refused.
+        job_reports: Counters = "job_reports", "result";
         /// When the certificate of the API expires, in seconds since the Unix epoch; 0 without TLS.
         certificate_expiry: Gauge = "api_certificate_expiry_seconds";
         /// Failed TLS handshakes, such as when a client rejects an expired certificate.
@@ -38,6 +40,7 @@ impl Metrics {
     /// A rate misses the first count of a series that was not there before.
     pub(crate) fn show_refusals(&self) {
         drop(REFUSALS.map(|status| self.refusals.of(status)));
+        drop(["forged", "expired"].map(|result| self.job_reports.of(result)));
     }
 
     /// Counts a response if it is such a refusal. Most of them come before any handler.

@@ -13,6 +13,7 @@ use xcron_cluster::raft::{Group, Groups};
 use xcron_core::activity::{AHEAD_SECS, DueCount};
 use xcron_core::secondary_index::Facet;
 use xcron_fire::dispatch::Dispatcher;
+use xcron_fire::jobs::count_jobs;
 use xcron_fire::windows::Windows;
 use xcron_runtime::trusted_clock::TrustedClock;
 
@@ -75,6 +76,7 @@ impl GaugeSources {
             .iter()
             .filter_map(|group| group.store().facet_count(Facet::Failed).ok());
         fire.tasks_failed.set(failed.map(|count| count.tasks).sum::<u64>());
+        (fire.jobs_running).set(led.iter().map(|group| count_jobs(group, None)).sum::<u64>());
         let paused = |group: &Group| {
             group
                 .store()

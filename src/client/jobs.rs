@@ -1,0 +1,25 @@
+//! The operations on long jobs.
+
+use http::Method;
+
+use crate::client::{Client, segment};
+use crate::request::Request;
+use crate::sender::Repeat;
+use xcron_types::jobs::{CancelRunRequest, REPORTS_PATH, ReportRequest, ReportResponse};
+use xcron_types::tasks::TaskRevision;
+
+/// Long jobs.
+impl Client {
+    /// Cancels the runs of a task that are running or waiting for a retry, or the one that `cancel` names. The schedule continues.
+    pub fn cancel_run(&self, id: &str, cancel: &CancelRunRequest) -> Request<TaskRevision> {
+        let path = format!("/v1/tasks/{}/cancel-run", segment(id));
+        self.scoped(Method::POST, &path).body(cancel).repeat(Repeat::WithKey)
+    }
+
+    /// Sends a heartbeat of a job, or its outcome. `token` is the last part of the path in the callback's `xcron-report-url`. The client
+    /// needs no API token for it.
+    pub fn report_job(&self, token: &str, report: &ReportRequest) -> Request<ReportResponse> {
+        let path = format!("{REPORTS_PATH}{}", segment(token));
+        self.request(Method::POST, &path).body(report).repeat(Repeat::Always)
+    }
+}

@@ -1,0 +1,69 @@
+//! Finds the job that an attempt belongs to.
+//!
+//! All attempts of a fire up to the end of a job belong to that job, because a lost 202 makes a leader send the request again. With
+//! `rerun`, later attempts start another one.
+
+use crate::op::job::JobTicket;
+use crate::reason::Reason;
+use crate::task::{EndedJob, FireKey, Life, TaskState, Trigger};
+
+/// What has become of the job of an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// Its fire is open, but neither a 202 nor a report is recorded.
+    Unaccepted,
+    Running,
+    Ended {
+        /// The attempt whose detail has the job's reports.
+        attempt: u16,
+        reason: Reason,
+    },
+    /// The task knows nothing of it any more.
+    Unknown,
+}
+
+impl Standing {
+    pub fn of(state: &TaskState, ticket: &JobTicket) -> Self {
+        let fire = ticket.fire;
+        if let Some(known) = job_of_attempt(state, ticket.revision, fire, ticket.attempt) {
+            return known;
+        }
+        // Another leader may have skipped the due times before this fire in the meantime.
+        let is_next = |due_ms| fire.trigger == Trigger::Schedule && [ticket.expected_ms, fire.due_ms].contains(&due_ms);
+        let is_open = state.live.iter().any(|live| live.fire == fire) || state.next_due_ms.is_some_and(is_next);
+        if is_open && state.life == Life::Pending && is_current(state, ticket.revision) {
+            return Self::Unaccepted;
+        }
+        let outcome = state.outcomes.iter().rev().find(|outcome| outcome.fire == fire);
+        outcome.map_or(Self::Unknown, |outcome| Self::Ended {
+            attempt: outcome.attempts.max(ticket.attempt),
+            reason: outcome.reason,
+        })
+    }
+}
+
+/// Whether the fires of this revision go on: it is the present one, or an earlier one with the same schedule.
+pub(crate) fn is_current(state: &TaskState, revision: u32) -> bool {
+    (state.revision.saturating_sub(state.carried)..=state.revision).contains(&revision)
+}
+
+/// [`Standing::Running`] or [`Standing::Ended`], if the attempt belongs to a job that was accepted.
+pub(crate) fn job_of_attempt(state: &TaskState, revision: u32, fire: FireKey, attempt: u16) -> Option<Standing> {
+    if !state.is_running() && state.jobs.ended().is_empty() {
+        return None;
+    }
+    // A new schedule may have the same due time as an old one.
+    let goes_on = is_current(state, revision);
+    let is_of_fire = |ended: &&EndedJob| ended.fire == fire && is_current(state, ended.revision) == goes_on;
+    let mut ended = state.jobs.ended().iter().filter(is_of_fire);
+    let live = state.live.iter().find(|live| goes_on && live.fire == fire);
+    let ended = match (ended.clone().find(|ended| attempt <= ended.attempt), live) {
+        (Some(ended), _) => ended,
+        (None, Some(live)) => return live.is_running().then_some(Standing::Running),
+        (None, None) => ended.next_back()?,
+    };
+    Some(Standing::Ended {
+        attempt: ended.attempt,
+        reason: ended.reason,
+    })
+}

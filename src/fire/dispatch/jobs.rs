@@ -1,0 +1,131 @@
+//! The dispatcher's part in long jobs: the report URL of an attempt, the end of overdue jobs, and what is told of a job that ends.
+
+use crate::deliver::{ReportTo, redact_report};
+use crate::dispatch::fired::Fired;
+use crate::dispatch::record::keeps_failed;
+use crate::dispatch::{Dispatcher, Queued};
+use xcron_cluster::raft::Group;
+use xcron_cluster::router::jobs::JobHost;
+use xcron_core::apply::{DueEntry, TimerKind, View, timers_of};
+use xcron_core::due::DueAttempt;
+use xcron_core::job::{ACCEPTED, JobDefaults, Watch, decide_overdue, reason_of};
+use xcron_core::op::job::{JobOp, JobTicket};
+use xcron_core::op::{Op, Reply};
+use xcron_core::reason::Reason;
+use xcron_core::retry::TargetAnswer;
+use xcron_core::task::{Callback, FireKey, TaskView};
+use xcron_storage::store::StoreError;
+use xcron_types::id::TaskKey;
+use xcron_types::instant::rfc3339_ms;
+use xcron_types::limits::REPORT_LATE_MS_MAX;
+
+/// Whether this answer accepts a job, if the task has `completion`.
+pub(super) fn is_acceptance(answer: &TargetAnswer) -> bool {
+    matches!(answer, TargetAnswer::Status { code: ACCEPTED, .. })
+}
+
+impl Dispatcher {
+    /// The additional headers of an attempt that starts at `now_ms`, if it may start a job.
+    pub(super) fn report_to(&self, fire: Queued, task: &Fired, attempt: DueAttempt, now_ms: u64) -> Option<Box<ReportTo>> {
+        let terms = task.job?;
+        let ticket = JobTicket {
+            key: fire.key,
+            revision: task.state.revision,
+            fire: attempt.fire,
+            attempt: attempt.attempt,
+            expected_ms: attempt.expected_ms,
+            skipped: attempt.skipped,
+            next_due_ms: attempt.next_due_ms,
+            terms,
+            expire_ms: now_ms.saturating_add(task.timeout_ms + terms.timeout_ms + REPORT_LATE_MS_MAX),
+        };
+        Some(Box::new(self.0.parts.report_urls.headers(&ticket)))
+    }
+
+    /// Ends the overdue jobs of a task, or gives them more time. Returns the entry that its jobs have in the due index after that.
+    pub(crate) async fn end_overdue(
+        &self,
+        group: &Group,
+        key: TaskKey,
+        watch: Watch,
+    ) -> Result<Option<(u64, DueEntry)>, StoreError> {
+        let store = group.store();
+        // Without its lease, this node refuses reports.
+        if let (true, Some(state), Some(task)) = (group.may_act(), store.state(key)?, store.task(key)?) {
+            for op in decide_overdue(&TaskView { task, state }, watch, self.defaults(group)) {
+                if let Ok(Reply::Done) = group.propose_waiting(&Op::Job(Box::new(op.clone()))).await {
+                    self.recorded(group, &op);
+                }
+            }
+        }
+        let timers = store.state(key)?.as_ref().map(timers_of).unwrap_or_default();
+        Ok(timers.into_iter().find(|(_, entry)| entry.kind == TimerKind::Job))
+    }
+
+    /// Counts a job that has failed, and logs it, with a limit for each target.
+    fn note_failed(&self, group: &Group, (key, fire): (TaskKey, FireKey), reason: Reason, will_rerun: bool) {
+        let parts = &self.0.parts;
+        parts.metrics.job_failures.inc(reason.label());
+        if will_rerun {
+            return parts.metrics.retries.inc();
+        }
+        let (Ok(Some(task)), Ok(Some(state))) = (group.store().task(key), group.store().state(key)) else {
+            return;
+        };
+        if let Some(left_out) = self.0.failed.admit(state.target, parts.clock.monotonic_ms()) {
+            tracing::warn!(
+                task = task.id.as_str(),
+                due = rfc3339_ms(fire.due_ms),
+                reason = reason.label(),
+                left_out,
+                "job failed; left_out counts suppressed log lines for this target"
+            );
+        }
+    }
+}
+
+impl JobHost for Dispatcher {
+    fn defaults(&self, group: &Group) -> JobDefaults {
+        let parts = &self.0.parts;
+        JobDefaults {
+            retry: parts.retry,
+            retention_ms: parts.retention_ms,
+            failed_retention_ms: if keeps_failed(group) { parts.failed_retention_ms } else { 0 },
+        }
+    }
+
+    fn redact(&self, callback: &Callback, text: &str, bytes_max: usize) -> String {
+        redact_report(callback, text, bytes_max)
+    }
+
+    fn recorded(&self, group: &Group, op: &JobOp) {
+        let tell = |of: (TaskKey, FireKey), expected_ms, when| {
+            if self.0.events.is_heard() {
+                self.tell(group, of, expected_ms, when);
+            }
+        };
+        match op {
+            // It may have accepted the job, and so have skipped earlier due times.
+            JobOp::Heartbeat { ticket, report } if ticket.expected_ms < ticket.fire.due_ms => {
+                tell((ticket.key, ticket.fire), ticket.expected_ms, (report.at_ms, None));
+            }
+            JobOp::Finish { ticket, report, ending } => {
+                let (of, reason) = ((ticket.key, ticket.fire), reason_of(report));
+                if reason == Some(Reason::JobFailed) {
+                    self.note_failed(group, of, Reason::JobFailed, ending.retry_ms.is_some());
+                }
+                tell(of, ticket.expected_ms, (report.at_ms, reason));
+            }
+            JobOp::TimeOut { job, reason, at_ms, ending } => {
+                self.note_failed(group, (job.key, job.fire), *reason, ending.retry_ms.is_some());
+                tell((job.key, job.fire), job.fire.due_ms, (*at_ms, Some(*reason)));
+            }
+            JobOp::Cancel { key, fires, stamp, .. } => {
+                for fire in fires {
+                    tell((*key, *fire), fire.due_ms, (stamp.at_ms, Some(Reason::Cancelled)));
+                }
+            }
+            JobOp::Accept { .. } | JobOp::Heartbeat { .. } | JobOp::Late { .. } | JobOp::Extend { .. } => {}
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Counts the running jobs of the flows with a `concurrency`, in the groups that this node leads.
+//!
+//! Each group stores these numbers, so a new leader has them without reading a task. They are cached here, and read again when a batch
+//! has changed them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use xcron_cluster::raft::{Group, Groups};
+use xcron_core::apply::Changes;
+use xcron_core::secondary_index::Facet;
+use xcron_core::target::Target;
+use xcron_types::id::GroupId;
+
+/// How long a node still counts the jobs of a group that it no longer leads, in microseconds. The next leader tells the flow's ledger of
+/// them within this time; until then their places must not look free.
+const LINGER_US: u64 = 3_000_000;
+
+/// The running jobs of a flow in a group. `None` for all flows.
+pub fn count_jobs(group: &Group, flow: Option<Target>) -> u64 {
+    // A group that cannot be read stops the node by itself.
+    let count = |place| group.store().facet_count(Facet::job(flow, place)).ok();
+    let counts = (0..=u8::MAX).map_while(count).map(|count| count.tasks);
+    counts.take_while(|tasks| *tasks > 0).sum()
+}
+
+/// The groups and flows whose numbers of jobs have changed. A flow is named by the facet of its first jobs.
+#[derive(Debug, Default)]
+pub(crate) struct ChangedJobs(Mutex<BTreeSet<(GroupId, Facet)>>);
+
+impl ChangedJobs {
+    pub(crate) fn note(&self, group: GroupId, changes: &Changes) {
+        for flow in changes.facets.iter().filter_map(|change| change.facet.first_job()) {
+            self.0.lock().insert((group, flow));
+        }
+    }
+}
+
+pub(crate) struct JobCounts {
+    groups: Groups,
+    changed: Arc<ChangedJobs>,
+    /// The flows that are counted, with their jobs in each group that has some.
+    flows: BTreeMap<Facet, (Target, BTreeMap<GroupId, u64>)>,
+    /// The groups that are counted: the generation, and when this node was last seen to lead, in microseconds.
+    led: BTreeMap<GroupId, (u64, u64)>,
+}
+
+impl JobCounts {
+    pub(crate) fn new(groups: Groups, changed: Arc<ChangedJobs>) -> Self {
+        Self {
+            groups,
+            changed,
+            flows: BTreeMap::new(),
+            led: BTreeMap::new(),
+        }
+    }
+
+    /// From now on these flows are counted, and no others.
+    pub(crate) fn watch(&mut self, flows: impl Iterator<Item = Target>) {
+        let mut before = std::mem::take(&mut self.flows);
+        for flow in flows {
+            let name = Facet::job(Some(flow), 0);
+            if let Some(known) = before.remove(&name) {
+                self.flows.insert(name, known);
+            } else {
+                self.flows.insert(name, (flow, BTreeMap::new()));
+                self.changed.0.lock().extend(self.led.keys().map(|group| (*group, name)));
+            }
+        }
+    }
+
+    /// Catches up with the applied batches and the leaderships. `now_us` is monotonic.
+    pub(crate) fn update(&mut self, now_us: u64) {
+        let mut changed = std::mem::take(&mut *self.changed.0.lock());
+        if self.flows.is_empty() {
+            return self.led.clear();
+        }
+        for group in self.groups.with_tasks() {
+            let Some(lead) = group.leads() else { continue };
+            let before = self.led.insert(group.id(), (lead.generation, now_us));
+            if before.is_none_or(|(generation, _)| generation != lead.generation) {
+                changed.extend(self.flows.keys().map(|flow| (group.id(), *flow)));
+            }
+        }
+        for (gone, _) in self.led.extract_if(.., |_, (_, led_us)| now_us >= *led_us + LINGER_US) {
+            self.flows.values_mut().for_each(|(_, jobs)| _ = jobs.remove(&gone));
+        }
+        for (id, name) in changed.into_iter().filter(|(id, _)| self.led.contains_key(id)) {
+            if let (Some((flow, jobs)), Some(group)) = (self.flows.get_mut(&name), self.groups.get(id)) {
+                match count_jobs(&group, Some(*flow)) {
+                    0 => jobs.remove(&id),
+                    count => jobs.insert(id, count),
+                };
+            }
+        }
+    }
+
+    pub(crate) fn of(&self, flow: Target) -> usize {
+        let jobs = self.flows.get(&Facet::job(Some(flow), 0));
+        let count = jobs.map_or(0, |(_, jobs)| jobs.values().sum());
+        usize::try_from(count).unwrap_or(usize::MAX)
+    }
+}

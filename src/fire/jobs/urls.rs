@@ -1,0 +1,130 @@
+//! Makes and checks report URLs.
+//!
+//! The last part of the path is a token: the run's `webhook-id`, a dot, and in base64url a [`JobTicket`] with its signature. The id is
+//! in clear so that a receiver can tie the URL to a signed request, whose signature covers the id but no other header.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+use crate::deliver::ReportTo;
+use xcron_core::op::job::JobTicket;
+use xcron_core::stored;
+use xcron_runtime::secret::ClusterSecret;
+use xcron_types::jobs::REPORTS_PATH;
+use xcron_types::webhook::{JOB_HEARTBEAT, JOB_TIMEOUT};
+
+const TICKET_V1: u8 = 1;
+
+/// Returns the origins at which receivers reach the cluster, the preferred one first. There is at least one.
+pub type Origins = Arc<dyn Fn() -> Vec<String> + Send + Sync>;
+
+/// A cheap handle.
+#[derive(Clone)]
+pub struct ReportUrls {
+    pub secret: ClusterSecret,
+    /// The id of the cluster.
+    pub cluster: u128,
+    pub origins: Origins,
+}
+
+impl ReportUrls {
+    /// The headers that tell a receiver where and when to report.
+    pub fn headers(&self, ticket: &JobTicket) -> ReportTo {
+        let (origins, terms) = ((self.origins)(), ticket.terms);
+        let origin = origins.first().map_or("", String::as_str);
+        let timeout = (JOB_TIMEOUT, terms.timeout_ms.div_ceil(1_000).to_string());
+        let heartbeat = (terms.heartbeat_ms).map(|every_ms| (JOB_HEARTBEAT, (every_ms / 1_000).to_string()));
+        ReportTo {
+            url: format!("{origin}{REPORTS_PATH}{}", self.token(ticket)),
+            origins: origins.join(","),
+            others: [timeout].into_iter().chain(heartbeat).collect(),
+        }
+    }
+
+    pub fn token(&self, ticket: &JobTicket) -> String {
+        let signed = (self.secret).sign_report_url(self.cluster, &stored::versioned(TICKET_V1, ticket));
+        format!("{}.{}", ticket.fire_id(), URL_SAFE_NO_PAD.encode(signed))
+    }
+
+    /// The ticket in a token that this cluster has made, even if it has expired.
+    pub fn open(&self, token: &str) -> Option<JobTicket> {
+        let (fire_id, signed) = token.split_once('.')?;
+        let signed = URL_SAFE_NO_PAD.decode(signed).ok()?;
+        let bytes = self.secret.verify_report_url(self.cluster, &signed)?;
+        let ticket: JobTicket = stored::decode("job ticket", TICKET_V1, bytes).ok()?;
+        (ticket.fire_id().to_string() == fire_id).then_some(ticket)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use xcron_core::op::Skipped;
+    use xcron_core::task::{FireKey, JobTerms};
+    use xcron_types::id::TaskKey;
+
+    const OLD: &str = "the old key of this cluster";
+    const NEW: &str = "the new key of this cluster";
+
+    fn urls(keys: &[&str], cluster: u128) -> ReportUrls {
+        ReportUrls {
+            secret: ClusterSecret::parse(&keys.join("\n")).expect("valid"),
+            cluster,
+            origins: Arc::new(|| vec!["https://a.example".to_owned(), "https://b.example".to_owned()]),
+        }
+    }
+
+    fn ticket() -> JobTicket {
+        JobTicket {
+            key: TaskKey([7; 16]),
+            revision: 2,
+            fire: FireKey::scheduled(3),
+            attempt: 4,
+            expected_ms: 3,
+            skipped: Skipped::default(),
+            next_due_ms: Some(5),
+            terms: JobTerms {
+                timeout_ms: 2_500,
+                heartbeat_ms: Some(1_500),
+            },
+            expire_ms: 6,
+        }
+    }
+
+    /// URLs outlive an upgrade. Computed with an independent implementation.
+    #[test]
+    fn the_token_is_frozen() {
+        let frozen = "50a80af071b739fea4806967272b5b58.\
+                      AQcHBwcHBwcHBwcHBwcHBwcCAwAABAMAAAABBcQTAdwLBqpq3DrojPI8FXmI18Gb91JxisJJCYdRt9sAo3YNJB-V";
+        assert_eq!(urls(&[OLD], 1).token(&ticket()), frozen);
+    }
+
+    #[test]
+    fn a_token_opens_with_any_key_of_its_cluster_and_nowhere_else() {
+        let token = urls(&[OLD], 1).token(&ticket());
+        assert_eq!(urls(&[NEW, OLD], 1).open(&token), Some(ticket()));
+        assert_eq!(urls(&[NEW], 1).open(&token), None);
+        assert_eq!(urls(&[OLD], 2).open(&token), None);
+    }
+
+    #[test]
+    fn no_changed_or_shortened_token_opens() {
+        let urls = urls(&[OLD], 1);
+        let token = urls.token(&ticket());
+        for at in 0..token.len() {
+            let other = if &token[at..=at] == "0" { "1" } else { "0" };
+            assert_eq!(urls.open(&[&token[..at], other, &token[at + 1..]].concat()), None, "{at}");
+            assert_eq!(urls.open(&token[..at]), None, "{at}");
+        }
+    }
+
+    #[test]
+    fn a_receiver_that_follows_the_rounded_times_is_never_late_or_cut_short() {
+        let headers = urls(&[OLD], 1).headers(&ticket());
+        assert!(headers.url.starts_with("https://a.example/v1/reports/"));
+        assert_eq!(headers.origins, "https://a.example,https://b.example");
+        assert_eq!(headers.others, [(JOB_TIMEOUT, "3".into()), (JOB_HEARTBEAT, "1".into())]);
+    }
+}

@@ -1,0 +1,250 @@
+//! Long jobs: the reports of receivers, and the cancellation of a run.
+//!
+//! A report needs no token, because its URL is signed. So that URL is a secret, and nothing in here logs or audits it.
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use axum::extract::State;
+
+use crate::auth::audit::trail::Begun;
+use crate::http::call::{random_key, timed_out, within};
+use crate::http::rate::{RequestClient, RequestRate};
+use crate::http::{
+    ApiError, Context, IdempotencyKey, Incoming, Input, Json, NoConditions, Operation, Path, PathParameter, READS, Routes,
+    Signature, Tagged, TaskInPath,
+};
+use crate::v1::writes::{request_key, words_with};
+use crate::{ApiState, Shared};
+use xcron_cluster::router::jobs::{CancelRuns, JobCalls};
+use xcron_cluster::router::{Failed, NotDone};
+use xcron_core::intent::{Condition, Intent, Written};
+use xcron_core::task::{HIDDEN, StoredReport};
+use xcron_fire::jobs::ReportUrls;
+use xcron_runtime::clock::Clock;
+use xcron_types::id::FireId;
+use xcron_types::instant::rfc3339_ms;
+use xcron_types::jobs::{CancelRunRequest, ReportRequest, ReportResponse, ReportStatus};
+use xcron_types::json::{self, malformed, must_be};
+use xcron_types::limits::{
+    JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX, REPORT_BYTES_MAX, REPORTS_PER_SECOND_MAX, REQUEST_BYTES_MAX,
+};
+use xcron_types::problem::Code;
+use xcron_types::tasks::TaskRevision;
+
+/// What the routes of long jobs need.
+pub struct Jobs {
+    calls: Arc<dyn JobCalls>,
+    urls: ReportUrls,
+    /// Whether the node knows where receivers reach the cluster.
+    has_public_url: bool,
+    rate: RequestRate,
+}
+
+impl Jobs {
+    pub fn new(calls: Arc<dyn JobCalls>, urls: ReportUrls, has_public_url: bool, clock: Arc<dyn Clock>) -> Self {
+        let per_second = NonZeroU32::new(REPORTS_PER_SECOND_MAX).expect("a limit is not 0");
+        Self {
+            calls,
+            urls,
+            has_public_url,
+            rate: RequestRate::new(per_second, clock),
+        }
+    }
+
+    /// Refuses a write that gives a task `completion`, if its jobs would not know where to report.
+    pub(crate) fn check(&self, intent: &Intent) -> Result<(), ApiError> {
+        let is_refused = !self.has_public_url
+            && match intent {
+                Intent::Patch(patch, _) => serde_json::from_str::<serde_json::Value>(patch)
+                    .is_ok_and(|patch| patch["callback"]["completion"].is_object()),
+                other => (other.definition()).is_some_and(|definition| definition.callback.completion().is_some()),
+            };
+        if !is_refused {
+            return Ok(());
+        }
+        let message = "`callback.completion` needs the setting `public_url`, because this node does not listen on loopback: set it on \
+                       every node to the origins at which receivers reach the API, such as https://xcron.example.com";
+        Err(ApiError::new(Code::NoPublicUrl, message))
+    }
+}
+
+pub(super) fn routes() -> Routes {
+    Routes::default().route(&CANCEL_RUN, cancel_run).route(&REPORT, report)
+}
+
+static CANCEL_RUN: Operation = Operation {
+    id: "cancelRun",
+    summary: "Cancel a run",
+    description: "The run ends as `cancelled`, and the schedule continues. The next report of a long job is answered with \
+                  `{\"cancel\": true}`.",
+    problems: &[READS, &[Code::TaskNotFound, Code::NotRunning]],
+    examples: &["{}"],
+    ..Operation::post("/v1/tasks/{id}/cancel-run")
+};
+
+async fn cancel_run(
+    State(api): Shared,
+    context: Context,
+    _: NoConditions,
+    IdempotencyKey(key): IdempotencyKey,
+    Cancelled(fire): Cancelled,
+    TaskInPath(id): TaskInPath,
+) -> Result<Tagged<Json<TaskRevision>>, ApiError> {
+    let named = fire.map(|fire| fire.to_string()).unwrap_or_default();
+    let key = request_key(key, "cancel-run", Condition::None, named.as_bytes());
+    let advice = "Retrying may cancel a later run, unless the request had `fire_id` or an Idempotency-Key";
+    let request = CancelRuns {
+        id: id.clone(),
+        key: key.unwrap_or_else(|| random_key(api.entropy.as_ref())),
+        fire,
+    };
+    let begun = Begun::write(&id);
+    let cancelled = within(context.limit, api.jobs.calls.cancel(request)).await;
+    let cancelled = cancelled.ok_or_else(|| timed_out(context.limit, "the run may or may not have been cancelled", advice))?;
+    let written = match cancelled {
+        Ok(Some(revision)) => Ok(Written::existing(revision)),
+        Ok(None) if fire.is_some() => Err(ApiError::new(Code::NotRunning, "the task has no open run with this `fire_id`")),
+        Ok(None) => Err(ApiError::new(Code::NotRunning, "no run of the task is running or waiting for a retry")),
+        Err(failed) => Err(words_with("changed", advice.to_owned()).error(failed)),
+    };
+    let (id, revision) = (id.id().to_owned(), begun.end(written)?.revision);
+    Ok(Tagged(revision, Json(TaskRevision { id, revision })))
+}
+
+/// The run that the optional body names.
+struct Cancelled(Option<FireId>);
+
+impl Input for Cancelled {
+    fn describe(signature: &mut Signature) {
+        signature.body::<CancelRunRequest>(false);
+    }
+
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        let CancelRunRequest { fire_id } = json::parse_optional(&request.read_body(REQUEST_BYTES_MAX).await?)?;
+        let parse = |text: String| FireId::parse(&text).ok_or_else(|| must_be("fire_id", "32 hexadecimal digits"));
+        Ok(Self(fire_id.map(parse).transpose()?))
+    }
+}
+
+static REPORT: Operation = Operation {
+    id: "reportJob",
+    summary: "Report on a long job",
+    description: "The receiver of a callback with `completion` posts heartbeats and the outcome to the callback's \
+                  `xcron-report-url`. No token is needed. Retry after 408, 429 and 5xx, also at the other origins in \
+                  `xcron-report-origins`, and give up after any other error.",
+    scope: None,
+    problems: &[READS, &[Code::BadReportUrl, Code::ReportUrlExpired]],
+    examples: &[
+        r#"{"status":"running","progress":0.4,"message":"clearing batch 2 of 5"}"#,
+        r#"{"status":"failed","message":"exit code 1","output":"ledger is locked by job J-771\n"}"#,
+    ],
+    ..Operation::post("/v1/reports/{token}")
+};
+
+async fn report(
+    State(api): Shared,
+    Path(Token(token)): Path<Token>,
+    UnreadReport(request): UnreadReport,
+) -> Result<Json<ReportResponse>, ApiError> {
+    let result = pass_on(&api, &token, request).await;
+    api.metrics.job_reports.inc(match &result {
+        Ok(response) if response.late => "late",
+        Ok(response) if response.cancel => "cancelled",
+        Ok(_) => "ok",
+        Err(error) => match error.code {
+            Code::BadReportUrl => "forged",
+            Code::ReportUrlExpired => "expired",
+            Code::TooManyRequests => "throttled",
+            Code::Unavailable | Code::Unknown => "unavailable",
+            _ => "invalid",
+        },
+    });
+    result.map(Json)
+}
+
+/// Checks the URL before it reads the body, so that a forged one costs nothing but its signature.
+async fn pass_on(api: &ApiState, token: &str, mut request: Incoming) -> Result<ReportResponse, ApiError> {
+    let (jobs, limit) = (&api.jobs, request.context.limit);
+    let forged = || ApiError::new(Code::BadReportUrl, "this cluster has not signed this report URL");
+    let ticket = jobs.urls.open(token).ok_or_else(forged)?;
+    if api.clock.wall_ms() > ticket.expire_ms {
+        let message = format!("the report URL expired at {}", rfc3339_ms(ticket.expire_ms));
+        return Err(ApiError::new(Code::ReportUrlExpired, message));
+    }
+    let report = checked(json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?, token)?;
+    // A flood of heartbeats must not keep the outcome out.
+    let sender = format!("{} {} {}", ticket.fire_id(), ticket.attempt, report.has_succeeded.is_some());
+    if jobs.rate.take(&RequestClient::Token(sender.into())).is_err() {
+        let limit = format_args!("the limit of {REPORTS_PER_SECOND_MAX} reports per second for one job");
+        return Err(ApiError::limit_reached(limit, 1_000));
+    }
+    let (unknown, advice) = ("the report may or may not have been stored", "It is safe to send it again");
+    match within(limit, jobs.calls.report(ticket, report)).await {
+        None => Err(timed_out(limit, unknown, advice)),
+        Some(Ok(response)) => Ok(response),
+        Some(Err(Failed::NotDone(NotDone::TooMany { limit, retry_after_ms }))) => {
+            Err(ApiError::limit_reached(limit, retry_after_ms))
+        }
+        Some(Err(Failed::NotDone(NotDone::Unavailable(why)))) => {
+            Err(ApiError::new(Code::Unavailable, format!("the report was not stored: {why}. Try again")))
+        }
+        Some(Err(_)) => Err(ApiError::new(Code::Unknown, format!("{unknown}. {advice}"))),
+    }
+}
+
+/// A job that prints its environment must not show `token` to everyone who reads an alert.
+fn checked(request: ReportRequest, token: &str) -> Result<StoredReport, ApiError> {
+    let has_succeeded = match request.status {
+        ReportStatus::Running if request.output.is_some() => {
+            return Err(malformed("`output` is allowed only with the status `succeeded` or `failed`").into());
+        }
+        ReportStatus::Running => None,
+        status => Some(status == ReportStatus::Succeeded),
+    };
+    if request.progress.is_some_and(|progress| !(0.0..=1.0).contains(&progress)) {
+        return Err(must_be("progress", "a number from 0 to 1").into());
+    }
+    let text = |name: &str, text: Option<String>, bytes_max: usize| {
+        let text = text.unwrap_or_default();
+        if text.len() > bytes_max {
+            let message = format!("`{name}` must be at most {bytes_max} bytes, but has {}", text.len());
+            return Err(ApiError::new(Code::TooLarge, message));
+        }
+        Ok(text.replace(token, HIDDEN))
+    };
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is from 0 to 1")]
+    let millionths = |progress: f64| (progress * 1e6).round() as u32;
+    Ok(StoredReport {
+        at_ms: 0,
+        has_succeeded,
+        progress: request.progress.map(millionths),
+        message: text("message", request.message, JOB_MESSAGE_BYTES_MAX)?,
+        output: text("output", request.output, JOB_OUTPUT_BYTES_MAX)?,
+    })
+}
+
+struct Token(String);
+
+impl PathParameter for Token {
+    const DESCRIPTION: &str = "The last part of the path in `xcron-report-url`.";
+    const EXAMPLE: &str = "a037969387e65d81c692da75d980e3b0.AQcHBwcHBwcH";
+
+    fn parse(text: String) -> Result<Self, ApiError> {
+        Ok(Self(text))
+    }
+}
+
+/// The request, for a handler that reads the body itself.
+struct UnreadReport(Incoming);
+
+impl Input for UnreadReport {
+    fn describe(signature: &mut Signature) {
+        signature.body::<ReportRequest>(true);
+    }
+
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        let body = std::mem::take(&mut request.body);
+        Ok(Self(Incoming::new(request.parts.clone(), body, request.context.clone())))
+    }
+}
