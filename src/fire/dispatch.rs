@@ -204,6 +204,11 @@ impl Dispatcher {
         }))
     }
 
+    /// Makes and checks the report URLs of long jobs.
+    pub fn report_urls(&self) -> &ReportUrls {
+        &self.0.parts.report_urls
+    }
+
     /// What happens on this node.
     pub fn events(&self) -> &Events {
         &self.0.events

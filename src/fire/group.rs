@@ -288,7 +288,9 @@ impl GroupFiring {
                     since_ms,
                     now_ms,
                 };
-                let ends = keys.iter().map(|key| self.dispatcher.end_overdue(&self.group, *key, watch));
+                let ends = keys
+                    .iter()
+                    .map(|key| self.dispatcher.end_overdue(&self.group, *key, watch));
                 for (key, ended) in keys.iter().zip(futures_util::future::join_all(ends).await) {
                     // What is still in the index must be in the window.
                     match ended {

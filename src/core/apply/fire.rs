@@ -17,7 +17,8 @@ impl<V: View> Batch<'_, V> {
         }
         let (node, log_index) = (self.group.leader.unwrap_or_default(), self.log_index);
         let (touched, tally) = self.touch(of.key)?;
-        let job = (touched.after.as_ref()).and_then(|state| job_of_attempt(state, of.revision, of.fire, settle.attempt));
+        let job =
+            (touched.after.as_ref()).and_then(|state| job_of_attempt(state, of.revision, of.fire, settle.attempt));
         if let Some(standing) = job {
             return Ok(settle_accepted(touched, settle, standing, (node, log_index), tally));
         }
@@ -176,7 +177,13 @@ fn verdict(settle: &Settle, is_claimed: bool, is_full: bool) -> Result<Verdict, 
 
 /// Removes the reported fire from the state: a live fire, or the next due time, after which the schedule advances. `None` if the
 /// fire has its final outcome already, or if this attempt or a later one was reported before.
-pub(super) fn take(state: &mut TaskState, of: &FireRef, attempt: u16, at_ms: u64, tally: &mut Tally) -> Option<LiveFire> {
+pub(super) fn take(
+    state: &mut TaskState,
+    of: &FireRef,
+    attempt: u16,
+    at_ms: u64,
+    tally: &mut Tally,
+) -> Option<LiveFire> {
     if let Some(at) = state.live.iter().position(|live| live.fire == of.fire) {
         let is_next = attempt > state.live[at].attempts;
         return is_next.then(|| state.live.remove(at));
@@ -301,7 +308,10 @@ pub(super) fn cancel_all(state: &mut TaskState, at_ms: u64, reason: Reason, tall
 
 /// The same because the target has asked for it, except for the fire whose job it has accepted.
 pub(super) fn end_task(state: &mut TaskState, accepted: FireKey, at_ms: u64, tally: &mut Tally) {
-    let place = state.live.iter().position(|live| live.fire == accepted && live.is_running());
+    let place = state
+        .live
+        .iter()
+        .position(|live| live.fire == accepted && live.is_running());
     let kept = place.map(|place| state.live.remove(place));
     cancel_all(state, at_ms, Reason::Gone, tally);
     if let Some(kept) = kept {

@@ -18,7 +18,11 @@ use xcron_types::limits::RUNNING_MESSAGE_BYTES_MAX;
 impl<V: View> Batch<'_, V> {
     pub(super) fn job(&mut self, op: &JobOp) -> Result<Reply, V::Error> {
         match op {
-            JobOp::Accept { settle, captured, terms } => self.accept(settle, captured.as_deref(), *terms),
+            JobOp::Accept {
+                settle,
+                captured,
+                terms,
+            } => self.accept(settle, captured.as_deref(), *terms),
             JobOp::Heartbeat { ticket, report } => self.heartbeat(ticket, report),
             JobOp::Finish { ticket, report, ending } => self.finish_job(ticket, report, *ending),
             JobOp::Late { key, attempt, report } => self.keep_late(*key, *attempt, report),
@@ -30,10 +34,19 @@ impl<V: View> Batch<'_, V> {
                 let extended = live.map(|live| live.phase = Phase::Running { at_ms: *until_ms });
                 Ok(extended.map_or(Reply::Changed, |()| Reply::Done))
             }
-            JobOp::TimeOut { job, reason, at_ms, ending } => self.time_out(job, (*at_ms, *reason), *ending),
-            JobOp::Cancel { key, revision, fires, stamp, expire_ms } => {
-                self.cancel_fires((*key, *revision), fires, *stamp, *expire_ms)
-            }
+            JobOp::TimeOut {
+                job,
+                reason,
+                at_ms,
+                ending,
+            } => self.time_out(job, (*at_ms, *reason), *ending),
+            JobOp::Cancel {
+                key,
+                revision,
+                fires,
+                stamp,
+                expire_ms,
+            } => self.cancel_fires((*key, *revision), fires, *stamp, *expire_ms),
         }
     }
 
@@ -125,8 +138,16 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Changed);
         };
         let jobs = state.running_jobs().filter(|(live, _)| is_meant(live));
-        let heartbeats: Vec<_> = jobs.map(|(live, job)| ((live.fire, live.attempts), last_heartbeat(job))).collect();
-        cancel(state, |live| !is_meant(live), None, (stamp.at_ms, Reason::Cancelled), tally);
+        let heartbeats: Vec<_> = jobs
+            .map(|(live, job)| ((live.fire, live.attempts), last_heartbeat(job)))
+            .collect();
+        cancel(
+            state,
+            |live| !is_meant(live),
+            None,
+            (stamp.at_ms, Reason::Cancelled),
+            tally,
+        );
         answered(state, stamp);
         finish_if_done(state, expire_ms);
         touched.is_cancelled |= state.claimed().is_none();
@@ -242,7 +263,14 @@ fn begin(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, tally: &mut Tall
         message: String::new(),
     };
     let phase = job.phase();
-    put_back(state, LiveFire { attempts, phase, ..taken });
+    put_back(
+        state,
+        LiveFire {
+            attempts,
+            phase,
+            ..taken
+        },
+    );
     state.jobs.begin(job);
     true
 }
@@ -252,11 +280,18 @@ fn end(
     touched: &mut Touched,
     fire: FireKey,
     (at_ms, reason): (u64, Reason),
-    Ending { attempts, retry_ms, expire_ms }: Ending,
+    Ending {
+        attempts,
+        retry_ms,
+        expire_ms,
+    }: Ending,
     tally: &mut Tally,
 ) -> Option<Job> {
     let state = touched.after.as_mut()?;
-    let place = state.live.iter().position(|live| live.fire == fire && live.is_running())?;
+    let place = state
+        .live
+        .iter()
+        .position(|live| live.fire == fire && live.is_running())?;
     let live = LiveFire {
         attempts,
         ..state.live.remove(place)
@@ -273,7 +308,11 @@ fn end(
             revision: job.revision,
             count: 1,
             attempts,
-            verdict: if is_success { Verdict::Delivered } else { Verdict::Failed },
+            verdict: if is_success {
+                Verdict::Delivered
+            } else {
+                Verdict::Failed
+            },
             reason,
             is_sent,
             at_ms,

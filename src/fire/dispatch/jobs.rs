@@ -26,7 +26,13 @@ pub(super) fn is_acceptance(answer: &TargetAnswer) -> bool {
 
 impl Dispatcher {
     /// The additional headers of an attempt that starts at `now_ms`, if it may start a job.
-    pub(super) fn report_to(&self, fire: Queued, task: &Fired, attempt: DueAttempt, now_ms: u64) -> Option<Box<ReportTo>> {
+    pub(super) fn report_to(
+        &self,
+        fire: Queued,
+        task: &Fired,
+        attempt: DueAttempt,
+        now_ms: u64,
+    ) -> Option<Box<ReportTo>> {
         let terms = task.job?;
         let ticket = JobTicket {
             key: fire.key,
@@ -90,7 +96,11 @@ impl JobHost for Dispatcher {
         JobDefaults {
             retry: parts.retry,
             retention_ms: parts.retention_ms,
-            failed_retention_ms: if keeps_failed(group) { parts.failed_retention_ms } else { 0 },
+            failed_retention_ms: if keeps_failed(group) {
+                parts.failed_retention_ms
+            } else {
+                0
+            },
         }
     }
 
@@ -116,7 +126,12 @@ impl JobHost for Dispatcher {
                 }
                 tell(of, ticket.expected_ms, (report.at_ms, reason));
             }
-            JobOp::TimeOut { job, reason, at_ms, ending } => {
+            JobOp::TimeOut {
+                job,
+                reason,
+                at_ms,
+                ending,
+            } => {
                 self.note_failed(group, (job.key, job.fire), *reason, ending.retry_ms.is_some());
                 tell((job.key, job.fire), job.fire.due_ms, (*at_ms, Some(*reason)));
             }

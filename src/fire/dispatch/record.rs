@@ -202,7 +202,8 @@ impl Dispatcher {
             let due_ms = outcome.fire.due_ms;
             outcome.at_ms == at_ms
                 && outcome.fire.trigger == fire.trigger
-                && ((outcome.fire, Some(outcome.reason)) == (fire, reason) || (expected_ms..fire.due_ms).contains(&due_ms))
+                && ((outcome.fire, Some(outcome.reason)) == (fire, reason)
+                    || (expected_ms..fire.due_ms).contains(&due_ms))
         };
         for outcome in state.outcomes.iter().filter(is_new) {
             self.0.events.tell(Event::Fire {

@@ -62,6 +62,11 @@ impl Incoming {
         Ok(bytes)
     }
 
+    /// A copy that takes the unread body along, for a handler that reads it only after its own checks.
+    pub(crate) fn detach(&mut self) -> Self {
+        Self::new(self.parts.clone(), std::mem::take(&mut self.body), self.context.clone())
+    }
+
     /// Drops all but the reservation. The headers keep the connection's buffer in memory.
     pub(crate) fn finish(self) -> Option<Reservation> {
         self.reservation

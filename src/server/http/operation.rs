@@ -100,7 +100,13 @@ pub(crate) const READS: &[Code] = &[Code::Unknown];
 /// The problems of writing to a group.
 pub(crate) const WRITES: &[Code] = &[Code::Unknown, Code::QuotaExceeded, Code::DiskReserve];
 /// The problems of a task definition.
-pub(crate) const DEFINITIONS: &[Code] = &[Code::BadSchedule, Code::Past, Code::BadUrl, Code::OtherNamespace, Code::NoPublicUrl];
+pub(crate) const DEFINITIONS: &[Code] = &[
+    Code::BadSchedule,
+    Code::Past,
+    Code::BadUrl,
+    Code::OtherNamespace,
+    Code::NoPublicUrl,
+];
 
 pub(crate) const ALIVE_PATH: &str = "/healthz";
 pub(crate) const READY_PATH: &str = "/readyz";

@@ -6,6 +6,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use axum::extract::State;
+use serde_json::Value;
 
 use crate::auth::audit::trail::Begun;
 use crate::http::call::{random_key, timed_out, within};
@@ -18,8 +19,8 @@ use crate::v1::writes::{request_key, words_with};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::jobs::{CancelRuns, JobCalls};
 use xcron_cluster::router::{Failed, NotDone};
-use xcron_core::intent::{Condition, Intent, Written};
-use xcron_core::task::{HIDDEN, StoredReport};
+use xcron_core::intent::Condition;
+use xcron_core::task::{Definition, HIDDEN, StoredReport};
 use xcron_fire::jobs::ReportUrls;
 use xcron_runtime::clock::Clock;
 use xcron_types::id::FireId;
@@ -52,15 +53,19 @@ impl Jobs {
         }
     }
 
-    /// Refuses a write that gives a task `completion`, if its jobs would not know where to report.
-    pub(crate) fn check(&self, intent: &Intent) -> Result<(), ApiError> {
-        let is_refused = !self.has_public_url
-            && match intent {
-                Intent::Patch(patch, _) => serde_json::from_str::<serde_json::Value>(patch)
-                    .is_ok_and(|patch| patch["callback"]["completion"].is_object()),
-                other => (other.definition()).is_some_and(|definition| definition.callback.completion().is_some()),
-            };
-        if !is_refused {
+    /// Refuses a task whose jobs would not know where to report.
+    pub(crate) fn check(&self, definition: &Definition) -> Result<(), ApiError> {
+        self.check_if(|| definition.callback.completion().is_some())
+    }
+
+    /// The same for a merge patch that sets `completion`.
+    pub(crate) fn check_patch(&self, patch: &str) -> Result<(), ApiError> {
+        let sets_completion = |patch: Value| patch["callback"]["completion"].is_object();
+        self.check_if(|| serde_json::from_str(patch).is_ok_and(sets_completion))
+    }
+
+    fn check_if(&self, has_completion: impl FnOnce() -> bool) -> Result<(), ApiError> {
+        if self.has_public_url || !has_completion() {
             return Ok(());
         }
         let message = "`callback.completion` needs the setting `public_url`, because this node does not listen on loopback: set it on \
@@ -103,12 +108,12 @@ async fn cancel_run(
     let cancelled = within(context.limit, api.jobs.calls.cancel(request)).await;
     let cancelled = cancelled.ok_or_else(|| timed_out(context.limit, "the run may or may not have been cancelled", advice))?;
     let written = match cancelled {
-        Ok(Some(revision)) => Ok(Written::existing(revision)),
+        Ok(Some(revision)) => Ok(revision),
         Ok(None) if fire.is_some() => Err(ApiError::new(Code::NotRunning, "the task has no open run with this `fire_id`")),
         Ok(None) => Err(ApiError::new(Code::NotRunning, "no run of the task is running or waiting for a retry")),
         Err(failed) => Err(words_with("changed", advice.to_owned()).error(failed)),
     };
-    let (id, revision) = (id.id().to_owned(), begun.end(written)?.revision);
+    let (id, revision) = (id.id().to_owned(), begun.end(written)?);
     Ok(Tagged(revision, Json(TaskRevision { id, revision })))
 }
 
@@ -244,7 +249,6 @@ impl Input for UnreadReport {
     }
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
-        let body = std::mem::take(&mut request.body);
-        Ok(Self(Incoming::new(request.parts.clone(), body, request.context.clone())))
+        Ok(Self(request.detach()))
     }
 }

@@ -64,14 +64,21 @@ impl Replicas {
             return Ok(None);
         };
         let has_room = given.output.is_empty() || self.0.space.takes_more();
-        let (callback, output) = (&task.definition.callback, if has_room { &given.output } else { NO_ROOM });
+        let (callback, output) = (
+            &task.definition.callback,
+            if has_room { &given.output } else { NO_ROOM },
+        );
         let report = StoredReport {
             at_ms: self.0.clock.wall_ms(),
             message: host.redact(callback, &given.message, JOB_MESSAGE_BYTES_MAX),
             output: host.redact(callback, output, JOB_OUTPUT_BYTES_MAX),
             ..*given
         };
-        let kept = |attempt: AttemptKey| Ok(store.row::<AttemptDetail>(&attempt.row(ticket.key))?.and_then(|kept| kept.late_report));
+        let kept = |attempt: AttemptKey| {
+            Ok(store
+                .row::<AttemptDetail>(&attempt.row(ticket.key))?
+                .and_then(|kept| kept.late_report))
+        };
         decide_report(&TaskView { task, state }, *ticket, report, host.defaults(group), kept)
     }
 

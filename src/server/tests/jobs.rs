@@ -1,0 +1,31 @@
+//! The routes of long jobs: what reaches the cluster of a report, and what does not.
+
+use super::*;
+use xcron_cluster::router::jobs::{CancelRuns, JobCalls};
+use xcron_core::op::job::JobTicket;
+use xcron_core::task::StoredReport;
+use xcron_fire::jobs::ReportUrls;
+use xcron_runtime::secret::ClusterSecret;
+use xcron_types::jobs::ReportResponse;
+
+/// Accepts every report, and cancels every run.
+struct FakeJobs;
+
+impl JobCalls for FakeJobs {
+    fn report(&self, _: JobTicket, _: StoredReport) -> BoxFuture<'_, CallResult<ReportResponse>> {
+        Box::pin(std::future::ready(Ok(ReportResponse::default())))
+    }
+
+    fn cancel(&self, _: CancelRuns) -> BoxFuture<'_, CallResult<Option<u32>>> {
+        Box::pin(std::future::ready(Ok(Some(1))))
+    }
+}
+
+pub(super) fn fake() -> Arc<crate::Jobs> {
+    let urls = ReportUrls {
+        secret: ClusterSecret::parse("the secret of these tests").expect("long enough"),
+        cluster: 1,
+        origins: Arc::new(Vec::new),
+    };
+    Arc::new(crate::Jobs::new(Arc::new(FakeJobs), urls, true, Arc::new(FixedClock)))
+}
