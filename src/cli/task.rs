@@ -10,6 +10,7 @@ use crate::cli::output::Show;
 use crate::cli::{complain, print};
 use xcron_client::Request;
 use xcron_types::explain::ExplainQuery;
+use xcron_types::jobs::CancelRunRequest;
 use xcron_types::json::{Duration, Timestamp};
 use xcron_types::operations::BulkAction;
 use xcron_types::task::NewTask;
@@ -130,6 +131,14 @@ enum Command {
     },
     /// Skip the next run
     SkipNext(Ids),
+    /// Cancel the runs that are running as long jobs or waiting for a retry; the schedule continues
+    CancelRun {
+        #[command(flatten)]
+        tasks: Ids,
+        /// Cancel only the run with this webhook-id
+        #[arg(long, value_name = "ID")]
+        fire_id: Option<String>,
+    },
     /// Run a task again for each scheduled time in a past period
     Backfill(Backfill),
     /// List the failed runs of all tasks, oldest first
@@ -191,6 +200,13 @@ impl Command {
                 act(show, &tasks.ids, "rescheduled", |id| sdk.touch_task(id, &touch)).await
             }
             Self::SkipNext(tasks) => act(show, &tasks.ids, "skipped the next run of", |id| sdk.skip_next(id)).await,
+            Self::CancelRun { tasks, fire_id } => {
+                let cancel = CancelRunRequest { fire_id };
+                act(show, &tasks.ids, "cancelled the run of", |id| {
+                    sdk.cancel_run(id, &cancel)
+                })
+                .await
+            }
             Self::Backfill(backfill) => backfill.run(api, show).await,
             Self::Failed(failed) => failed.run(api, show).await,
             Self::Redrive(redrive) => redrive.run(api, show).await,

@@ -8,6 +8,7 @@ mod builder;
 mod client;
 mod error;
 mod reporter;
+mod jobs;
 mod request;
 mod sender;
 mod signature;

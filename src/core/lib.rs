@@ -20,6 +20,7 @@ pub mod flow;
 pub mod forecast;
 pub mod form;
 pub mod intent;
+pub mod job;
 pub mod op;
 pub mod origin;
 pub mod plan;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::target::Target;
-use crate::task::{Life, TaskState};
+use crate::task::{Life, TaskState, Trigger};
 use xcron_types::id::{DEFAULT, TaskId};
 
 /// One property that tasks can have in common. Sent between nodes: append-only.
@@ -31,6 +31,8 @@ pub enum Facet {
     Running,
     /// A run of it waits for its next attempt.
     Retrying,
+    /// It has a running job with this flow and place ([`Facet::job`]). Only counted.
+    Jobs(u64),
 }
 
 /// What a list reads instead of all tasks.
@@ -46,6 +48,19 @@ impl Facet {
     /// Of the pending tasks of a namespace.
     pub fn pending(name: &str) -> Self {
         Self::Pending(namespace(name))
+    }
+
+    /// Of the tasks of a flow (`None`: of any) with more than `place` running jobs. The counts of all places add up to its jobs.
+    pub fn job(flow: Option<Target>, place: u8) -> Self {
+        let mut bytes = *flow.unwrap_or_default().0.first_chunk().expect("a target has 16 bytes");
+        bytes[7] = place;
+        Self::Jobs(u64::from_be_bytes(bytes))
+    }
+
+    /// The facet of the same flow for place 0, if this is one of jobs.
+    pub fn first_job(self) -> Option<Self> {
+        let Self::Jobs(number) = self else { return None };
+        Some(Self::Jobs(number & !0xff))
     }
 
     /// Other targets may have the same facet, though this is unlikely: the reader compares the whole target.
@@ -97,6 +112,8 @@ pub fn facets_of(state: &TaskState) -> impl Iterator<Item = Facet> {
     let own = state.extract.id.as_ref().map_or(DEFAULT, TaskId::namespace);
     let pending = (state.life == Life::Pending).then(|| Facet::pending(own));
     let instants = state.failed.iter().map(|outcome| Facet::FailedAt(outcome.at_ms));
+    let places = (0..=u8::MAX).take(state.jobs.running().len());
+    let jobs = places.flat_map(|place| [Some(state.lane(Trigger::Schedule)), None].map(|flow| Facet::job(flow, place)));
     let all = iter::once(Facet::target(state.target))
         .chain(labels)
         .chain(failed)
@@ -104,6 +121,7 @@ pub fn facets_of(state: &TaskState) -> impl Iterator<Item = Facet> {
         .chain(pending)
         .chain(state.is_running().then_some(Facet::Running))
         .chain(state.is_retry_indexed.then_some(Facet::Retrying))
+        .chain(jobs)
         .chain(instants);
     all.filter(move |_| is_listed)
 }

@@ -59,6 +59,7 @@ mod tunnel;
 pub use self::capture::Reading;
 pub use self::credentials::BadCredentials;
 pub use self::names::PeerNames;
+pub(crate) use self::redact::redact_report;
 pub(super) use headers::traceparent;
 
 #[derive(Clone, Debug)]

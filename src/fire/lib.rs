@@ -9,6 +9,7 @@ pub mod dispatch;
 pub mod firing;
 pub mod flows;
 pub mod group;
+pub mod jobs;
 mod metrics;
 pub mod queues;
 mod recorder;

@@ -79,6 +79,10 @@ declare! {
         window_entries: Gauge = "window_entries";
         /// Paused tasks. The count is capped at a few thousand.
         tasks_paused: Gauge = "tasks_paused";
+        /// Long jobs that are running, in groups led by this node.
+        jobs_running: Gauge = "jobs_running";
+        /// Long jobs that failed, timed out or lost their heartbeat, by reason.
+        job_failures: Counters = "job_failures", "reason";
     }
 }
 

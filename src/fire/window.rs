@@ -18,6 +18,7 @@ use xcron_types::id::TaskKey;
 use lanes::{Lanes, lane_of};
 
 mod crowds;
+mod jobs;
 mod lanes;
 mod scan;
 

@@ -108,6 +108,7 @@ impl GroupWindow {
 #[derive(Clone, Debug)]
 pub struct Windows {
     groups: Arc<[GroupWindow]>,
+    pub(crate) changed_jobs: Arc<crate::jobs::ChangedJobs>,
     metrics: Arc<Metrics>,
 }
 
@@ -115,6 +116,7 @@ impl Windows {
     pub fn new(count: GroupCount, metrics: Arc<Metrics>) -> Self {
         Self {
             groups: count.iter().map(|_| GroupWindow::default()).collect(),
+            changed_jobs: Arc::default(),
             metrics,
         }
     }
@@ -175,6 +177,7 @@ impl AppliedHook for Windows {
             return;
         }
         self.metrics.count(&changes.tally);
+        self.changed_jobs.note(group, changes);
         let shared = self.of(group);
         let must_wake = shared.with(|window| {
             let before = window.next_due_ms();

@@ -9,6 +9,7 @@ mod cluster;
 mod listen;
 mod load;
 mod macros;
+mod origins;
 mod show;
 mod values;
 
@@ -32,6 +33,7 @@ pub use check::InvalidSetting;
 pub use cluster::{OptionalAddress, Seeds, parse_groups};
 pub use listen::{HostNames, NotAListen};
 pub use load::{Flags, LoadError, Loaded, Source, check_file};
+pub use origins::{NotOrigins, PublicOrigins};
 pub use show::show;
 
 const TIMEOUT_MS_MAX: u64 = 10 * 60 * 1_000;
@@ -113,6 +115,9 @@ settings! {
         /// Host names that a node on loopback accepts, for example behind a proxy. `.example.com` matches all
         /// subdomains
         allowed_hosts: HostNames = HostNames::default(), "NAME[,NAME]";
+        /// Origins at which long jobs reach the API to report, such as `https://xcron.example.com`. On loopback it defaults to every
+        /// node's address; elsewhere `callback.completion` requires it
+        public_url: PublicOrigins = PublicOrigins::default(), "URL[,URL]";
         /// Graceful shutdown timeout, counted from the signal. Unfinished work is aborted and repeated by the next
         /// leader
         stop_timeout_ms: u64 = 8_000, "MS", in 100..=TIMEOUT_MS_MAX;

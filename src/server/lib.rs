@@ -45,6 +45,7 @@ pub use crate::http::waiting::{WaitingState, app_until};
 pub use crate::operations::Operations;
 pub use crate::v1::secrets::SigningSecrets;
 pub use crate::v1::{BatchPlaces, ChannelParts, Forecasts};
+pub use crate::v1::{BatchPlaces, Forecasts, Jobs};
 
 /// What the handlers need.
 #[derive(Clone)]
@@ -59,6 +60,7 @@ pub struct ApiState {
     /// Work that goes on after its request was answered.
     pub operations: Arc<Operations>,
     pub forecast: Arc<Forecasts>,
+    pub jobs: Arc<Jobs>,
     pub signing_secrets: SigningSecrets,
     /// The time of a request, and the clock for its duration.
     pub clock: Arc<dyn Clock>,

@@ -14,6 +14,7 @@ mod flows;
 mod found;
 mod front;
 mod gauges;
+mod jobs;
 mod known_peers;
 mod metrics;
 mod open;
@@ -113,7 +114,7 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
     };
     let memory = world.peers.as_ref().map(|peers| peers.memory.clone());
     let secret = secret::in_use(&basics, &world);
-    let node = Node::start(config, world).await?;
+    let node = Node::assemble(config, world, secret.clone()).await?;
     node.identity_store.note_sound()?;
     let (readiness, readiness_seen) = watch::channel(Readiness::Starting);
     front.show(node.api(readiness_seen, &basics, secret), node.directory.clone());
@@ -322,6 +323,7 @@ impl Node {
             cluster: Arc::new(self.cluster.clone()),
             operations: Arc::default(),
             forecast: Arc::default(),
+            jobs: self.jobs(),
             clock: Arc::new(self.trusted_clock.clone()),
             entropy: self.entropy.clone(),
             readiness,
@@ -335,6 +337,19 @@ impl Node {
             searches: self.dispatcher.searches().clone(),
             requests_per_second: self.config.requests_per_second,
         })
+    }
+
+    fn jobs(&self) -> Arc<crate::Jobs> {
+        let (urls, has_public_url) = (
+            self.dispatcher.report_urls().clone(),
+            jobs::has_public_url(&self.config),
+        );
+        Arc::new(crate::Jobs::new(
+            self.router.clone(),
+            urls,
+            has_public_url,
+            self.clock.clone(),
+        ))
     }
 
     /// Encodes the metrics. Sets the gauges for current values just before.

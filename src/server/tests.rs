@@ -55,6 +55,7 @@ mod export;
 mod failed;
 mod fires;
 mod forecast;
+mod jobs;
 mod list;
 mod namespaces;
 mod openapi;
@@ -399,6 +400,7 @@ pub(crate) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
         }),
         operations: Arc::default(),
         forecast: Arc::default(),
+        jobs: jobs::fake(),
         signing_secrets: Arc::new(|namespace, name| Some(vec![format!("whsec_{namespace}/{name}")])),
         clock: Arc::new(FixedClock),
         entropy: Arc::new(CountingEntropy::default()),

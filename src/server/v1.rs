@@ -5,6 +5,7 @@ use crate::http::Routes;
 pub use batch::BatchPlaces;
 pub use channels::ChannelParts;
 pub use forecast::Forecasts;
+pub use jobs::Jobs;
 
 mod actions;
 mod alerts;
@@ -21,6 +22,7 @@ mod export;
 mod fires;
 mod flows;
 mod forecast;
+mod jobs;
 mod limits;
 mod list;
 mod namespaces;
@@ -39,6 +41,7 @@ pub(crate) fn routes() -> Routes {
     list::routes()
         .merge(tasks::routes())
         .merge(actions::routes())
+        .merge(jobs::routes())
         .merge(batch::routes())
         .merge(bulk::routes())
         .merge(operations::routes())

@@ -36,6 +36,7 @@ async fn call_all(client: &Client) {
     let channel = ChannelDefinition::new(ChannelKind::Slack, "");
     call! {
         create_task(&any()) get_task("X") replace_task("X", &any()) update_task("X", &any()) delete_task("X")
+        cancel_run("X", &any()) report_job("X", &xcron_types::jobs::ReportRequest::new(xcron_types::jobs::ReportStatus::Running))
         pause_task("X", &any()) resume_task("X") run_task("X") skip_next("X") touch_task("X", &any())
         backfill("X", &BackfillRequest { from, to }) explain_task("X", &any()) list_fires("X") preview_schedule(&any())
         list_tasks(&any()) batch(&[]) bulk(&BulkRequest::new(Filter::default(), BulkAction::Run))
@@ -56,7 +57,7 @@ async fn every_v1_operation_has_a_method() {
     let document: Document = serde_json::from_str(include_str!("../../../doc/openapi.json")).expect("valid");
     let mut operations = BTreeSet::new();
     for (path, methods) in document.paths.iter().filter(|(path, _)| path.starts_with("/v1/")) {
-        let path = path.replace("{id}", "X").replace("{name}", "X");
+        let path = path.replace("{id}", "X").replace("{token}", "X").replace("{name}", "X");
         operations.extend(methods.keys().map(|method| format!("{} {path}", method.to_uppercase())));
     }
     let script = Script::new(std::iter::repeat_with(|| ok("")).take(200));

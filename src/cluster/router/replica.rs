@@ -69,6 +69,7 @@ pub struct ReplicaParts {
     /// The quotas of namespaces.
     pub quotas: Quotas,
     pub backups: BackupViews,
+    pub jobs: Arc<dyn crate::router::jobs::JobHost>,
     /// Runs long searches in schedules.
     pub searches: Searches,
 }

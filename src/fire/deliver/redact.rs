@@ -6,10 +6,25 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use url::form_urlencoded;
 
-use xcron_core::task::{HIDDEN, secret};
+use xcron_core::task::{Callback, HIDDEN, secret};
 
 /// A shorter part of a secret is left alone: it would match ordinary words, such as the `en` of a cookie `lang=en`.
 const PART_BYTES_MIN: usize = 4;
+
+/// At most `limit` bytes of a text in a job's report, without the secrets of its task.
+pub(crate) fn redact_report(callback: &Callback, text: &str, limit: usize) -> String {
+    if text.is_empty() {
+        return String::new();
+    }
+    let mut secrets = Secrets::default();
+    for (name, value) in &callback.headers {
+        if secret::is_secret(name) || callback.secret_headers.contains(name) {
+            secrets.add_header(name, value);
+        }
+    }
+    secrets.add_query(&callback.url);
+    secrets.redact_text(text.as_bytes(), limit)
+}
 
 /// The texts that must not be stored.
 #[derive(Default)]

@@ -11,7 +11,7 @@ use xcron_core::form::result_body;
 use xcron_core::op::Settle;
 use xcron_core::retry::{RetryPolicy, TargetAnswer};
 use xcron_core::schedule::Timetable;
-use xcron_core::task::{Captured, FireKey, Method, Overlap, Success, TaskState, Trigger};
+use xcron_core::task::{Captured, FireKey, JobTerms, Method, Overlap, Success, TaskState, Trigger};
 use xcron_types::id::TaskId;
 
 /// A task that is being fired: the parts of its definition that this needs, and its state.
@@ -32,6 +32,8 @@ pub(super) struct Fired {
     pub(super) timeout_ms: u64,
     pub(super) success: Success,
     pub(super) reading: Reading,
+    /// Set if a 202 starts a long job.
+    pub(super) job: Option<JobTerms>,
     pub(super) retry: RetryPolicy,
     pub(super) at_most_once: bool,
     /// The name of the secret that signs the requests.
@@ -63,6 +65,7 @@ impl Fired {
             },
             retry: RetryPolicy::QUICK,
             at_most_once: false,
+            job: None,
             ..self
         }
     }
@@ -95,10 +98,16 @@ pub(super) struct Ended {
 pub(super) struct Settled {
     pub(super) settle: Settle,
     pub(super) captured: Option<Box<Captured>>,
+    /// Set if the receiver has accepted a long job.
+    pub(super) job: Option<JobTerms>,
 }
 
 impl From<Settle> for Settled {
     fn from(settle: Settle) -> Self {
-        Self { settle, captured: None }
+        Self {
+            settle,
+            captured: None,
+            job: None,
+        }
     }
 }

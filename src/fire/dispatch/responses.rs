@@ -3,6 +3,7 @@
 use crate::deliver::{Extras, Reading};
 use crate::dispatch::Dispatcher;
 use crate::dispatch::fired::{Fired, Settled};
+use xcron_core::op::job::JobOp;
 use xcron_core::op::{Op, Settle};
 use xcron_core::reason::Reason;
 use xcron_core::release::SECOND;
@@ -23,7 +24,16 @@ impl Dispatcher {
     }
 
     /// The operation that records an attempt, in a form that every node can read.
-    pub(super) fn attempted(&self, Settled { settle, captured }: &Settled) -> Op<'static> {
+    pub(super) fn attempted(&self, Settled { settle, captured, job }: &Settled) -> Op<'static> {
+        // A task with `completion` exists only if every node can read this.
+        if let Some(terms) = *job {
+            let (settle, captured) = (settle.clone(), captured.clone());
+            return Op::Job(Box::new(JobOp::Accept {
+                settle,
+                captured,
+                terms,
+            }));
+        }
         if self.0.parts.nodes.release() >= SECOND {
             return Op::Attempted(settle.clone(), captured.clone());
         }

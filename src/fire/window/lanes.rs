@@ -12,6 +12,13 @@ use xcron_types::id::TaskKey;
 
 /// The lane of expired records. No URL has this digest.
 pub(super) const HOUSEKEEPING: Target = Target([0xff; 16]);
+/// The lane of the timeouts of long jobs, likewise.
+pub(super) const JOBS: Target = Target([0xfe; 16]);
+
+/// Whether the entries of this lane lead to requests. Below, "without expired records" leaves out the timeouts of jobs too.
+fn is_of_fires(lane: Target) -> bool {
+    lane != HOUSEKEEPING && lane != JOBS
+}
 
 const LOWEST: DuePosition = (0, TaskKey([0; 16]));
 const HIGHEST: DuePosition = (u64::MAX, TaskKey([0xff; 16]));
@@ -19,6 +26,7 @@ const HIGHEST: DuePosition = (u64::MAX, TaskKey([0xff; 16]));
 pub(super) fn lane_of(entry: DueEntry) -> Target {
     match entry.kind {
         TimerKind::Expire => HOUSEKEEPING,
+        TimerKind::Job => JOBS,
         TimerKind::Fire | TimerKind::Retry | TimerKind::Result => entry.target,
     }
 }
@@ -114,9 +122,13 @@ impl Lanes {
 
     /// Takes the first expired record.
     pub(super) fn take_housekeeping(&mut self, now_ms: u64) -> Option<(DuePosition, DueEntry)> {
-        let lane = self.by_target.get(&HOUSEKEEPING)?;
-        let at = lane.head.filter(|at| at.0 <= now_ms)?;
-        Some((at, self.take_from(HOUSEKEEPING, at)))
+        self.take_aside(HOUSEKEEPING, now_ms)
+    }
+
+    /// Takes the first entry of a lane without fires, if it is due.
+    pub(super) fn take_aside(&mut self, lane: Target, now_ms: u64) -> Option<(DuePosition, DueEntry)> {
+        let at = self.by_target.get(&lane)?.head.filter(|at| at.0 <= now_ms)?;
+        Some((at, self.take_from(lane, at)))
     }
 
     fn take_from(&mut self, target: Target, at: DuePosition) -> DueEntry {
@@ -245,7 +257,7 @@ impl Lanes {
 
     /// The first position at which there is an entry in memory or a mark, without expired records.
     pub(super) fn oldest(&self) -> Option<DuePosition> {
-        let lanes = self.by_target.iter().filter(|(target, _)| **target != HOUSEKEEPING);
+        let lanes = self.by_target.iter().filter(|(target, _)| is_of_fires(**target));
         let first = |(target, lane): (&Target, &Lane)| self.first_of(*target).into_iter().chain(lane.mark).min();
         lanes.filter_map(first).min()
     }
@@ -253,8 +265,7 @@ impl Lanes {
     /// Number of entries before this instant, without expired records.
     pub(super) fn count_before(&self, at_ms: u64) -> usize {
         let due = self.due.keys();
-        due.filter(|(target, at)| *target != HOUSEKEEPING && at.0 < at_ms)
-            .count()
+        due.filter(|(target, at)| is_of_fires(*target) && at.0 < at_ms).count()
     }
 
     fn first_of(&self, target: Target) -> Option<DuePosition> {
@@ -277,7 +288,7 @@ impl Lanes {
         change(lane);
         let head = first.filter(|_| !lane.is_full());
         if lane.head != head {
-            if target != HOUSEKEEPING {
+            if is_of_fires(target) {
                 lane.head.map(|at| self.heads.remove(&(at, target)));
                 head.map(|at| self.heads.insert((at, target)));
             }

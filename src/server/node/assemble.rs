@@ -13,6 +13,7 @@ use crate::node::disk_monitor::{trim, watch_disk};
 use crate::node::error::NodeError;
 use crate::node::flows::Homes;
 use crate::node::found;
+use crate::node::jobs::report_urls;
 use crate::node::known_peers::Memory;
 use crate::node::time::{trusted_clock, watch_time};
 use crate::node::world::World;
@@ -30,13 +31,25 @@ use xcron_fire::queues::QueueLimits;
 use xcron_fire::windows::Windows;
 use xcron_runtime::disk::Space;
 use xcron_runtime::failure::Failure;
+use xcron_runtime::secret::ClusterSecret;
 use xcron_runtime::trusted_clock::TrustedClock;
 use xcron_storage::identity::{Identity, Stage};
 use xcron_storage::wal::{self, Wal, WalError};
 
 impl Node {
+    /// [`Self::assemble`] with a secret for this run alone.
+    #[cfg(test)]
+    pub(super) async fn start<P: net::ListenPeers>(config: Config, world: World<P>) -> Result<Self, NodeError> {
+        let secret = ClusterSecret::generate(world.entropy.as_ref()).1;
+        Self::assemble(config, world, secret).await
+    }
+
     /// Recovers the data on disk, and starts the groups, their firing, and this node's part in the cluster.
-    pub(super) async fn start<P: net::ListenPeers>(config: Config, mut world: World<P>) -> Result<Self, NodeError> {
+    pub(super) async fn assemble<P: net::ListenPeers>(
+        config: Config,
+        mut world: World<P>,
+        secret: ClusterSecret,
+    ) -> Result<Self, NodeError> {
         found::warn_of_groups(&config, world.identity.groups);
         let failure = Failure::default();
         let windows = Windows::new(world.identity.groups, world.metrics.fire.clone());
@@ -49,7 +62,15 @@ impl Node {
         mark_settled(&world)?;
         let mut watches = std::mem::take(&mut world.loops);
         let space = watch_disk(&world, &failure, &mut watches);
-        let dispatcher = dispatcher(&config, &world, &groups, &windows, &space, &trusted_clock, &failure);
+        let dispatcher = dispatcher(
+            &config,
+            &world,
+            &groups,
+            &windows,
+            (&space, secret),
+            &trusted_clock,
+            &failure,
+        );
         let firing = firing_parts(&config, &world, &windows, &dispatcher, &trusted_clock, &failure);
         let firing = Firing::start(firing, hosted);
         compact_logs(&groups, space.clone(), &mut watches);
@@ -345,6 +366,7 @@ fn replicas<P>(
         flows: FlowLedgers::default(),
         quotas: Quotas::default(),
         backups: router::BackupViews::default(),
+        jobs: Arc::new(dispatcher.clone()),
         searches: dispatcher.searches().clone(),
     })
 }
@@ -365,7 +387,7 @@ fn dispatcher<P>(
     world: &World<P>,
     groups: &Groups,
     windows: &Windows,
-    space: &Space,
+    (space, secret): (&Space, ClusterSecret),
     trusted_clock: &TrustedClock,
     failure: &Failure,
 ) -> Dispatcher {
@@ -379,6 +401,7 @@ fn dispatcher<P>(
         lacks_files: config.fire.in_flight_max > config.files.in_flight,
         deliver: world.deliver.clone(),
         capture: config.fire.capture,
+        report_urls: report_urls(config, world, secret),
         space: space.clone(),
         nodes: Arc::new(Nodes(world.view.clone())),
         retry: config.retry.into(),

@@ -301,6 +301,11 @@ impl Batch {
         let received_ms = self.api.clock.wall_ms();
         let mut requests = Vec::with_capacity(items.len());
         let refused = (self.index..).zip(items).map(|(index, item)| {
+            if let Ok(BatchItem::Create(_, definition)) = &item
+                && let Err(error) = self.api.jobs.check(definition)
+            {
+                return Some(error);
+            }
             let (id, intent) = match item {
                 Ok(BatchItem::Create(Some(id), definition)) => (id, Intent::Create(definition)),
                 Ok(BatchItem::Create(None, definition)) => (self.new_id(index), Intent::Create(definition)),

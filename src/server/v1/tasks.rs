@@ -61,6 +61,7 @@ async fn create(
     let WriteOptions { limit, key, is_dry_run } = options;
     let (id, definition) = read::new_task(&body.bytes, &namespace, api.clock.wall_ms())?;
     drop(body);
+    api.jobs.check(&definition)?;
     let id = id.or_else(|| key.map(|key| id_from_key(key, &namespace)));
     sizes.check(&api, limit, id.as_ref(), &definition.callback).await?;
     let intent = Intent::Create(definition);
@@ -115,6 +116,7 @@ async fn replace(
 ) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
     options.key = request_key(options.key, "PUT", condition, &body.bytes);
     let definition = read::whole(&body.bytes, id.namespace(), api.clock.wall_ms())?;
+    api.jobs.check(&definition)?;
     drop(body);
     sizes
         .check(&api, options.limit, Some(&id), &definition.callback)
@@ -141,6 +143,7 @@ async fn update(
 ) -> Result<Tagged<Json<WriteResponse>>, ApiError> {
     options.key = request_key(options.key, "PATCH", condition, &body.bytes);
     let patch = read::check_patch(&body.bytes, id.namespace())?;
+    api.jobs.check_patch(&patch)?;
     drop(body);
     let Tagged(revision, response) = change(&api, options, id, Intent::Patch(patch, condition)).await?;
     Ok(Tagged(revision, Json(response.body)))

@@ -124,6 +124,7 @@ fn facet_parts(facet: Facet) -> (u8, u64) {
         Facet::Pending(namespace) => (7, namespace),
         Facet::Running => (8, 0),
         Facet::Retrying => (9, 0),
+        Facet::Jobs(number) => (10, number),
     }
 }
 
@@ -170,6 +171,7 @@ pub fn facet(group: GroupId, facet: Facet, of: TaskKey) -> Vec<u8> {
         | Facet::Failed
         | Facet::Paused
         | Facet::Pending(_)
+        | Facet::Jobs(_)
         | Facet::Running
         | Facet::Retrying => [&start[..], &task(of)].concat(),
     }
@@ -269,9 +271,15 @@ pub fn due_entry(entry: DueEntry) -> [u8; 17] {
 /// Decodes a value of [`due_entry`]. `None` if it is not valid.
 pub fn parse_due_entry(bytes: &[u8]) -> Option<DueEntry> {
     let (ordinal, target) = bytes.split_first()?;
-    let kind = [TimerKind::Fire, TimerKind::Retry, TimerKind::Expire, TimerKind::Result]
-        .into_iter()
-        .find(|known| *known as u8 == *ordinal)?;
+    let kind = [
+        TimerKind::Fire,
+        TimerKind::Retry,
+        TimerKind::Expire,
+        TimerKind::Result,
+        TimerKind::Job,
+    ]
+    .into_iter()
+    .find(|known| *known as u8 == *ordinal)?;
     Some(DueEntry {
         kind,
         target: Target(target.try_into().ok()?),
@@ -304,6 +312,7 @@ mod tests {
             (TimerKind::Retry, 2),
             (TimerKind::Expire, 3),
             (TimerKind::Result, 4),
+            (TimerKind::Job, 5),
         ] {
             let entry = DueEntry {
                 kind,

@@ -106,6 +106,10 @@ HELP xcron_window_entries Upcoming runs held in memory.
 TYPE xcron_window_entries gauge
 HELP xcron_tasks_paused Paused tasks. The count is capped at a few thousand.
 TYPE xcron_tasks_paused gauge
+HELP xcron_jobs_running Long jobs that are running, in groups led by this node.
+TYPE xcron_jobs_running gauge
+HELP xcron_job_failures Long jobs that failed, timed out or lost their heartbeat, by reason.
+TYPE xcron_job_failures counter
 HELP xcron_api_answers API responses, by operation and code.
 TYPE xcron_api_answers counter
 HELP xcron_api_duration_seconds Time to respond to a request, by operation.
@@ -122,6 +126,8 @@ HELP xcron_api_batch_failures Batch items that failed.
 TYPE xcron_api_batch_failures counter
 HELP xcron_api_refusals Requests refused for their token, their origin or a limit, by HTTP status.
 TYPE xcron_api_refusals counter
+HELP xcron_job_reports Reports of long jobs, by result. `forged` and `expired` count the report URLs that were refused.
+TYPE xcron_job_reports counter
 HELP xcron_api_certificate_expiry_seconds When the certificate of the API expires, in seconds since the Unix epoch; 0 without TLS.
 TYPE xcron_api_certificate_expiry_seconds gauge
 HELP xcron_api_tls_failures Failed TLS handshakes, such as when a client rejects an expired certificate.

@@ -33,6 +33,7 @@ fn api_of(node: &Node) -> crate::ApiState {
         cluster: Arc::new(node.cluster.clone()),
         operations: Arc::default(),
         forecast: Arc::default(),
+        jobs: node.jobs(),
         signing_secrets: Arc::new(|_, _| None),
         clock: node.clock.clone(),
         entropy: node.entropy.clone(),
