@@ -65,7 +65,13 @@ fn is_cancellation(reason: Reason) -> bool {
 
 /// The reason with which a final report ends its job.
 pub fn reason_of(report: &StoredReport) -> Option<Reason> {
-    let reason = |has_succeeded| if has_succeeded { Reason::JobSucceeded } else { Reason::JobFailed };
+    let reason = |has_succeeded| {
+        if has_succeeded {
+            Reason::JobSucceeded
+        } else {
+            Reason::JobFailed
+        }
+    };
     report.has_succeeded.map(reason)
 }
 
@@ -81,7 +87,10 @@ pub fn decide_report<E>(
     Ok(match (Standing::of(state, &ticket), report.has_succeeded) {
         (Standing::Unknown, _) => None,
         (Standing::Unaccepted | Standing::Running, None) => {
-            let is_due = state.jobs.get(fire).is_none_or(|job| takes_heartbeat(job, report.at_ms));
+            let is_due = state
+                .jobs
+                .get(fire)
+                .is_none_or(|job| takes_heartbeat(job, report.at_ms));
             is_due.then_some(JobOp::Heartbeat { ticket, report })
         }
         (Standing::Unaccepted | Standing::Running, Some(has_succeeded)) => {
@@ -89,7 +98,13 @@ pub fn decide_report<E>(
             let ending = ending(view, (fire, attempts), has_succeeded, report.at_ms, defaults);
             Some(JobOp::Finish { ticket, report, ending })
         }
-        (Standing::Ended { attempt: number, reason }, has_succeeded) => {
+        (
+            Standing::Ended {
+                attempt: number,
+                reason,
+            },
+            has_succeeded,
+        ) => {
             let was_silent = matches!(reason, Reason::JobTimeout | Reason::HeartbeatLost);
             let is_news = has_succeeded.map_or(was_silent, |_| reason_of(&report) != Some(reason));
             let attempt = AttemptKey { fire, number };
@@ -144,13 +159,19 @@ pub fn decide_overdue(view: &TaskView, watch: Watch, defaults: JobDefaults) -> V
         let is_timeout = running.deadline_ms() <= until_ms;
         JobOp::TimeOut {
             job,
-            reason: if is_timeout { Reason::JobTimeout } else { Reason::HeartbeatLost },
+            reason: if is_timeout {
+                Reason::JobTimeout
+            } else {
+                Reason::HeartbeatLost
+            },
             at_ms,
             ending: ending(view, (live.fire, live.attempts), false, at_ms, defaults),
         }
     };
     let jobs = view.state.running_jobs();
-    jobs.filter(|(live, _)| live.at_ms() <= watch.now_ms).map(decide).collect()
+    jobs.filter(|(live, _)| live.at_ms() <= watch.now_ms)
+        .map(decide)
+        .collect()
 }
 
 /// When a job ends without a report, under a leader that could be reached from `since_ms` on.
@@ -177,7 +198,11 @@ fn ending(
         let is_awaited = state.extract.is_queued && fire.trigger == Trigger::Schedule;
         let tried = Tried {
             attempt: attempts,
-            due_ms: if fire.trigger.is_replay() { at_ms } else { state.start_ms(fire) },
+            due_ms: if fire.trigger.is_replay() {
+                at_ms
+            } else {
+                state.start_ms(fire)
+            },
             next_from_ms: (state.next_start_ms()).filter(|_| is_awaited && state.next_due_ms > Some(fire.due_ms)),
             success: &callback.success,
         };

@@ -5,6 +5,6 @@
 mod counts;
 mod urls;
 
-pub(crate) use counts::{ChangedJobs, JobCounts};
 pub use counts::count_jobs;
+pub(crate) use counts::{ChangedJobs, JobCounts};
 pub use urls::{Origins, ReportUrls};

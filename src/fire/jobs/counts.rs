@@ -66,7 +66,10 @@ impl JobCounts {
                 self.flows.insert(name, known);
             } else {
                 self.flows.insert(name, (flow, BTreeMap::new()));
-                self.changed.0.lock().extend(self.led.keys().map(|group| (*group, name)));
+                self.changed
+                    .0
+                    .lock()
+                    .extend(self.led.keys().map(|group| (*group, name)));
             }
         }
     }

@@ -115,7 +115,11 @@ mod tests {
         let token = urls.token(&ticket());
         for at in 0..token.len() {
             let other = if &token[at..=at] == "0" { "1" } else { "0" };
-            assert_eq!(urls.open(&[&token[..at], other, &token[at + 1..]].concat()), None, "{at}");
+            assert_eq!(
+                urls.open(&[&token[..at], other, &token[at + 1..]].concat()),
+                None,
+                "{at}"
+            );
             assert_eq!(urls.open(&token[..at]), None, "{at}");
         }
     }

@@ -14,7 +14,9 @@ pub struct PublicOrigins(pub Vec<String>);
 /// The text is not a list of origins.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotOrigins {
-    #[error("{0:?} is not an origin: use a scheme, a host and an optional port, without a path, such as https://xcron.example.com")]
+    #[error(
+        "{0:?} is not an origin: use a scheme, a host and an optional port, without a path, such as https://xcron.example.com"
+    )]
     Invalid(String),
     #[error("there must be at most {REPORT_ORIGINS_MAX} origins")]
     TooMany,
@@ -27,7 +29,9 @@ impl FromStr for PublicOrigins {
         let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
         let origin = |part: &str| bare_target(part).ok_or_else(|| NotOrigins::Invalid(part.to_owned()));
         let origins: Vec<_> = parts.map(origin).collect::<Result<_, _>>()?;
-        (origins.len() <= REPORT_ORIGINS_MAX).then_some(Self(origins)).ok_or(NotOrigins::TooMany)
+        (origins.len() <= REPORT_ORIGINS_MAX)
+            .then_some(Self(origins))
+            .ok_or(NotOrigins::TooMany)
     }
 }
 
@@ -45,10 +49,20 @@ mod tests {
 
     #[test]
     fn origins_are_normalized_and_have_no_path() {
-        let origins: PublicOrigins = "HTTPS://A.example:443/, http://[::1]:8000,".parse().expect("two origins");
+        let origins: PublicOrigins = "HTTPS://A.example:443/, http://[::1]:8000,"
+            .parse()
+            .expect("two origins");
         assert_eq!(origins.to_string(), "https://a.example,http://[::1]:8000");
-        for wrong in ["a.example", "https://a.example/xcron", "ftp://a.example", "http://user@a.example"] {
-            assert_eq!(wrong.parse::<PublicOrigins>(), Err(NotOrigins::Invalid(wrong.to_owned())));
+        for wrong in [
+            "a.example",
+            "https://a.example/xcron",
+            "ftp://a.example",
+            "http://user@a.example",
+        ] {
+            assert_eq!(
+                wrong.parse::<PublicOrigins>(),
+                Err(NotOrigins::Invalid(wrong.to_owned()))
+            );
         }
         let many = "http://a,".repeat(REPORT_ORIGINS_MAX + 1);
         assert_eq!(many.parse::<PublicOrigins>(), Err(NotOrigins::TooMany));

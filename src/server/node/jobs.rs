@@ -28,7 +28,11 @@ fn origins<P>(config: &Config, world: &World<P>) -> Origins {
     if !public.is_empty() {
         return Arc::new(move || public.clone());
     }
-    let scheme = if config.tls_cert_file.as_os_str().is_empty() { "http" } else { "https" };
+    let scheme = if config.tls_cert_file.as_os_str().is_empty() {
+        "http"
+    } else {
+        "https"
+    };
     let (view, clock, is_guess) = (world.view.clone(), world.clock.clone(), !has_public_url(config));
     let warned = LogLimit::<()>::default();
     Arc::new(move || {
@@ -45,8 +49,14 @@ fn origins<P>(config: &Config, world: &World<P>) -> Origins {
 
 /// This node first, then the live ones. Others may be back before a job ends.
 fn of_nodes(view: &ClusterView, scheme: &str) -> Vec<String> {
-    let mut members: Vec<_> = view.members.iter().filter(|(_, member)| member.successor.is_none()).collect();
+    let mut members: Vec<_> = view
+        .members
+        .iter()
+        .filter(|(_, member)| member.successor.is_none())
+        .collect();
     members.sort_by_key(|(node, member)| (**node != view.me, !member.is_alive));
     let members = members.into_iter().take(REPORT_ORIGINS_MAX);
-    members.map(|(_, member)| format!("{scheme}://{}", member.facts.api)).collect()
+    members
+        .map(|(_, member)| format!("{scheme}://{}", member.facts.api))
+        .collect()
 }

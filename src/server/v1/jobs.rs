@@ -12,8 +12,8 @@ use crate::auth::audit::trail::Begun;
 use crate::http::call::{random_key, timed_out, within};
 use crate::http::rate::{RequestClient, RequestRate};
 use crate::http::{
-    ApiError, Context, IdempotencyKey, Incoming, Input, Json, NoConditions, Operation, Path, PathParameter, READS, Routes,
-    Signature, Tagged, TaskInPath,
+    ApiError, Context, IdempotencyKey, Incoming, Input, Json, NoConditions, Operation, Path, PathParameter, READS,
+    Routes, Signature, Tagged, TaskInPath,
 };
 use crate::v1::writes::{request_key, words_with};
 use crate::{ApiState, Shared};
@@ -106,11 +106,18 @@ async fn cancel_run(
     };
     let begun = Begun::write(&id);
     let cancelled = within(context.limit, api.jobs.calls.cancel(request)).await;
-    let cancelled = cancelled.ok_or_else(|| timed_out(context.limit, "the run may or may not have been cancelled", advice))?;
+    let cancelled =
+        cancelled.ok_or_else(|| timed_out(context.limit, "the run may or may not have been cancelled", advice))?;
     let written = match cancelled {
         Ok(Some(revision)) => Ok(revision),
-        Ok(None) if fire.is_some() => Err(ApiError::new(Code::NotRunning, "the task has no open run with this `fire_id`")),
-        Ok(None) => Err(ApiError::new(Code::NotRunning, "no run of the task is running or waiting for a retry")),
+        Ok(None) if fire.is_some() => Err(ApiError::new(
+            Code::NotRunning,
+            "the task has no open run with this `fire_id`",
+        )),
+        Ok(None) => Err(ApiError::new(
+            Code::NotRunning,
+            "no run of the task is running or waiting for a retry",
+        )),
         Err(failed) => Err(words_with("changed", advice.to_owned()).error(failed)),
     };
     let (id, revision) = (id.id().to_owned(), begun.end(written)?);
@@ -179,21 +186,30 @@ async fn pass_on(api: &ApiState, token: &str, mut request: Incoming) -> Result<R
     }
     let report = checked(json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?, token)?;
     // A flood of heartbeats must not keep the outcome out.
-    let sender = format!("{} {} {}", ticket.fire_id(), ticket.attempt, report.has_succeeded.is_some());
+    let sender = format!(
+        "{} {} {}",
+        ticket.fire_id(),
+        ticket.attempt,
+        report.has_succeeded.is_some()
+    );
     if jobs.rate.take(&RequestClient::Token(sender.into())).is_err() {
         let limit = format_args!("the limit of {REPORTS_PER_SECOND_MAX} reports per second for one job");
         return Err(ApiError::limit_reached(limit, 1_000));
     }
-    let (unknown, advice) = ("the report may or may not have been stored", "It is safe to send it again");
+    let (unknown, advice) = (
+        "the report may or may not have been stored",
+        "It is safe to send it again",
+    );
     match within(limit, jobs.calls.report(ticket, report)).await {
         None => Err(timed_out(limit, unknown, advice)),
         Some(Ok(response)) => Ok(response),
         Some(Err(Failed::NotDone(NotDone::TooMany { limit, retry_after_ms }))) => {
             Err(ApiError::limit_reached(limit, retry_after_ms))
         }
-        Some(Err(Failed::NotDone(NotDone::Unavailable(why)))) => {
-            Err(ApiError::new(Code::Unavailable, format!("the report was not stored: {why}. Try again")))
-        }
+        Some(Err(Failed::NotDone(NotDone::Unavailable(why)))) => Err(ApiError::new(
+            Code::Unavailable,
+            format!("the report was not stored: {why}. Try again"),
+        )),
         Some(Err(_)) => Err(ApiError::new(Code::Unknown, format!("{unknown}. {advice}"))),
     }
 }
@@ -207,7 +223,10 @@ fn checked(request: ReportRequest, token: &str) -> Result<StoredReport, ApiError
         ReportStatus::Running => None,
         status => Some(status == ReportStatus::Succeeded),
     };
-    if request.progress.is_some_and(|progress| !(0.0..=1.0).contains(&progress)) {
+    if request
+        .progress
+        .is_some_and(|progress| !(0.0..=1.0).contains(&progress))
+    {
         return Err(must_be("progress", "a number from 0 to 1").into());
     }
     let text = |name: &str, text: Option<String>, bytes_max: usize| {
@@ -218,7 +237,11 @@ fn checked(request: ReportRequest, token: &str) -> Result<StoredReport, ApiError
         }
         Ok(text.replace(token, HIDDEN))
     };
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is from 0 to 1")]
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "it is from 0 to 1"
+    )]
     let millionths = |progress: f64| (progress * 1e6).round() as u32;
     Ok(StoredReport {
         at_ms: 0,
