@@ -5,7 +5,8 @@
 use crate::reason::{NoAnswer, Reason};
 use crate::schedule::{Cron, Seed, Timetable};
 use crate::task::{
-    Bounds, Exclusion, FireKey, Job, Life, LiveFire, Outcome, Phase, Schedule, TaskState, TaskView, Trigger, Verdict,
+    Bounds, Exclusion, FireKey, Life, LiveFire, LongJob, Outcome, Phase, Schedule, TaskState, TaskView, Trigger,
+    Verdict,
 };
 use xcron_types::instant::{duration, rfc3339_ms};
 use xcron_types::language::{Language, Phrase};
@@ -258,7 +259,7 @@ fn live(live: &LiveFire, state: &TaskState, language: Language) -> String {
 }
 
 /// The job's message is left out: an explanation needs only the scope `read`.
-fn job(fire: Phrase<'static>, job: Option<&Job>, language: Language) -> Phrase<'static> {
+fn job(fire: Phrase<'static>, job: Option<&LongJob>, language: Language) -> Phrase<'static> {
     let Some(job) = job else { return fire };
     let told = language
         .t("{} has been running since {}, and times out at {}.")

@@ -3,18 +3,19 @@
 //! Pure: the leader passes the task and the time, and proposes the operation. `core/apply/job.rs` checks that it still applies, so of
 //! two that race, exactly one takes effect.
 
-use crate::op::job::{Ending, JobOp, JobTicket, Overdue};
+use crate::op::job::{Ending, JobOp, JobTicket, OverdueJob};
 use crate::op::{AttemptResult, Stamp};
 use crate::reason::{NoAnswer, Reason};
 use crate::retry::{RetryPolicy, TargetAnswer, Tried};
-use crate::task::{AttemptKey, FireKey, Job, Life, LiveFire, Phase, StoredReport, TaskState, TaskView, Trigger};
+use crate::task::{AttemptKey, FireKey, Life, LiveFire, LongJob, Phase, StoredReport, TaskState, TaskView, Trigger};
 use xcron_types::id::{FireId, TaskKey};
 use xcron_types::jobs::ReportResponse;
 use xcron_types::limits::{HEARTBEAT_STORED_EVERY_MS, JOB_TAKEOVER_MS};
 
 mod standing;
+mod state;
 
-pub use standing::Standing;
+pub use standing::JobStanding;
 pub(crate) use standing::{is_current, job_of_attempt};
 
 /// The status with which a receiver accepts a job.
@@ -34,10 +35,10 @@ pub struct JobDefaults {
 pub fn response(state: Option<&TaskState>, ticket: &JobTicket, report: &StoredReport) -> ReportResponse {
     let answer = |cancel, late| ReportResponse { cancel, late };
     let Some(state) = state else { return answer(true, false) };
-    let reason = match Standing::of(state, ticket) {
-        Standing::Unaccepted | Standing::Running => return answer(false, false),
-        Standing::Unknown => return answer(true, false),
-        Standing::Ended { reason, .. } => reason,
+    let reason = match JobStanding::of(state, ticket) {
+        JobStanding::Unaccepted | JobStanding::Running => return answer(false, false),
+        JobStanding::Unknown => return answer(true, false),
+        JobStanding::Ended { reason, .. } => reason,
     };
     // A job may be lost first, and then be cancelled while it waits to be run again.
     let mut outcomes = state.outcomes.iter().filter(|outcome| outcome.fire == ticket.fire);
@@ -84,22 +85,22 @@ pub fn decide_report<E>(
     kept: impl FnOnce(AttemptKey) -> Result<Option<StoredReport>, E>,
 ) -> Result<Option<JobOp>, E> {
     let (key, fire, state) = (ticket.key, ticket.fire, &view.state);
-    Ok(match (Standing::of(state, &ticket), report.has_succeeded) {
-        (Standing::Unknown, _) => None,
-        (Standing::Unaccepted | Standing::Running, None) => {
+    Ok(match (JobStanding::of(state, &ticket), report.has_succeeded) {
+        (JobStanding::Unknown, _) => None,
+        (JobStanding::Unaccepted | JobStanding::Running, None) => {
             let is_due = state
                 .jobs
                 .get(fire)
                 .is_none_or(|job| takes_heartbeat(job, report.at_ms));
             is_due.then_some(JobOp::Heartbeat { ticket, report })
         }
-        (Standing::Unaccepted | Standing::Running, Some(has_succeeded)) => {
+        (JobStanding::Unaccepted | JobStanding::Running, Some(has_succeeded)) => {
             let attempts = attempts_with(state, &ticket);
             let ending = ending(view, (fire, attempts), has_succeeded, report.at_ms, defaults);
             Some(JobOp::Finish { ticket, report, ending })
         }
         (
-            Standing::Ended {
+            JobStanding::Ended {
                 attempt: number,
                 reason,
             },
@@ -119,7 +120,7 @@ pub(crate) fn attempts_with(state: &TaskState, ticket: &JobTicket) -> u16 {
     live.map_or(0, |live| live.attempts).max(ticket.attempt)
 }
 
-pub(crate) fn takes_heartbeat(job: &Job, at_ms: u64) -> bool {
+pub(crate) fn takes_heartbeat(job: &LongJob, at_ms: u64) -> bool {
     job.heard_ms.is_none_or(|heard_ms| is_next_heartbeat(heard_ms, at_ms))
 }
 
@@ -136,7 +137,7 @@ fn is_next_heartbeat(stored_ms: u64, at_ms: u64) -> bool {
 
 /// A leadership that looks for overdue jobs.
 #[derive(Clone, Copy, Debug)]
-pub struct Watch {
+pub struct JobWatch {
     pub generation: u64,
     /// Since when reports could reach it without interruption, in milliseconds since the Unix epoch.
     pub since_ms: u64,
@@ -144,9 +145,9 @@ pub struct Watch {
 }
 
 /// One operation for each job of the task whose time has come.
-pub fn decide_overdue(view: &TaskView, watch: Watch, defaults: JobDefaults) -> Vec<JobOp> {
-    let decide = |(live, running): (&LiveFire, &Job)| {
-        let job = Overdue {
+pub fn decide_overdue(view: &TaskView, watch: JobWatch, defaults: JobDefaults) -> Vec<JobOp> {
+    let decide = |(live, running): (&LiveFire, &LongJob)| {
+        let job = OverdueJob {
             key: view.task.id.key(),
             generation: watch.generation,
             fire: live.fire,
@@ -175,7 +176,7 @@ pub fn decide_overdue(view: &TaskView, watch: Watch, defaults: JobDefaults) -> V
 }
 
 /// When a job ends without a report, under a leader that could be reached from `since_ms` on.
-fn last_chance_ms(job: &Job, since_ms: u64) -> u64 {
+fn last_chance_ms(job: &LongJob, since_ms: u64) -> u64 {
     let heartbeat_ms = job.terms.heartbeat_ms.unwrap_or(u64::MAX);
     let silent_ms = job.silent_ms().unwrap_or(u64::MAX);
     if job.accepted_ms >= since_ms {

@@ -10,7 +10,7 @@ use crate::metrics::Metrics;
 use crate::window::{Next, Refill, Ticket, Window};
 use crate::windows::Windows;
 use xcron_cluster::raft::{Group, Leadership};
-use xcron_core::job::Watch;
+use xcron_core::job::JobWatch;
 use xcron_core::op::Op;
 use xcron_runtime::blocking::Blocking;
 use xcron_runtime::clock::Clock;
@@ -283,7 +283,7 @@ impl GroupFiring {
                 && let Some(now_ms) = self.trusted_clock.wall_ms()
                 && let Some((since_ms, keys)) = shared.with(|window| window.take_overdue_jobs(now_ms)).flatten()
             {
-                let watch = Watch {
+                let watch = JobWatch {
                     generation: lead.generation,
                     since_ms,
                     now_ms,

@@ -1,6 +1,5 @@
 //! Operations on the fires of a task: a claim, a report of an attempt, and a corrected due time.
 
-use crate::apply::job::settle_accepted;
 use crate::apply::{Batch, Tally, View};
 use crate::job::job_of_attempt;
 use crate::op::{AttemptResult, Claim, FireRef, Reply, Reschedule, Settle, Skipped};
@@ -20,7 +19,7 @@ impl<V: View> Batch<'_, V> {
         let job =
             (touched.after.as_ref()).and_then(|state| job_of_attempt(state, of.revision, of.fire, settle.attempt));
         if let Some(standing) = job {
-            return Ok(settle_accepted(touched, settle, standing, (node, log_index), tally));
+            return self.settle_job(settle, standing);
         }
         let Some(state) = touched.firing(of.revision) else {
             if let Some(state) = &mut touched.after {

@@ -5,12 +5,12 @@
 use crate::apply::fire::{cancel, conclude, end_task, finish_if_done, put_back, record_new_attempt, take};
 use crate::apply::write::{answered, is_done};
 use crate::apply::{Batch, Tally, Touched, View};
-use crate::job::{ACCEPTED, Standing, attempts_with, can_cancel, is_current, reason_of, replaces, takes_heartbeat};
-use crate::op::job::{Ending, JobOp, JobTicket, Overdue};
+use crate::job::{ACCEPTED, JobStanding, attempts_with, can_cancel, is_current, reason_of, replaces, takes_heartbeat};
+use crate::op::job::{Ending, JobOp, JobTicket, OverdueJob};
 use crate::op::{AttemptResult, FireRef, Reply, Settle, Skipped, Stamp};
 use crate::reason::Reason;
 use crate::task::{
-    AttemptKey, Captured, FireKey, Job, JobTerms, Life, LiveFire, Outcome, Phase, StoredReport, TaskState, Verdict,
+    AttemptKey, Captured, FireKey, JobTerms, Life, LiveFire, LongJob, Outcome, Phase, StoredReport, TaskState, Verdict,
 };
 use xcron_types::id::{NodeId, TaskKey};
 use xcron_types::limits::RUNNING_MESSAGE_BYTES_MAX;
@@ -73,6 +73,13 @@ impl<V: View> Batch<'_, V> {
         self.attempted(settle, captured)
     }
 
+    /// `standing` is that of the attempt's job.
+    pub(super) fn settle_job(&mut self, settle: &Settle, standing: JobStanding) -> Result<Reply, V::Error> {
+        let recorded_by = (self.group.leader.unwrap_or_default(), self.log_index);
+        let (touched, tally) = self.touch(settle.of.key)?;
+        Ok(settle_accepted(touched, settle, standing, recorded_by, tally))
+    }
+
     fn heartbeat(&mut self, ticket: &JobTicket, report: &StoredReport) -> Result<Reply, V::Error> {
         let (touched, tally) = self.touch(ticket.key)?;
         let Some(state) = touched.after.as_mut().filter(|state| is_open(state, ticket)) else {
@@ -114,7 +121,7 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    fn time_out(&mut self, job: &Overdue, when: (u64, Reason), ending: Ending) -> Result<Reply, V::Error> {
+    fn time_out(&mut self, job: &OverdueJob, when: (u64, Reason), ending: Ending) -> Result<Reply, V::Error> {
         let (touched, tally) = self.touch(job.key)?;
         if overdue(touched, job).is_none_or(|live| live.attempts != ending.attempts) {
             return Ok(Reply::Changed);
@@ -182,10 +189,10 @@ impl<V: View> Batch<'_, V> {
 
 /// Records an attempt whose job was accepted. Only a success other than 202 ends the job: whatever else the request has led to, the
 /// receiver has the job.
-pub(super) fn settle_accepted(
+fn settle_accepted(
     touched: &mut Touched,
     settle: &Settle,
-    standing: Standing,
+    standing: JobStanding,
     recorded_by: (NodeId, u64),
     tally: &mut Tally,
 ) -> Reply {
@@ -194,7 +201,7 @@ pub(super) fn settle_accepted(
     };
     let is_new = record_new_attempt(state, settle, recorded_by);
     let mut attempts = settle.attempt;
-    if let Some(live) = live_mut(state, fire).filter(|_| standing == Standing::Running) {
+    if let Some(live) = live_mut(state, fire).filter(|_| standing == JobStanding::Running) {
         attempts = live.attempts.max(attempts);
         live.attempts = attempts;
     }
@@ -203,7 +210,7 @@ pub(super) fn settle_accepted(
         finish_if_done(state, settle.expire_ms);
     }
     let is_delivered = matches!(settle.result, AttemptResult::Delivered | AttemptResult::DeliveredLast);
-    if standing == Standing::Running && is_delivered && settle.reason != Reason::Http(ACCEPTED) {
+    if standing == JobStanding::Running && is_delivered && settle.reason != Reason::Http(ACCEPTED) {
         let ending = Ending {
             attempts,
             retry_ms: None,
@@ -216,7 +223,10 @@ pub(super) fn settle_accepted(
 }
 
 fn is_open(state: &TaskState, ticket: &JobTicket) -> bool {
-    matches!(Standing::of(state, ticket), Standing::Unaccepted | Standing::Running)
+    matches!(
+        JobStanding::of(state, ticket),
+        JobStanding::Unaccepted | JobStanding::Running
+    )
 }
 
 fn live_mut(state: &mut TaskState, fire: FireKey) -> Option<&mut LiveFire> {
@@ -224,14 +234,14 @@ fn live_mut(state: &mut TaskState, fire: FireKey) -> Option<&mut LiveFire> {
 }
 
 /// The fire of a job that is still as its leader has found it.
-fn overdue<'t>(touched: &'t mut Touched, job: &Overdue) -> Option<&'t mut LiveFire> {
+fn overdue<'t>(touched: &'t mut Touched, job: &OverdueJob) -> Option<&'t mut LiveFire> {
     let at_ms = job.expected_ms;
     live_mut(touched.after.as_mut()?, job.fire).filter(|live| live.phase == Phase::Running { at_ms })
 }
 
 /// Accepts the job, unless that is done. If its fire is the next due time, the schedule advances. Returns whether it has accepted it.
 fn begin(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, tally: &mut Tally) -> bool {
-    if Standing::of(state, ticket) != Standing::Unaccepted {
+    if JobStanding::of(state, ticket) != JobStanding::Unaccepted {
         return false;
     }
     let (fire, attempts) = (ticket.fire, attempts_with(state, ticket));
@@ -253,7 +263,7 @@ fn begin(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, tally: &mut Tall
     let Some(taken) = take(state, &of, u16::MAX, at_ms, tally) else {
         return false;
     };
-    let job = Job {
+    let job = LongJob {
         fire,
         revision: ticket.revision,
         terms: ticket.terms,
@@ -286,7 +296,7 @@ fn end(
         expire_ms,
     }: Ending,
     tally: &mut Tally,
-) -> Option<Job> {
+) -> Option<LongJob> {
     let state = touched.after.as_mut()?;
     let place = state
         .live
@@ -325,7 +335,7 @@ fn end(
     Some(job)
 }
 
-fn last_heartbeat(job: &Job) -> Option<StoredReport> {
+fn last_heartbeat(job: &LongJob) -> Option<StoredReport> {
     Some(StoredReport {
         at_ms: job.heard_ms?,
         has_succeeded: None,

@@ -9,7 +9,7 @@ use crate::task::{EndedJob, FireKey, Life, TaskState, Trigger};
 
 /// What has become of the job of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum JobStanding {
     /// Its fire is open, but neither a 202 nor a report is recorded.
     Unaccepted,
     Running,
@@ -22,7 +22,7 @@ pub enum Standing {
     Unknown,
 }
 
-impl Standing {
+impl JobStanding {
     pub fn of(state: &TaskState, ticket: &JobTicket) -> Self {
         let fire = ticket.fire;
         if let Some(known) = job_of_attempt(state, ticket.revision, fire, ticket.attempt) {
@@ -47,8 +47,8 @@ pub(crate) fn is_current(state: &TaskState, revision: u32) -> bool {
     (state.revision.saturating_sub(state.carried)..=state.revision).contains(&revision)
 }
 
-/// [`Standing::Running`] or [`Standing::Ended`], if the attempt belongs to a job that was accepted.
-pub(crate) fn job_of_attempt(state: &TaskState, revision: u32, fire: FireKey, attempt: u16) -> Option<Standing> {
+/// [`JobStanding::Running`] or [`JobStanding::Ended`], if the attempt belongs to a job that was accepted.
+pub(crate) fn job_of_attempt(state: &TaskState, revision: u32, fire: FireKey, attempt: u16) -> Option<JobStanding> {
     if !state.is_running() && state.jobs.ended().is_empty() {
         return None;
     }
@@ -59,10 +59,10 @@ pub(crate) fn job_of_attempt(state: &TaskState, revision: u32, fire: FireKey, at
     let live = state.live.iter().find(|live| goes_on && live.fire == fire);
     let ended = match (ended.clone().find(|ended| attempt <= ended.attempt), live) {
         (Some(ended), _) => ended,
-        (None, Some(live)) => return live.is_running().then_some(Standing::Running),
+        (None, Some(live)) => return live.is_running().then_some(JobStanding::Running),
         (None, None) => ended.next_back()?,
     };
-    Some(Standing::Ended {
+    Some(JobStanding::Ended {
         attempt: ended.attempt,
         reason: ended.reason,
     })

@@ -32,10 +32,10 @@ pub enum JobOp {
         report: StoredReport,
     },
     /// Gives an overdue job more time, because its reports could not reach a leader.
-    Extend { job: Overdue, until_ms: u64 },
+    Extend { job: OverdueJob, until_ms: u64 },
     /// Ends an overdue job.
     TimeOut {
-        job: Overdue,
+        job: OverdueJob,
         reason: Reason,
         at_ms: u64,
         ending: Ending,
@@ -83,7 +83,7 @@ pub struct Ending {
 
 /// A job whose time has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Overdue {
+pub struct OverdueJob {
     pub key: TaskKey,
     /// Generation of the leader that found it.
     pub generation: u64,

@@ -1,13 +1,12 @@
 //! The long jobs of a task: those that are running, and how the latest ones ended.
 //!
-//! A running job is a live fire in [`Phase::Running`] together with a [`Job`]. All types in here are stored: frozen.
+//! A running job is a live fire in [`Phase::Running`] together with a [`LongJob`]. All types in here are stored: frozen.
 
 use serde::{Deserialize, Serialize};
 
 use crate::reason::Reason;
 use crate::task::fire::{FireKey, LiveFire, Phase};
 use crate::task::handling::Completion;
-use crate::task::state::TaskState;
 use xcron_types::limits::{HEARTBEAT_STORED_EVERY_MS, JOBS_ENDED_KEPT};
 
 /// `None` for a task that has never had a job.
@@ -16,7 +15,7 @@ pub struct TaskJobs(Option<Box<Jobs>>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Jobs {
-    running: Vec<Job>,
+    running: Vec<LongJob>,
     /// Oldest first. The outcomes cannot replace it: they leave the state soon, and a job that is run again has none.
     ended: Vec<EndedJob>,
 }
@@ -30,7 +29,7 @@ pub struct JobTerms {
 
 /// A job that a receiver has accepted. Instants are in milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Job {
+pub struct LongJob {
     pub fire: FireKey,
     /// The revision of the task that was fired. It is part of the `webhook-id`.
     pub revision: u32,
@@ -64,7 +63,7 @@ impl From<Completion> for JobTerms {
     }
 }
 
-impl Job {
+impl LongJob {
     pub fn deadline_ms(&self) -> u64 {
         self.accepted_ms.saturating_add(self.terms.timeout_ms)
     }
@@ -88,7 +87,7 @@ impl Job {
 
 impl TaskJobs {
     /// In the order in which they were accepted.
-    pub fn running(&self) -> &[Job] {
+    pub fn running(&self) -> &[LongJob] {
         self.0.as_ref().map_or(&[], |jobs| &jobs.running)
     }
 
@@ -97,60 +96,33 @@ impl TaskJobs {
         self.0.as_ref().map_or(&[], |jobs| &jobs.ended)
     }
 
-    pub fn get(&self, fire: FireKey) -> Option<&Job> {
+    pub fn get(&self, fire: FireKey) -> Option<&LongJob> {
         self.running().iter().find(|job| job.fire == fire)
     }
 
-    pub fn get_mut(&mut self, fire: FireKey) -> Option<&mut Job> {
+    pub fn get_mut(&mut self, fire: FireKey) -> Option<&mut LongJob> {
         self.0.as_mut()?.running.iter_mut().find(|job| job.fire == fire)
     }
 
     /// Adds a job. Its fire must be live, in the job's phase.
-    pub fn begin(&mut self, job: Job) {
+    pub fn begin(&mut self, job: LongJob) {
         self.0.get_or_insert_default().running.push(job);
     }
-}
 
-impl TaskState {
-    /// Whether a long job of the task is running.
-    pub fn is_running(&self) -> bool {
-        !self.jobs.running().is_empty()
-    }
-
-    /// The running jobs, each with its fire, in the order of their due times.
-    pub fn running_jobs(&self) -> impl Iterator<Item = (&LiveFire, &Job)> {
-        (self.live.iter()).filter_map(|live| Some((live, self.jobs.get(live.fire)?)))
-    }
-
-    /// Whether the schedule's next due time waits for a job, whatever has started that.
-    pub fn waits_for_job(&self) -> bool {
-        self.extract.is_queued && self.is_running()
-    }
-
-    /// Whether a job of this fire has ended recently.
-    pub fn was_job(&self, fire: FireKey) -> bool {
-        self.jobs.ended().iter().any(|ended| ended.fire == fire)
-    }
-
-    /// Ends the job of a fire, if it has one. `attempt` is the number of the fire's attempts.
-    pub fn end_job(&mut self, fire: FireKey, attempt: u16, reason: Reason) -> Option<Job> {
-        let jobs = self.jobs.0.as_mut()?;
-        let place = jobs.running.iter().position(|job| job.fire == fire)?;
+    /// Ends the job of `ended.fire`, if there is one. `live` has the task's other open fires.
+    pub fn end(&mut self, ended: EndedJob, live: &[LiveFire]) -> Option<LongJob> {
+        let jobs = self.0.as_mut()?;
+        let place = jobs.running.iter().position(|job| job.fire == ended.fire)?;
         // A fire that is run again must remember its last job, or a report of that one would end the next.
         let is_needed = |place: usize, old: &EndedJob| {
             let is_last = jobs.ended[place + 1..].iter().all(|later| later.fire != old.fire);
-            is_last && old.fire != fire && self.live.iter().any(|open| open.fire == old.fire)
+            is_last && old.fire != ended.fire && live.iter().any(|open| open.fire == old.fire)
         };
         let oldest = (jobs.ended.iter().enumerate()).position(|(place, old)| !is_needed(place, old));
         if let Some(oldest) = oldest.filter(|_| jobs.ended.len() >= JOBS_ENDED_KEPT) {
             jobs.ended.remove(oldest);
         }
-        jobs.ended.push(EndedJob {
-            fire,
-            revision: self.revision,
-            attempt,
-            reason,
-        });
+        jobs.ended.push(ended);
         Some(jobs.running.remove(place))
     }
 }

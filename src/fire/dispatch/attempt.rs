@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::deliver::{Attempt, Delivered, Exchanged, Extras, LocalLimit, MaySend, Reading};
 use crate::dispatch::fired::{Ended, Fired, Settled};
-use crate::dispatch::jobs::is_acceptance;
+use crate::dispatch::record::is_acceptance;
 use crate::dispatch::{Dispatcher, Queued, REQUEUE_MS};
 use crate::window::Window;
 use xcron_cluster::raft::{FireGuard, Group};

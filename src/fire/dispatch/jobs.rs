@@ -8,21 +8,15 @@ use xcron_cluster::raft::Group;
 use xcron_cluster::router::jobs::JobHost;
 use xcron_core::apply::{DueEntry, TimerKind, View, timers_of};
 use xcron_core::due::DueAttempt;
-use xcron_core::job::{ACCEPTED, JobDefaults, Watch, decide_overdue, reason_of};
+use xcron_core::job::{JobDefaults, JobWatch, decide_overdue, reason_of};
 use xcron_core::op::job::{JobOp, JobTicket};
 use xcron_core::op::{Op, Reply};
 use xcron_core::reason::Reason;
-use xcron_core::retry::TargetAnswer;
 use xcron_core::task::{Callback, FireKey, TaskView};
 use xcron_storage::store::StoreError;
 use xcron_types::id::TaskKey;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits::REPORT_LATE_MS_MAX;
-
-/// Whether this answer accepts a job, if the task has `completion`.
-pub(super) fn is_acceptance(answer: &TargetAnswer) -> bool {
-    matches!(answer, TargetAnswer::Status { code: ACCEPTED, .. })
-}
 
 impl Dispatcher {
     /// The additional headers of an attempt that starts at `now_ms`, if it may start a job.
@@ -53,7 +47,7 @@ impl Dispatcher {
         &self,
         group: &Group,
         key: TaskKey,
-        watch: Watch,
+        watch: JobWatch,
     ) -> Result<Option<(u64, DueEntry)>, StoreError> {
         let store = group.store();
         // Without its lease, this node refuses reports.

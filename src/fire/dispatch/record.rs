@@ -7,15 +7,15 @@ use url::Url;
 
 use crate::deliver::{LocalLimit, traceparent};
 use crate::dispatch::fired::{Ended, Fired, Settled};
-use crate::dispatch::jobs::is_acceptance;
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::{Group, ProposeError};
 use xcron_core::apply::View;
 use xcron_core::due::DueAttempt;
 use xcron_core::intent::passed;
+use xcron_core::job::ACCEPTED;
 use xcron_core::op::{AttemptResult, Claim, FireRef, Op, Reply, Resume, Settle, Stamp};
 use xcron_core::reason::Reason;
-use xcron_core::retry::Tried;
+use xcron_core::retry::{TargetAnswer, Tried};
 use xcron_core::schedule::Timetable;
 use xcron_core::secondary_index::Facet;
 use xcron_core::task::{FireKey, GONE, LiveFire, Outcome, TaskState, Trigger};
@@ -278,6 +278,11 @@ impl Dispatcher {
             tokio::time::sleep(PROPOSE_AGAIN_DELAY).await;
         }
     }
+}
+
+/// Whether this answer accepts a job, if the task has `completion`.
+pub(super) fn is_acceptance(answer: &TargetAnswer) -> bool {
+    matches!(answer, TargetAnswer::Status { code: ACCEPTED, .. })
 }
 
 /// The `webhook-id` of the fire.

@@ -1,14 +1,14 @@
 //! Converts the running jobs of a task into their part of a response.
 
 use crate::auth::url_visibility::Sight;
-use xcron_core::task::{Job, LiveFire, TaskState};
+use xcron_core::task::{LiveFire, LongJob, TaskState};
 use xcron_types::id::TaskKey;
 use xcron_types::jobs::RunningJob;
 use xcron_types::json::Timestamp;
 
 pub(crate) fn jobs(state: &TaskState, key: TaskKey, sight: Sight) -> Vec<RunningJob> {
     let at = Timestamp::from_millis;
-    let show = |(live, job): (&LiveFire, &Job)| RunningJob {
+    let show = |(live, job): (&LiveFire, &LongJob)| RunningJob {
         fire_id: job.fire.id(key, job.revision).to_string(),
         due_at: at(job.fire.due_ms),
         trigger: job.fire.trigger.into(),

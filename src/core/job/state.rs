@@ -1,0 +1,40 @@
+//! What the state of a task says about its long jobs.
+
+use crate::reason::Reason;
+use crate::task::{EndedJob, FireKey, LiveFire, LongJob, TaskState};
+
+impl TaskState {
+    /// Whether a long job of the task is running.
+    pub fn is_running(&self) -> bool {
+        !self.jobs.running().is_empty()
+    }
+
+    /// The running jobs, each with its fire, in the order of their due times.
+    pub fn running_jobs(&self) -> impl Iterator<Item = (&LiveFire, &LongJob)> {
+        (self.live.iter()).filter_map(|live| Some((live, self.jobs.get(live.fire)?)))
+    }
+
+    /// Whether the schedule's next due time waits for a job, whatever has started that.
+    pub fn waits_for_job(&self) -> bool {
+        self.extract.is_queued && self.is_running()
+    }
+
+    /// Whether a job of this fire has ended recently.
+    pub fn was_job(&self, fire: FireKey) -> bool {
+        self.jobs.ended().iter().any(|ended| ended.fire == fire)
+    }
+
+    /// Ends the job of a fire, if it has one. `attempt` is the number of the fire's attempts.
+    pub(crate) fn end_job(&mut self, fire: FireKey, attempt: u16, reason: Reason) -> Option<LongJob> {
+        let revision = self.revision;
+        self.jobs.end(
+            EndedJob {
+                fire,
+                revision,
+                attempt,
+                reason,
+            },
+            &self.live,
+        )
+    }
+}
