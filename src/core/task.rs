@@ -28,7 +28,7 @@ pub use extract::{Extract, ResultCall};
 pub use fire::{FireKey, LiveFire, Origin, Phase, Trigger};
 pub use handling::{BodyFault, Completion, Handling, SuccessIf};
 pub use history::{AttemptRecord, HistoryLimit, HistoryPage, HistoryPages};
-pub use job::{EndedJob, Job, JobTerms, TaskJobs};
+pub use job::{EndedJob, JobTerms, LongJob, TaskJobs};
 pub use outcome::{GONE, Outcome, Verdicts};
 pub use policy::Misfire;
 pub use secret::{HIDDEN, is_secret};

@@ -25,6 +25,7 @@ mod fuzz;
 mod golden;
 mod harness;
 mod header_keys;
+mod jobs;
 mod kill;
 mod linear;
 mod lists;

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::router::fires::{Fires, receive_attempts, send_attempts};
 use xcron_core::reason::Reason;
-use xcron_core::task::job::Job;
+use xcron_core::task::job::LongJob;
 use xcron_core::task::{AttemptDetail, AttemptKey, AttemptRecord, FireKey, LiveFire, StoredReport, TaskState};
 use xcron_types::id::TaskId;
 use xcron_types::limits::{HISTORY_DETAIL_BYTES_MAX, HISTORY_PAGE_OUTCOMES};
@@ -190,7 +190,7 @@ impl Pool<'_> {
     }
 }
 
-fn heartbeat(job: &Job) -> Option<StoredReport> {
+fn heartbeat(job: &LongJob) -> Option<StoredReport> {
     Some(StoredReport {
         at_ms: job.heard_ms?,
         has_succeeded: None,

@@ -3,6 +3,7 @@
 mod bounds;
 mod clock;
 mod disk;
+mod jobs;
 mod names;
 mod once;
 mod overload;

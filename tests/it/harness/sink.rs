@@ -1,6 +1,6 @@
 //! A target for callbacks that writes down every attempt and behaves as the path says.
 //!
-//! Paths: `/ok/..` 200; `/flaky/..` 500 to the first attempt, then 200; `/fail/..` 500; `/gone/..` 410; `/redirect/..` 302 to
+//! Paths: `/ok/..` 200; `/accept/..` 202; `/flaky/..` 500 to the first attempt, then 200; `/fail/..` 500; `/gone/..` 410; `/redirect/..` 302 to
 //! `/ok/redirected`; `/close/..` ends the connection without an answer; `/hang/..` answers when released.
 
 use std::net::SocketAddr;
@@ -158,6 +158,7 @@ impl Receive for State {
         });
         let (status, location) = match path.split('/').nth(1).unwrap_or_default() {
             "ok" => (200, None),
+            "accept" => (202, None),
             "flaky" => (if attempt <= 1 { 500 } else { 200 }, None),
             "fail" => (500, None),
             "gone" => (410, None),

@@ -122,7 +122,7 @@ fn the_report_of_an_attempt_that_no_leader_recorded_is_shown() {
 }
 
 fn with_running_job() -> TaskState {
-    let job = Job {
+    let job = LongJob {
         fire: FireKey::scheduled(1),
         revision: 6,
         terms: JobTerms {
