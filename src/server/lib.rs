@@ -44,8 +44,7 @@ pub use crate::http::tls::Certificate;
 pub use crate::http::waiting::{WaitingState, app_until};
 pub use crate::operations::Operations;
 pub use crate::v1::secrets::SigningSecrets;
-pub use crate::v1::{BatchPlaces, ChannelParts, Forecasts};
-pub use crate::v1::{BatchPlaces, Forecasts, Jobs};
+pub use crate::v1::{BatchPlaces, ChannelParts, Forecasts, Jobs};
 
 /// What the handlers need.
 #[derive(Clone)]
