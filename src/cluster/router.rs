@@ -13,7 +13,6 @@ mod fires;
 mod flows;
 mod forecast;
 pub mod jobs;
-pub mod lifecycle;
 mod lists;
 mod pages;
 mod quotas;

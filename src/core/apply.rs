@@ -27,6 +27,7 @@ mod details;
 mod digest;
 mod fire;
 mod job;
+mod lifecycle;
 mod outcomes;
 mod replay;
 mod runs;
@@ -181,6 +182,7 @@ impl<'v, V: View> Batch<'v, V> {
             Op::Job(op) => self.job(op),
             Op::Alert(op) => self.alert(op),
             Op::Runs(op) => self.runs(op),
+            Op::Lifecycle(op) => self.lifecycle(op),
             Op::Reschedule(moved) => self.reschedule(moved),
             Op::Expire { key, at_ms } => self.expire(*key, *at_ms),
             Op::Trim { key, first } => self.trim(*key, *first),

@@ -160,9 +160,10 @@ impl GroupFiring {
         loop {
             let now_ms = self.trusted_ms().await;
             // For the first round, and for the first one after another window was replaced.
-            self.windows
-                .of(self.group.id())
-                .with(|window| window.note_firing(now_ms));
+            self.windows.of(self.group.id()).with(|window| {
+                window.note_earlier_leaders(|| self.trusted_clock.latest_anywhere_ms());
+                window.note_firing(now_ms);
+            });
             match self
                 .read(now_ms)
                 .and_then(|has_read| Ok(self.queue_due(now_ms)? || has_read))

@@ -165,6 +165,12 @@ pub const RETENTION_MS_MAX: u64 = 365 * 24 * 60 * 60 * 1_000;
 /// Number of recent writes that are stored with a task. If a client repeats one of them, it gets the same answer, and
 /// the write is not done again.
 pub const ANSWERED_KEPT: usize = 16;
+/// How long deletes wait for the result of an attempt in flight, in milliseconds. After that they answer `maybe`.
+pub const DELETE_WAIT_MS: u64 = 500;
+/// Most pages of a task's history that a delete reads to find the latest run. Beyond them it answers `maybe`.
+pub const DELETE_PAGES_MAX: u32 = 32;
+/// Most tasks of a group whose unrecorded attempts a leader remembers one by one. Beyond it, all tasks that were due are in doubt.
+pub const UNRECORDED_TASKS_MAX: usize = 256;
 /// Maximum age of a request when the leader handles it, in milliseconds. It covers the search for the leader and the
 /// difference between two clocks. If a request seems to be older, a clock is wrong.
 pub const RECEIVED_BEFORE_MS_MAX: u64 = 3_000;

@@ -184,7 +184,9 @@ impl Dispatcher {
                     !dispatcher.0.is_stopping.load(Ordering::SeqCst) && group.may_fire()
                 }
             };
+            let pass = |window: &mut Window| window.pass(&fire.ticket(), attempt.fire.due_ms);
             dispatcher.look(fire, attempt, may_lead).is_ok()
+                && dispatcher.0.parts.windows.of(fire.group).with(pass) == Some(true)
         })
     }
 
@@ -225,7 +227,8 @@ impl Dispatcher {
                     }
                     tokio::time::sleep(LOCAL_LIMIT_PAUSE).await;
                 }
-                Delivered::Withdrawn if task.at_most_once => {}
+                // A delete may bar the task until its commit: do not reconnect in a tight loop.
+                Delivered::Withdrawn if task.at_most_once => tokio::time::sleep(CLAIMED_POLL_INTERVAL).await,
                 Delivered::Withdrawn => {
                     let blocked = self.look(fire, attempt, || group.may_fire()).err();
                     return Err(blocked.unwrap_or(Blocked::Unsure).then(fire, &task.state));

@@ -265,6 +265,10 @@ impl Dispatcher {
                     if reply == Reply::Stale {
                         self.0.parts.metrics.stale.inc();
                     }
+                    if reply != Reply::Done {
+                        let shared = self.0.parts.windows.of(fire.group);
+                        shared.with(|window| window.note_unrecorded(&fire.ticket()));
+                    }
                     return Some(reply);
                 }
                 Err(error @ (ProposeError::NotLeader | ProposeError::Unknown | ProposeError::Overloaded)) => {
