@@ -13,6 +13,7 @@ use xcron_types::events::{Event, EventsQuery};
 use xcron_types::explain::{ExplainQuery, Explanation, Preview, PreviewRequest};
 use xcron_types::fires::{FailedFilter, FailedPage, FirePage, RedriveRequest, RedriveResponse};
 use xcron_types::forecast::Forecast;
+use xcron_types::json::Duration;
 use xcron_types::operations::{BulkPreview, BulkRequest, Operation, OperationList};
 use xcron_types::task::{BatchItem, Definition, DefinitionPatch, NewTask};
 use xcron_types::tasks::{
@@ -42,9 +43,9 @@ impl Client {
         self.task(Method::PATCH, id, "").body(patch)
     }
 
-    /// Deletes a task. No attempt starts after the response.
+    /// Deletes a task. No attempt starts after the response, and its `fired` says whether one was sent before.
     pub fn delete_task(&self, id: &str) -> Request<TaskDeleted> {
-        self.task(Method::DELETE, id, "").repeat(Repeat::Always)
+        self.task(Method::DELETE, id, "")
     }
 
     /// Pauses a task.
@@ -102,6 +103,21 @@ impl Request<TaskRevision> {
     /// Validates a create, replace or update, and explains its result without applying it. Nodes reject it on other actions.
     pub fn dry_run(self) -> Request<Explanation> {
         self.param("dry_run", true).read_only().decode_as()
+    }
+
+    /// Lets a replace take the id of a deleted task. Nodes reject it on other actions.
+    pub fn revive(self) -> Self {
+        self.param("revive", true)
+    }
+
+    /// Makes a replace count `after` from now, even if the task is unchanged, running or finished. Nodes reject it on other actions.
+    pub fn restart(self) -> Self {
+        self.param("restart", true)
+    }
+
+    /// With [`restart`](Self::restart): the task is due at most this long after the first restart since its last run.
+    pub fn max_wait(self, max_wait: impl Into<Duration>) -> Self {
+        self.param("max_wait", max_wait.into())
     }
 }
 

@@ -11,6 +11,7 @@
 //! - `verifier.rs` has groups verified, `verify.rs` compares the replicas of one, `checking.rs` checks one replica.
 //! - `recover.rs` restores a cluster whose majority is lost permanently.
 mod applier;
+mod bar;
 mod changes;
 mod checking;
 mod checks;
@@ -23,6 +24,7 @@ mod fires;
 mod graceful_shutdown;
 mod group;
 mod groups;
+mod hook;
 mod install;
 mod installs;
 mod leading;
@@ -56,12 +58,13 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
+pub use bar::Bar;
 pub use compact::compact_logs;
 pub use error::{ChangeError, ProposeError, StartError};
 pub use fires::FireGuard;
 pub use group::{Group, Leadership};
 pub use groups::Groups;
-pub use machine::AppliedHook;
+pub use hook::{AppliedHook, Unrecorded};
 pub use members::{MemberState, Members, Standing};
 pub use metrics::Metrics;
 pub use parts::{LogSteps, RaftParts};

@@ -7,7 +7,7 @@ mod rehearse;
 mod reject;
 
 pub use budget::{dues_to_backfill, first_due_of_new, too_many_steps};
-pub use decide::{Decision, Moment, Undecided, decide, decide_unread, is_past, passed};
+pub use decide::{Decision, Moment, Sends, Undecided, decide, decide_unread, decide_with, is_past, passed};
 pub use rehearse::rehearse;
 pub use reject::Rejection;
 
@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::stored::as_record;
 use crate::task::Definition;
 use xcron_types::id::{FireId, TaskId};
+use xcron_types::tasks::Fired;
 
 /// A client's write, as the accepting node sends it to the task's leader: append-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +64,19 @@ pub enum Intent {
     Redrive(FireId),
     /// Leave the next due time out.
     SkipNext,
+    /// [`Self::Put`] with further effects. Since 0.2.0.
+    Arm(#[serde(with = "as_record")] Definition, Condition, Arming),
+}
+
+/// What a `PUT` does besides setting the definition. Sent between nodes: frozen.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Arming {
+    /// It may take the id of a deleted task.
+    pub revives: bool,
+    /// It counts `after` from now, whatever the task is doing.
+    pub restarts: bool,
+    /// How long after the first restart of a series the task is due at the latest, in milliseconds.
+    pub max_wait_ms: Option<u64>,
 }
 
 /// The condition under which a write is done.
@@ -91,4 +105,7 @@ pub struct Written {
     pub revision: u32,
     /// The write has created the task.
     pub is_new: bool,
+    /// The verdict of a delete. Release 0.1.0 reads these bytes, so nodes send it beside them.
+    #[serde(skip)]
+    pub fired: Option<Fired>,
 }

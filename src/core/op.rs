@@ -13,10 +13,12 @@ pub mod alert;
 mod entry;
 mod fire;
 pub mod job;
+mod lifecycle;
 pub mod runs;
 
 pub use entry::{EncodedOps, decode, join};
 pub use fire::{AttemptResult, Claim, FireRef, Reschedule, Settle, Skipped};
+pub use lifecycle::{LifecycleOp, Rearm, Start};
 
 use crate::directory::Edit;
 use crate::release::{FIRST, SECOND};
@@ -88,6 +90,8 @@ pub enum Op<'a> {
     Job(Box<job::JobOp>),
     Alert(Box<alert::AlertOp>),
     Runs(runs::RunsOp),
+    #[serde(borrow)]
+    Lifecycle(LifecycleOp<'a>),
 }
 
 impl<'a> Op<'a> {
@@ -97,6 +101,7 @@ impl<'a> Op<'a> {
             Self::Create(create) | Self::CreateDelayed(create, _) => Some(&create.task),
             Self::Replace(replace) | Self::ReplaceDelayed(replace, _) => Some(&replace.task),
             Self::Amend(amend) => Some(&amend.task),
+            Self::Lifecycle(op) => op.task(),
             _ => None,
         }
     }
@@ -107,6 +112,7 @@ impl<'a> Op<'a> {
             Self::Create(create) | Self::CreateDelayed(create, _) => Some(&mut create.task),
             Self::Replace(replace) | Self::ReplaceDelayed(replace, _) => Some(&mut replace.task),
             Self::Amend(amend) => Some(&mut amend.task),
+            Self::Lifecycle(op) => op.task_mut(),
             _ => None,
         }
     }
@@ -115,7 +121,7 @@ impl<'a> Op<'a> {
     pub fn starts_recording(&self) -> bool {
         matches!(
             self,
-            Self::Attempted(..) | Self::Job(_) | Self::Alert(_) | Self::Runs(_)
+            Self::Attempted(..) | Self::Job(_) | Self::Alert(_) | Self::Runs(_) | Self::Lifecycle(_)
         )
     }
 
@@ -130,6 +136,7 @@ impl<'a> Op<'a> {
             Self::Job(op) => op.ends_fires_of(),
             Self::Alert(op) => op.ends_fires_of(),
             Self::Runs(op) => op.ends_fires_of(),
+            Self::Lifecycle(op) => op.ends_fires_of(),
             Self::Resume(resume) => Some(resume.key),
             Self::SkipNext(skip) => Some(skip.key),
             Self::Lead { .. }
@@ -154,7 +161,13 @@ impl<'a> Op<'a> {
 pub fn needs(op: &Op<'_>) -> u16 {
     let own = match op {
         Op::Edit(edit) => edit.needs(),
-        Op::Trim { .. } | Op::Migrated { .. } | Op::Attempted(..) | Op::Job(_) | Op::Alert(_) | Op::Runs(_) => SECOND,
+        Op::Trim { .. }
+        | Op::Migrated { .. }
+        | Op::Attempted(..)
+        | Op::Job(_)
+        | Op::Alert(_)
+        | Op::Runs(_)
+        | Op::Lifecycle(_) => SECOND,
         Op::Lead { .. }
         | Op::Create(_)
         | Op::Replace(_)

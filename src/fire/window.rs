@@ -7,7 +7,7 @@
 //! entries may be dropped only at the end or at a mark, because only those are scanned again. An entry that is no longer in the
 //! index does no harm: the task is read before anything is fired.
 //! `window/lanes.rs` holds the entries, `window/scan.rs` reads them from the index, and `window/crowds.rs` shares the lanes
-//! among namespaces.
+//! among namespaces. `window/sends.rs` tells a delete who won.
 
 use std::collections::{BTreeMap, HashMap, hash_map};
 
@@ -21,6 +21,7 @@ mod crowds;
 mod jobs;
 mod lanes;
 mod scan;
+mod sends;
 
 pub use scan::Refill;
 
@@ -81,6 +82,8 @@ struct Busy {
     at_ms: u64,
     /// It was deleted or updated after its fire had started: nothing more of it may start.
     cancelled: bool,
+    /// The latest due time whose request has passed its last look under this ticket.
+    sent_due_ms: Option<u64>,
     /// Entries of the task that became due while it was busy. They are put back when it is released.
     again: Vec<(u64, DueEntry)>,
 }
@@ -109,6 +112,7 @@ pub struct Window {
     held: usize,
     scans: scan::Scans,
     crowds: crowds::Crowds,
+    sends: sends::Sends,
     /// The latest instant for which an entry was taken.
     taken_to_ms: u64,
     entries_max: usize,
@@ -139,6 +143,7 @@ impl Busy {
             is_dispatched,
             at_ms,
             cancelled: false,
+            sent_due_ms: None,
             again: Vec::new(),
         }
     }
@@ -161,6 +166,7 @@ impl Window {
             held: 0,
             scans: scan::Scans::default(),
             crowds: crowds::Crowds::default(),
+            sends: sends::Sends::new(generation),
             taken_to_ms: 0,
             entries_max,
         }
@@ -372,6 +378,7 @@ impl Window {
         if busy.ticket != *ticket || matches!(busy.phase, Phase::Deferred(_)) {
             return;
         }
+        busy.sent_due_ms = None;
         match next {
             // A cancelled task need not be deferred, and a new leadership scans the index itself.
             Next::Defer(until_ms, entry) if !busy.cancelled && ticket.generation == self.generation => {

@@ -10,9 +10,9 @@ use tokio::sync::Notify;
 
 use crate::metrics::Metrics;
 use crate::window::{Dispatched, Next, Ticket, Window};
-use xcron_cluster::raft::AppliedHook;
+use xcron_cluster::raft::{AppliedHook, Unrecorded};
 use xcron_core::apply::{Changes, GroupState};
-use xcron_types::id::{GroupCount, GroupId};
+use xcron_types::id::{GroupCount, GroupId, TaskKey};
 
 /// The window of one group. It is open while this node leads the group.
 #[derive(Debug, Default)]
@@ -50,8 +50,9 @@ impl Slot {
 impl GroupWindow {
     pub fn open(&self, mut window: Window) {
         let mut slot = self.slot.lock();
-        if let Slot::Open(former) = &*slot {
+        if let Slot::Open(former) = &mut *slot {
             window.continue_numbers(former);
+            window.continue_bars(former);
         }
         window.inherit(slot.take());
         *slot = Slot::Open(Box::new(window));
@@ -202,6 +203,16 @@ impl AppliedHook for Windows {
             shared.wake();
         }
     }
+
+    fn bar(&self, group: GroupId, generation: u64, key: TaskKey) -> Option<Unrecorded> {
+        let bar = |window: &mut Window| (window.generation() == generation).then(|| window.bar(key));
+        self.of(group).with(bar)??
+    }
+
+    fn lift(&self, group: GroupId, generation: u64, key: TaskKey) {
+        let lift = |window: &mut Window| (window.generation() == generation).then(|| window.lift(key));
+        self.of(group).with(lift);
+    }
 }
 
 #[cfg(test)]
@@ -209,7 +220,6 @@ mod tests {
     use super::*;
     use xcron_core::apply::{DueEntry, TimerKind};
     use xcron_core::target::Target;
-    use xcron_types::id::TaskKey;
 
     const KEY: TaskKey = TaskKey([1; 16]);
     const ENTRY: DueEntry = DueEntry {

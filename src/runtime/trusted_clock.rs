@@ -28,6 +28,9 @@ pub use metrics::Metrics;
 /// A change of the wall clock against the monotonic clock by more than this, between two comparisons with the peers, is
 /// a jump. It is far more than slewing causes in that time, and less than the allowed offset of a node.
 const JUMP_MS: u64 = 200;
+/// How far two trusted clocks can be apart, in milliseconds: each may have the allowed offset and a step too small to notice. The
+/// rest is for the error of the comparison.
+const SPREAD_MS: u64 = 2 * (CLOCK_OFFSET_MS_MAX + JUMP_MS) + 600;
 /// How long a node without peers fires nothing after a small jump.
 const ALONE: Duration = Duration::from_secs(2);
 /// Maximum change, in milliseconds, by which a node without peers follows its clock per comparison. Without this limit,
@@ -131,6 +134,8 @@ struct State {
     distrust: Option<(Duration, Distrust)>,
     /// The highest trusted wall time, in milliseconds.
     highest_ms: u64,
+    /// The highest time that this node or its peers may have gone by. Unlike `highest_ms`, it is never lowered.
+    reached_ms: i64,
     /// The clock has jumped forward while the process was stopped. Tasks that are due by the last trusted time may fire.
     is_late_start: bool,
 }
@@ -140,6 +145,20 @@ impl State {
     fn is_held(&self) -> bool {
         let (low_ms, high_ms) = self.accepted_range_ms;
         matches!(self.distrust, Some((_, Distrust::Jumped))) && !(low_ms..=high_ms).contains(&self.base_ms)
+    }
+
+    /// Notes the times that may be believed at `now`. Called before a jump is taken over, so that none is forgotten.
+    fn note_reached(&mut self, now: Duration) {
+        let base_ms = match self.distrust {
+            None => self.base_ms,
+            Some((_, Distrust::Unknown)) => return,
+            Some((_, Distrust::Off)) => self.known_ms,
+            Some((_, Distrust::Jumped)) if self.is_late_start => self.base_ms.min(self.accepted_range_ms.1),
+            Some((_, Distrust::Jumped)) if self.is_held() => self.known_ms,
+            // Peers that have jumped too may trust their clocks already.
+            Some((_, Distrust::Jumped)) => self.known_ms.max(self.base_ms),
+        };
+        self.reached_ms = self.reached_ms.max(base_ms.saturating_add(ms_of(now)));
     }
 
     fn moved_ms(&self) -> i64 {
@@ -220,6 +239,7 @@ impl TrustedClock {
                     .unwrap_or(base_ms),
                 distrust: distrust.map(|distrust| (now, distrust)),
                 highest_ms: kept_ms.unwrap_or(if is_far { 0 } else { wall_ms }),
+                reached_ms: kept_ms.map_or(0, |kept_ms| signed(kept_ms) + ms_of(KEEP_EVERY)),
                 is_late_start: is_far && base_ms > accepted_range_ms.1,
             }),
             wrong: Mutex::default(),
@@ -277,6 +297,13 @@ impl TrustedClock {
         let mut state = self.0.state.lock();
         state.highest_ms = state.highest_ms.max(wall_ms);
         state.highest_ms
+    }
+
+    /// The latest time that a trusted clock of the cluster can have shown so far, even if the clocks were set back since. Only valid
+    /// while this clock is trusted.
+    pub fn latest_anywhere_ms(&self) -> u64 {
+        let reached_ms = u64::try_from(self.read().2.reached_ms).unwrap_or(0);
+        reached_ms.saturating_add(SPREAD_MS)
     }
 
     /// Completes when a jump is noticed.
@@ -393,6 +420,7 @@ impl TrustedClock {
             // Read again, because this thread may have been paused between the two readings.
             (base_ms, now, wall_ms) = moment(clock);
         }
+        state.note_reached(now);
         let moved_ms = base_ms - state.base_ms;
         if moved_ms.unsigned_abs() > JUMP_MS {
             if matches!(state.distrust, None | Some((_, Distrust::Unknown))) {

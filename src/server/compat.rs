@@ -143,8 +143,8 @@ async fn delete(
         if_unknown: "It is safe to retry the request".to_owned(),
         ..WORDS
     };
-    write(&api, context.limit, None, id, Intent::Delete(Condition::None), &words).await?;
-    Ok(Success::new(None, context.id))
+    let written = write(&api, context.limit, None, id, Intent::Delete(Condition::None), &words).await?;
+    Ok(Success::new(written.fired.map(Data::deleted), context.id))
 }
 
 async fn get(

@@ -175,7 +175,7 @@ pub struct ReplaceQuery {
     pub revive: Option<bool>,
     /// Count `schedule.after` from now, even if the task is unchanged, running or finished. Defaults to `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(example = false)]
+    #[schemars(example = true)]
     pub restart: Option<bool>,
     /// With `restart`: the task is due at most this long after the first restart since its last run.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -4,7 +4,6 @@
 //! to the store, call the hook, and only then answer. So an acknowledged delete has already stopped its fire.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,9 +11,10 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::raft::error::{StartError, refused};
+use crate::raft::hook::AppliedHook;
 use crate::raft::proposal::Proposal;
 use crate::raft::records::{self, AppliedPosition, Content, EntryRecord, LogId};
-use xcron_core::apply::{Batch, Changes, GroupState};
+use xcron_core::apply::{Batch, GroupState};
 use xcron_core::op::{self, Reply};
 use xcron_runtime::blocking::Blocking;
 use xcron_storage::store::kv::lock_unless_stalled;
@@ -24,12 +24,6 @@ use xcron_types::id::GroupId;
 
 /// Maximum number of bytes of entries applied in one batch. Other groups wait for it.
 const BATCH_BYTES_MAX: usize = 256 << 10;
-
-/// Receives the changes of each batch before any client is answered. Called in the order of the group's log. Must not block.
-pub trait AppliedHook: Debug + Send + Sync + 'static {
-    /// `changes` no longer contains the task and state rows, because they are already written.
-    fn applied(&self, group: GroupId, state: &GroupState, changes: &Changes);
-}
 
 /// Proposals that were applied, with their replies.
 pub(super) type Answers = Vec<(Proposal, Vec<Reply>)>;

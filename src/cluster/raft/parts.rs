@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::peer::Call;
-use crate::raft::machine::AppliedHook;
+use crate::raft::hook::AppliedHook;
 use crate::raft::metrics::Metrics;
 use xcron_runtime::blocking::Blocking;
 use xcron_runtime::clock::Clock;

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+use crate::raft::bar::Bar;
 use crate::raft::error::ProposeError;
 use xcron_core::op::{self, EncodedOps, Reply};
 use xcron_types::limits::{ENTRY_BYTES_MAX, ENTRY_OPS_MAX};
@@ -16,13 +17,15 @@ pub(super) struct Proposal {
     pub ops: EncodedOps,
     /// Its places among the open proposals of the group.
     pub places: OwnedSemaphorePermit,
+    /// The bars of its deletes. They last until it is applied or this node has stopped leading, even if the caller stops waiting.
+    pub bars: Vec<Bar>,
     pub reply: oneshot::Sender<Result<Vec<Reply>, ProposeError>>,
 }
 
 impl Proposal {
     pub fn answer(self, result: Result<Vec<Reply>, ProposeError>) {
         // First, so that the caller's next read does not find it open.
-        drop(self.places);
+        drop((self.places, self.bars));
         // The caller may have stopped waiting.
         drop(self.reply.send(result));
     }

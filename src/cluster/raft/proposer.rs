@@ -5,10 +5,12 @@
 
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+use crate::raft::bar::Bar;
 use crate::raft::error::ProposeError;
 use crate::raft::group::Group;
 use crate::raft::proposal::Proposal;
 use xcron_core::op::{EncodedOps, Op, Reply};
+use xcron_types::id::TaskKey;
 use xcron_types::limits::PROPOSALS_PER_GROUP_MAX;
 
 impl Group {
@@ -20,10 +22,22 @@ impl Group {
     /// Proposes valid operations of clients that fit into one log entry. All of them are refused if the queue has no
     /// room for them. The replies have the order of the operations.
     pub async fn propose_all(&self, ops: EncodedOps) -> Result<Vec<Reply>, ProposeError> {
+        self.propose_barred(ops, Vec::new()).await
+    }
+
+    /// Bars the sends of a task under the leadership with this generation. `None` if its firing has not begun yet, or has ended.
+    pub fn bar(&self, generation: u64, key: TaskKey) -> Option<Bar> {
+        Bar::set(&self.parts().hook, self.id(), generation, key)
+    }
+
+    /// Like [`Self::propose_all`], and holds the bars for as long as the operations may still be applied under this leadership.
+    pub async fn propose_barred(&self, ops: EncodedOps, bars: Vec<Bar>) -> Result<Vec<Reply>, ProposeError> {
         let places = u32::try_from(ops.count()).unwrap_or(u32::MAX);
         let places = self.0.places.clone().try_acquire_many_owned(places);
         let (parts, began) = (self.parts(), self.parts().clock.monotonic());
-        let replies = self.enqueue(ops, places.map_err(|_| ProposeError::Overloaded)?).await;
+        let replies = self
+            .enqueue(ops, places.map_err(|_| ProposeError::Overloaded)?, bars)
+            .await;
         parts
             .metrics
             .proposal
@@ -36,7 +50,7 @@ impl Group {
     pub async fn propose_waiting(&self, op: &Op<'_>) -> Result<Reply, ProposeError> {
         let place = self.0.places.clone().acquire_owned().await;
         let place = place.expect("the semaphore is never closed");
-        self.enqueue(EncodedOps::one(op), place).await.map(only)
+        self.enqueue(EncodedOps::one(op), place, Vec::new()).await.map(only)
     }
 
     /// Completes when every proposal that was made before has its reply. A client that was told that the outcome of its write is
@@ -48,12 +62,24 @@ impl Group {
         // The queue is in order, so an empty proposal is behind all of them.
         let place = self.0.places.clone().acquire_owned().await;
         let place = place.expect("the semaphore is never closed");
-        self.enqueue(EncodedOps::default(), place).await.map(drop)
+        self.enqueue(EncodedOps::default(), place, Vec::new()).await.map(drop)
     }
 
-    async fn enqueue(&self, ops: EncodedOps, places: OwnedSemaphorePermit) -> Result<Vec<Reply>, ProposeError> {
+    async fn enqueue(
+        &self,
+        ops: EncodedOps,
+        places: OwnedSemaphorePermit,
+        bars: Vec<Bar>,
+    ) -> Result<Vec<Reply>, ProposeError> {
         let (reply, answer) = oneshot::channel();
-        self.with(|replica| replica.propose(Proposal { ops, places, reply }));
+        self.with(|replica| {
+            replica.propose(Proposal {
+                ops,
+                places,
+                bars,
+                reply,
+            })
+        });
         answer.await.unwrap_or(Err(ProposeError::Unknown))
     }
 }

@@ -9,8 +9,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::raft::error::StartError;
+use crate::raft::hook::AppliedHook;
 use crate::raft::log::Log;
-use crate::raft::machine::{AppliedHook, Machine};
+use crate::raft::machine::Machine;
 use crate::raft::records::{self, AppliedPosition, Content, EntryRecord, LogId};
 use xcron_core::apply::{Changes, GroupState};
 use xcron_core::directory::Edit;

@@ -34,7 +34,6 @@ mod batch;
 mod details;
 mod flow;
 mod jobs;
-mod lifecycle;
 mod runs;
 mod usage;
 
@@ -93,8 +92,7 @@ impl Router {
             | GroupCall::Details(_)
             | GroupCall::Jobs(_)
             | GroupCall::Runs(_)
-            | GroupCall::Alerts(_)
-            | GroupCall::Lifecycle(_) => Some(SECOND),
+            | GroupCall::Alerts(_) => Some(SECOND),
             _ => None,
         };
         if needs.is_some_and(|needs| needs > self.release()) {

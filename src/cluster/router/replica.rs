@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::raft::{Group, Groups, ProposeError};
+use crate::raft::{Bar, Group, Groups, ProposeError};
 use crate::router::LeaderHints;
 use crate::router::backups::BackupViews;
 use crate::router::dues::Dues;
@@ -23,7 +23,7 @@ use crate::router::wire::{self, GroupCall, GroupReply};
 use xcron_core::apply::View;
 use xcron_core::flow::Grant;
 use xcron_core::intent::{Decision, Moment, Request, Undecided, Written, decide_unread};
-use xcron_core::op::{self, EncodedOps, Op, Reply};
+use xcron_core::op::{self, EncodedOps, LifecycleOp, Op, Reply};
 use xcron_core::release::RELEASE;
 use xcron_core::schedule::steps;
 use xcron_core::target::Target;
@@ -176,7 +176,6 @@ impl Replicas {
             GroupCall::Jobs(call) => Box::pin(self.jobs(call)).await.map(GroupReply::Jobs),
             GroupCall::Runs(call) => Box::pin(self.runs(call)).await.map(GroupReply::Runs),
             GroupCall::Alerts(call) => Box::pin(self.alerts(call)).await.map(GroupReply::Alerts),
-            GroupCall::Lifecycle(call) => Box::pin(self.lifecycle(call)).await.map(GroupReply::Lifecycle),
             GroupCall::Tasks(group, keys) => {
                 let (tasks, read) = read_tasks(&self.held(*group).await?, keys)?;
                 Ok(GroupReply::Tasks { tasks, read })
@@ -204,22 +203,30 @@ impl Replicas {
 
     /// Decides a write and proposes the operation. If the task has changed since it was read, decides again.
     async fn write(&self, request: &Request) -> Result<Written, Refusal> {
-        let group = self.led(self.0.groups.group_of(request.id.key()))?;
-        let mut is_settled = false;
+        let key = request.id.key();
+        let group = self.led(self.0.groups.group_of(key))?;
+        let (mut is_settled, mut waits_until) = (false, None);
         // On a full disk, or in a full namespace, nothing new is proposed, but a repeated create is still a success: it is read.
         let takes_more = self.0.space.takes_more() && !self.quotas().has(request.id.namespace());
         let quick = || steps::quickly(|| decide_unread(request, self.moment()))?;
         let mut unread = takes_more.then(quick).flatten();
         for _ in 0..READS_MAX {
-            let decided = match unread.take() {
-                Some(decision) => Ok(decision),
-                None => self.decide(&group, request).await?,
+            let (decided, bar) = if let Some(decision) = unread.take() {
+                (Ok(decision), None)
+            } else {
+                let mut bars = self.bar(&group, &[(key, request)], |_| true, &mut waits_until).await;
+                let decided = self.decide(&group, request, bars.sends(0)).await?;
+                // A delete that is refused must not hold up the fire while it waits for the barrier.
+                let bar = bars.take(0).filter(|_| matches!(decided, Ok(Decision::Propose(..))));
+                (decided, bar)
             };
             let refused = match decided {
                 Ok(Decision::Propose(mut op, written)) => {
                     self.take_quota(&group, &op, written, request)?;
                     group.store().header_keys.seal(&mut op);
-                    if self.propose(&group, &op).await? == Reply::Done {
+                    self.limits().check(&op)?;
+                    let bars = bar.into_iter().collect();
+                    if self.propose_barred(&group, EncodedOps::one(&op), bars).await? == [Reply::Done] {
                         return Ok(written);
                     }
                     // The task has changed since it was read, or exists. An entry that was applied after the request came is as good as
@@ -282,7 +289,12 @@ impl Replicas {
             checked.map_err(Refusal::Quota)?;
         }
         let mut adds = written.is_new;
-        if !adds && matches!(op, Op::Replace(_) | Op::ReplaceDelayed(..)) {
+        if !adds
+            && matches!(
+                op,
+                Op::Replace(_) | Op::ReplaceDelayed(..) | Op::Lifecycle(LifecycleOp::Rearm(_))
+            )
+        {
             let state = group.store().state(request.id.key())?;
             adds = state.is_some_and(|state| state.life == Life::Finished);
         }
@@ -300,11 +312,16 @@ impl Replicas {
 
     /// Proposes operations for one log entry. They have passed [`Limits::check`].
     async fn propose_all(&self, group: &Group, ops: EncodedOps) -> Result<Vec<Reply>, Refusal> {
+        self.propose_barred(group, ops, Vec::new()).await
+    }
+
+    /// The same with the bars of their deletes.
+    async fn propose_barred(&self, group: &Group, ops: EncodedOps, bars: Vec<Bar>) -> Result<Vec<Reply>, Refusal> {
         if !ops.fits_entry() {
             let what = format!("the task is {} bytes, too large for a log entry", ops.bytes());
             return Err(Refusal::Failed(what));
         }
-        let proposed = while_leading(group, group.propose_all(ops));
+        let proposed = while_leading(group, group.propose_barred(ops, bars));
         match tokio::time::timeout(self.0.deadline, proposed).await {
             Ok(Some(Ok(replies))) => Ok(replies),
             Ok(Some(Err(ProposeError::NotLeader))) => Err(Refusal::NotLeader(group.leader())),

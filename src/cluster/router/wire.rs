@@ -15,7 +15,6 @@ use crate::router::dues::{DueCursor, Dues};
 use crate::router::fires::Fires;
 use crate::router::flows::Asked;
 use crate::router::jobs::{JobsCall, JobsReply};
-use crate::router::lifecycle::{LifecycleCall, LifecycleReply};
 use crate::router::pages::Rows;
 use crate::router::quotas::Usage;
 use crate::router::refusal::Refusal;
@@ -31,6 +30,7 @@ use xcron_core::target::Target;
 use xcron_core::task::TaskView;
 use xcron_types::id::{GroupId, TaskId, TaskKey};
 use xcron_types::limits::LIST_TASKS_MAX;
+use xcron_types::tasks::Fired;
 
 const MESSAGE_V1: u8 = 1;
 
@@ -110,7 +110,6 @@ pub(super) enum GroupCall<R = Request> {
     Jobs(JobsCall),
     Runs(RunsCall),
     Alerts(AlertsCall),
-    Lifecycle(LifecycleCall),
 }
 
 /// The answer of the group.
@@ -142,7 +141,6 @@ pub(super) enum GroupReply {
     Jobs(JobsReply),
     Runs(RunsReply),
     Alerts(AlertsReply),
-    Lifecycle(LifecycleReply),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -183,7 +181,10 @@ enum ReplyV1<'a> {
     Jobs(JobsReply),
     Runs(RunsReply),
     Alerts(AlertsReply),
-    Lifecycle(LifecycleReply),
+    /// [`Self::Written`] with the verdict of a delete.
+    Deleted(Written, Fired),
+    /// [`Self::Batch`] with the verdicts of its deletes, by the place of the write.
+    BatchWithVerdicts(Vec<Result<Written, Refusal>>, Vec<Option<Fired>>),
 }
 
 impl GroupCall {
@@ -195,7 +196,6 @@ impl GroupCall {
             Self::Jobs(call) => call.is_write(),
             Self::Runs(call) => call.is_write(),
             Self::Alerts(call) => call.is_write(),
-            Self::Lifecycle(call) => call.is_write(),
             _ => false,
         }
     }
@@ -217,7 +217,10 @@ impl<R: Serialize> GroupCall<R> {
 
 pub(super) fn encode_answer(answer: &Result<GroupReply, Refusal>) -> Bytes {
     let reply = match answer {
-        Ok(GroupReply::Written(written)) => ReplyV1::Written(*written),
+        Ok(GroupReply::Written(written)) => match written.fired {
+            Some(fired) => ReplyV1::Deleted(*written, fired),
+            None => ReplyV1::Written(*written),
+        },
         Ok(GroupReply::Task(task)) => ReplyV1::Task(task.as_deref().map(ViewV1::from)),
         Ok(GroupReply::Page(rows)) => ReplyV1::Page {
             tasks: rows.tasks.iter().map(ViewV1::from).collect(),
@@ -232,7 +235,7 @@ pub(super) fn encode_answer(answer: &Result<GroupReply, Refusal>) -> Bytes {
         Ok(GroupReply::Unchanged) => ReplyV1::Unchanged,
         Ok(GroupReply::Directory(directory)) => ReplyV1::Directory(stored::encode_directory(directory).into()),
         Ok(GroupReply::Fires(fires)) => ReplyV1::Fires(fires.clone()),
-        Ok(GroupReply::Batch(results)) => ReplyV1::Batch(results.clone()),
+        Ok(GroupReply::Batch(results)) => batch_reply(results),
         Ok(GroupReply::Forecast(forecast)) => ReplyV1::Forecast(forecast.clone()),
         Ok(GroupReply::Granted(grant)) => ReplyV1::Granted(*grant),
         Ok(GroupReply::Usage(usages)) => ReplyV1::Usage(usages.clone()),
@@ -241,10 +244,22 @@ pub(super) fn encode_answer(answer: &Result<GroupReply, Refusal>) -> Bytes {
         Ok(GroupReply::Jobs(reply)) => ReplyV1::Jobs(reply.clone()),
         Ok(GroupReply::Runs(reply)) => ReplyV1::Runs(reply.clone()),
         Ok(GroupReply::Alerts(reply)) => ReplyV1::Alerts(reply.clone()),
-        Ok(GroupReply::Lifecycle(reply)) => ReplyV1::Lifecycle(reply.clone()),
         Err(refusal) => ReplyV1::Refused(refusal.clone()),
     };
     stored::versioned(MESSAGE_V1, &reply).into()
+}
+
+fn batch_reply(results: &[Result<Written, Refusal>]) -> ReplyV1<'static> {
+    let verdicts = results.iter().map(|result| result.as_ref().ok()?.fired);
+    if verdicts.clone().any(|fired| fired.is_some()) {
+        ReplyV1::BatchWithVerdicts(results.to_vec(), verdicts.collect())
+    } else {
+        ReplyV1::Batch(results.to_vec())
+    }
+}
+
+fn with_verdict(written: Written, fired: Option<Fired>) -> Written {
+    Written { fired, ..written }
 }
 
 /// The reverse of [`encode_answer`]. If the answer cannot be decoded, the result of the call is unknown.
@@ -287,7 +302,12 @@ pub(super) fn decode_answer(bytes: &[u8]) -> Result<GroupReply, Refusal> {
         ReplyV1::Jobs(reply) => Ok(GroupReply::Jobs(reply)),
         ReplyV1::Runs(reply) => Ok(GroupReply::Runs(reply)),
         ReplyV1::Alerts(reply) => Ok(GroupReply::Alerts(reply)),
-        ReplyV1::Lifecycle(reply) => Ok(GroupReply::Lifecycle(reply)),
+        ReplyV1::Deleted(written, fired) => Ok(GroupReply::Written(with_verdict(written, Some(fired)))),
+        ReplyV1::BatchWithVerdicts(results, verdicts) => {
+            let results = results.into_iter().zip(verdicts);
+            let results = results.map(|(result, fired)| Ok(with_verdict(result?, fired)));
+            Ok(GroupReply::Batch(results.collect()))
+        }
         ReplyV1::Refused(refusal) => Err(refusal),
     }
 }

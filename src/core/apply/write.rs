@@ -197,7 +197,7 @@ pub(super) fn pass(state: &mut TaskState, passed: Option<Passed>, at_ms: u64, ta
 
 /// Turns a due time from before the pause into a live fire: its attempt may be on its way. If it is not, the fire starts when the
 /// task is resumed.
-fn hold(state: &mut TaskState, due_ms: u64, at_ms: u64, tally: &mut Tally) {
+pub(super) fn hold(state: &mut TaskState, due_ms: u64, at_ms: u64, tally: &mut Tally) {
     if state.waiting() >= LIVE_FIRES_MAX {
         skip(state, due_ms, 1, Reason::Overlap, at_ms, tally);
         return;

@@ -10,16 +10,21 @@ use crate::apply::View;
 use crate::form::read;
 use crate::form::schedule::first_due;
 use crate::intent::{Condition, Intent, Rejection, Request, Written, first_due_of_new};
-use crate::op::{Create, Delete, Op, Passed, Stamp};
+use crate::op::{Create, Delete, LifecycleOp, Op, Passed, Stamp};
 use crate::schedule::{Seed, Timetable};
 use crate::stored;
 use crate::target::target_in;
+use crate::task::lifecycle::Deletion;
 use crate::task::{Definition, Life, Schedule, Task, TaskState};
 use xcron_types::id::TaskKey;
 use xcron_types::limits::RECEIVED_BEFORE_MS_MAX;
 
+mod arm;
+mod fired;
 mod update;
 mod with_task;
+
+pub use fired::Sends;
 
 /// The leader's time and settings for one decision.
 #[derive(Clone, Copy, Debug)]
@@ -54,8 +59,20 @@ impl<E> From<Rejection> for Undecided<E> {
     }
 }
 
+/// The decision in a cluster that must stay readable for release 0.1.0: a delete has no verdict.
 pub fn decide<V: View>(request: &Request, view: &V, at: Moment) -> Result<Decision, Undecided<V::Error>> {
+    decide_with(request, view, at, None)
+}
+
+/// With `sends`, every node can read the operations and rejections of this release. Only a delete uses its content.
+pub fn decide_with<V: View>(
+    request: &Request,
+    view: &V,
+    at: Moment,
+    sends: Option<Sends>,
+) -> Result<Decision, Undecided<V::Error>> {
     let decider = Decider {
+        sends,
         request,
         key: request.id.key(),
         view,
@@ -65,9 +82,12 @@ pub fn decide<V: View>(request: &Request, view: &V, at: Moment) -> Result<Decisi
             .clamp(at.now_ms.saturating_sub(RECEIVED_BEFORE_MS_MAX), at.now_ms),
     };
     let state = view.state(decider.key).map_err(Undecided::View)?;
+    if let Some(written) = state.as_ref().and_then(|state| decider.earlier_answer(state)) {
+        return Ok(Decision::Already(written));
+    }
     match state {
         None => decider.without_task(),
-        Some(state) if state.life == Life::Deleted => decider.deleted(),
+        Some(state) if state.life == Life::Deleted => decider.deleted(&state),
         Some(state) => decider.with_task(&state),
     }
 }
@@ -115,30 +135,68 @@ struct Decider<'d, V> {
     at: Moment,
     /// When the request came. If the accepting node's clock is far from the leader's, the nearest time that the leader accepts.
     received_ms: u64,
+    sends: Option<Sends>,
 }
 
 type Decided<V> = Result<Decision, Undecided<<V as View>::Error>>;
 
 impl<V: View> Decider<'_, V> {
+    /// The answer that this request has got before. It holds through a delete and a revival.
+    fn earlier_answer(&self, state: &TaskState) -> Option<Written> {
+        let deleted = state.lifecycle.deletion_by(self.request.key).map(|deletion| Written {
+            fired: self.sends.and(deletion.fired),
+            ..written(deletion.revision)
+        });
+        deleted.or_else(|| Some(written(state.answer_to(self.request.key)?.revision)))
+    }
+
     fn without_task(&self) -> Decided<V> {
         match &self.request.intent {
             Intent::Create(definition) => self.create(definition, None),
             Intent::Put(definition, Condition::None | Condition::Absent) => self.create(definition, Some(self.stamp())),
+            Intent::Arm(definition, Condition::None | Condition::Absent, arming) => {
+                self.start(definition, *arming, None)
+            }
             _ => Err(Rejection::NotFound.into()),
         }
     }
 
-    fn deleted(&self) -> Decided<V> {
+    fn deleted(&self, state: &TaskState) -> Decided<V> {
+        let reserved = |is_create| {
+            let until_ms = self.sends.and(state.expire_ms)?;
+            Some(Rejection::Reserved { until_ms, is_create })
+        };
         match &self.request.intent {
-            Intent::Delete(_) => Ok(Decision::Already(written(0))),
+            Intent::Delete(_) => Ok(self.delete_again(state)),
             Intent::Create(definition) => {
                 // A create for an instant that has passed gets that error first.
                 self.first_due(definition, self.at.now_ms)?;
-                Err(Rejection::Taken.into())
+                Err(reserved(true).unwrap_or(Rejection::Taken).into())
             }
-            Intent::Put(..) => Err(Rejection::Deleted.into()),
+            Intent::Arm(definition, condition, arming) if arming.revives => match condition {
+                Condition::None | Condition::Absent => self.start(definition, *arming, Some(state.revision)),
+                Condition::Revision(_) => Err(Rejection::NotFound.into()),
+            },
+            Intent::Put(..) | Intent::Arm(..) => Err(reserved(false).unwrap_or(Rejection::Deleted).into()),
             _ => Err(Rejection::NotFound.into()),
         }
+    }
+
+    fn delete_again(&self, state: &TaskState) -> Decision {
+        let deletion = Deletion {
+            request: self.request.key,
+            revision: state.revision,
+            fired: self.sends.and(state.lifecycle.fired(state.revision)),
+        };
+        let written = Written {
+            fired: deletion.fired,
+            ..written(0)
+        };
+        if self.sends.is_none() || deletion.request == 0 {
+            return Decision::Already(written);
+        }
+        let key = self.key;
+        Decision::Propose(Op::Lifecycle(LifecycleOp::DeleteAgain { key, deletion }), written)
     }
 
     fn create(&self, definition: &Definition, stamp: Option<Stamp>) -> Decided<V> {
@@ -158,8 +216,8 @@ impl<V: View> Decider<'_, V> {
             delay_ms => Op::CreateDelayed(create, delay_ms),
         };
         let made = Written {
-            revision: 1,
             is_new: true,
+            ..written(1)
         };
         Ok(Decision::Propose(op, made))
     }
@@ -181,14 +239,28 @@ impl<V: View> Decider<'_, V> {
             Err(Undecided::Rejected(_)) => None,
             passed => passed?,
         };
-        let op = Op::Delete(Delete {
+        let delete = Delete {
             key: self.key,
             revision: state.revision,
             passed,
             at_ms: self.at.now_ms,
             expire_ms: self.expire_ms(),
-        });
-        Ok(Decision::Propose(op, written(state.revision)))
+        };
+        let Some(sends) = self.sends else {
+            return Ok(Decision::Propose(Op::Delete(delete), written(state.revision)));
+        };
+        let fired = fired::fired(self.view, self.key, state, sends, self.at.now_ms).map_err(Undecided::View)?;
+        let op = LifecycleOp::Delete {
+            delete,
+            request: self.request.key,
+            fired,
+            generation: sends.generation,
+        };
+        let written = Written {
+            fired: Some(fired),
+            ..written(state.revision)
+        };
+        Ok(Decision::Propose(Op::Lifecycle(op), written))
     }
 
     /// The task, in the revision that `state` has.
@@ -313,6 +385,7 @@ fn written(revision: u32) -> Written {
     Written {
         revision,
         is_new: false,
+        fired: None,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Invalid;
 
 /// Sent between nodes: append-only.
@@ -46,4 +47,12 @@ pub enum Rejection {
     /// A redrive: the task has no failed fire with this id.
     #[error("failed run not found: it was already redriven, or has expired")]
     NotFailed,
+    /// Replaces [`Self::Taken`] and [`Self::Deleted`] for a deleted id, once every node can read it.
+    #[error("the id belongs to a deleted task, and is reserved until {}", rfc3339_ms(*until_ms))]
+    Reserved {
+        /// In milliseconds since the Unix epoch.
+        until_ms: u64,
+        /// The request was a create.
+        is_create: bool,
+    },
 }

@@ -8,6 +8,7 @@ use super::lanes::HOUSEKEEPING;
 use super::*;
 
 mod many;
+mod sends;
 
 const ENTRY: DueEntry = fire_of(1);
 const EXPIRE: DueEntry = DueEntry {

@@ -267,3 +267,33 @@ fn a_start_with_a_clock_that_was_set_back_continues_from_the_last_trusted_time()
     // After a long stop, the clock is the best source.
     assert_eq!(alone(&manual, Some(START_MS - MONTH_MS)).best_ms(), START_MS - DAY_MS);
 }
+
+#[test]
+fn the_latest_time_anywhere_survives_a_clock_that_is_set_back() {
+    let manual = Arc::new(ManualClock::default());
+    let trusted_clock = alone(&manual, None);
+    let jump_to = |wall_ms| {
+        manual.wall_ms.store(wall_ms, Ordering::SeqCst);
+        trusted_clock.compared(since(&trusted_clock), 0, By::Peers);
+        assert_eq!(trusted_clock.wall_ms(), Some(wall_ms));
+    };
+    jump_to(3_600_000);
+    manual.pass(700, 700);
+    jump_to(1_000);
+    assert_eq!(trusted_clock.latest_anywhere_ms(), 3_600_700 + SPREAD_MS);
+}
+
+#[test]
+fn the_latest_time_anywhere_ignores_a_large_jump_that_was_never_trusted() {
+    let manual = Arc::new(ManualClock::default());
+    let trusted_clock = alone(&manual, None);
+    manual.pass(3_600_000, 10);
+    assert_eq!(trusted_clock.wall_ms(), None);
+    assert_eq!(trusted_clock.latest_anywhere_ms(), 10 + SPREAD_MS);
+}
+
+#[test]
+fn the_latest_time_anywhere_covers_the_process_before_a_restart() {
+    let trusted_clock = alone(&Arc::new(ManualClock::default()), Some(60_000));
+    assert_eq!(trusted_clock.latest_anywhere_ms(), 70_000 + SPREAD_MS);
+}

@@ -22,6 +22,7 @@ use xcron_types::id::TaskId;
 use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
 use xcron_types::task as api;
+use xcron_types::tasks::Fired;
 
 /// The latest instant with ten digits, in Unix seconds.
 const INSTANT_SECONDS_MAX: u64 = 9_999_999_999;
@@ -39,7 +40,7 @@ pub(crate) struct Envelope<'a> {
     /// What went wrong. Only in an error.
     #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<&'a str>,
-    /// The id of a created task, or the task that was queried.
+    /// The id of a created task, the task that was queried, or the verdict of a delete.
     #[serde(skip_serializing_if = "Option::is_none")]
     data: Option<Data<'a>>,
 }
@@ -51,6 +52,13 @@ pub(super) enum Data<'a> {
     // A generated client takes the first variant that fits, and a task has an id too.
     Task(Box<OriginalTask<'a>>),
     Created(OriginalTaskId<'a>),
+    Deleted(OriginalDeletion),
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct OriginalDeletion {
+    /// Whether the delete came before the callback.
+    fired: Fired,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -160,6 +168,10 @@ impl<'a> OriginalTask<'a> {
 impl<'a> Data<'a> {
     pub(super) fn created(id: &'a TaskId) -> Self {
         Self::Created(OriginalTaskId { task_id: id.id() })
+    }
+
+    pub(super) fn deleted(fired: Fired) -> Self {
+        Self::Deleted(OriginalDeletion { fired })
     }
 
     pub(super) fn task(view: &'a TaskView, sight: Sight) -> Result<Self, ApiError> {

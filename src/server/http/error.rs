@@ -198,6 +198,14 @@ impl Words {
             )
             .about(instant),
             Rejection::Deleted => ApiError::new(Code::Deleted, rejection.to_string()),
+            Rejection::Reserved { until_ms, is_create } => ApiError::new(
+                if *is_create { Code::IdTaken } else { Code::Deleted },
+                format!(
+                    "this {id} belongs to a deleted task, and is reserved until {}: choose another {id}, or reuse it now with \
+                     PUT /v1/tasks/{{id}}?revive=true",
+                    xcron_types::instant::rfc3339_ms(*until_ms)
+                ),
+            ),
             Rejection::Exists { .. } => ApiError::new(Code::Exists, rejection.to_string()),
             Rejection::Outdated { .. } => ApiError::new(Code::Outdated, rejection.to_string()),
             Rejection::BadSchedule(_) => ApiError::new(Code::BadSchedule, rejection.to_string()).about("schedule"),

@@ -17,7 +17,7 @@ use hyper::{StatusCode, Version};
 use crate::auth::audit::Deed;
 use crate::auth::audit::trail::{self, Trail};
 use crate::http::body::read_body;
-use crate::http::call::{random_id, slowed_down, throttle_creates, within};
+use crate::http::call::{random_id, random_key, slowed_down, throttle_creates, within};
 use crate::http::output::media_response;
 use crate::http::signature::{JSON, NDJSON};
 use crate::http::{
@@ -300,6 +300,7 @@ impl Batch {
     fn requests(&self, items: Vec<Result<BatchItem, ApiError>>) -> (Vec<intent::Request>, Vec<Option<ApiError>>) {
         let received_ms = self.api.clock.wall_ms();
         let mut requests = Vec::with_capacity(items.len());
+        let mut first_key = None;
         let refused = (self.index..).zip(items).map(|(index, item)| {
             if let Ok(BatchItem::Create(_, definition)) = &item
                 && let Err(error) = self.api.jobs.check(definition)
@@ -312,10 +313,14 @@ impl Batch {
                 Ok(BatchItem::Delete(id)) => (id, Intent::Delete(Condition::None)),
                 Err(error) => return Some(error),
             };
+            // A create needs none. A delete that is repeated must not delete a task that was revived meanwhile.
+            let key = match intent {
+                Intent::Delete(_) => (first_key.get_or_insert_with(|| self.delete_key())).wrapping_add(index.into()),
+                _ => 0,
+            };
             requests.push(intent::Request {
                 id,
-                // Creates and deletes need none.
-                key: 0,
+                key,
                 received_ms,
                 intent,
             });
@@ -323,6 +328,12 @@ impl Batch {
         });
         let refused = refused.collect();
         (requests, refused)
+    }
+
+    /// The key of a delete is this plus the index of its item.
+    fn delete_key(&self) -> u128 {
+        let key = request_key(self.key, "BATCH DELETE", Condition::None, &[]);
+        key.unwrap_or_else(|| random_key(self.api.entropy.as_ref()))
     }
 
     /// The id of a task whose client has given none. With an idempotency key, a repeated batch gets the same ids.
@@ -387,7 +398,7 @@ fn item_result(index: u64, request: Option<&intent::Request>, result: &Result<Wr
         id: request.map(|request| request.id.id().to_owned()),
         revision: written.filter(|_| !is_delete).map(|written| written.revision),
         deleted: (is_delete && written.is_some()).then_some(true),
-        fired: None,
+        fired: written.and_then(|written| written.fired),
         problem: result.as_ref().err().map(ApiError::problem),
     }
 }

@@ -12,6 +12,7 @@ use crate::http::{
 };
 use crate::v1::writes::{id_from_key, location, request_key, words, words_with};
 use crate::{ApiState, Shared};
+use arming::ArmingOptions;
 use sizes::SizeLimits;
 use xcron_core::form::read;
 use xcron_core::intent::{Intent, Written};
@@ -20,6 +21,7 @@ use xcron_types::problem::Code;
 use xcron_types::task::{Definition, DefinitionPatch, NewTask};
 use xcron_types::tasks::{ReadQuery, Task, TaskDeleted, TaskRevision, WriteQuery, WriteResponse};
 
+mod arming;
 mod dry_run;
 mod running;
 mod sizes;
@@ -100,7 +102,7 @@ static REPLACE: Operation = Operation {
     id: "putTask",
     summary: "Create or replace a task",
     description: "After the response, no attempt starts with the old definition. A request that changes nothing succeeds and \
-                  keeps the revision.",
+                  keeps the revision. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer.",
     problems: &[WRITES, DEFINITIONS, CONDITIONS, &[Code::Deleted, Code::Finished]],
     examples: &[r#"{"schedule":{"every":"1h"},"callback":{"url":"http://127.0.0.1:9000/clear","body":{"day":"new"}}}"#],
     ..Operation::put("/v1/tasks/{id}")
@@ -110,18 +112,19 @@ async fn replace(
     State(api): Shared,
     Conditions(condition): Conditions,
     mut options: WriteOptions,
+    arming: ArmingOptions,
     sizes: SizeLimits,
     body: JsonBytes<Definition>,
     TaskInPath(id): TaskInPath,
 ) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
-    options.key = request_key(options.key, "PUT", condition, &body.bytes);
+    options.key = request_key(options.key, &arming.name(), condition, &body.bytes);
     let definition = read::whole(&body.bytes, id.namespace(), api.clock.wall_ms())?;
     api.jobs.check(&definition)?;
     drop(body);
     sizes
         .check(&api, options.limit, Some(&id), &definition.callback)
         .await?;
-    change(&api, options, id, Intent::Put(definition, condition)).await
+    change(&api, options, id, arming.intent(definition, condition)).await
 }
 
 static UPDATE: Operation = Operation {
@@ -152,7 +155,8 @@ async fn update(
 static DELETE: Operation = Operation {
     id: "dropTask",
     summary: "Delete a task",
-    description: "After the response, no more callbacks are sent. Repeating the request succeeds until the task's retention ends.",
+    description: "After the response, no attempt starts. `fired` says whether the delete came before the callback. Repeating \
+                  the request gives the same response until the task's retention ends.",
     problems: &[WRITES, CONDITIONS, &[Code::BadSchedule]],
     ..Operation::delete("/v1/tasks/{id}")
 };
@@ -162,16 +166,11 @@ async fn delete(
     context: Context,
     TaskInPath(id): TaskInPath,
     IfMatch(condition): IfMatch,
+    IdempotencyKey(key): IdempotencyKey,
 ) -> Result<Tagged<Json<TaskDeleted>>, ApiError> {
-    let intent = Intent::Delete(condition);
-    let written = write(&api, context.limit, None, id, intent, &words("deleted")).await?;
-    Ok(Tagged(
-        written.revision,
-        Json(TaskDeleted {
-            deleted: true,
-            fired: None,
-        }),
-    ))
+    let (key, intent) = (request_key(key, "DELETE", condition, &[]), Intent::Delete(condition));
+    let Written { revision, fired, .. } = write(&api, context.limit, key, id, intent, &words("deleted")).await?;
+    Ok(Tagged(revision, Json(TaskDeleted { deleted: true, fired })))
 }
 
 /// What a create, a replace and an update have in common.

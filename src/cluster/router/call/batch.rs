@@ -80,6 +80,7 @@ impl Router {
             && match &request.intent {
                 Intent::Create(definition) | Intent::Put(definition, _) => definition.callback.needs_second_release(),
                 Intent::Patch(patch, _) => patch_needs_second_release(patch),
+                Intent::Arm(..) => true,
                 _ => false,
             };
         if is_too_new {

@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use tokio::sync::Mutex;
 
-use crate::raft::Group;
+use crate::raft::{Bar, Group};
 use crate::router::read::READS_MAX;
 use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
+use crate::router::replica::lifecycle::Bars;
 use crate::router::replica::search::Spent;
-use xcron_core::intent::{Decision, Request, Undecided, Written, decide, decide_unread};
+use xcron_core::intent::{Decision, Request, Undecided, Written, decide_unread, decide_with};
 use xcron_core::op::{EncodedOps, Op, Reply};
 use xcron_types::id::{GroupId, TaskKey};
 
@@ -22,6 +23,7 @@ use xcron_types::id::{GroupId, TaskKey};
 struct EntryPart {
     ops: EncodedOps,
     writes: Vec<(usize, Written)>,
+    bars: Vec<Bar>,
 }
 
 /// The writes of one group, and the results so far.
@@ -75,10 +77,13 @@ impl Replicas {
             is_settled: false,
             refused: BTreeMap::new(),
         };
+        let mut waits_until = None;
         for _ in 0..READS_MAX {
-            let (entries, needs_barrier) = batch.decide(self, &group, &mut *spent.lock().await).await;
+            let is_open = |place: usize| batch.results[place].is_none();
+            let bars = self.bar(&group, &batch.requests, is_open, &mut waits_until).await;
+            let (entries, needs_barrier) = batch.decide(self, &group, bars, &mut *spent.lock().await).await;
             let proposed = entries.into_iter().map(async |entry| {
-                let replies = self.propose_all(&group, entry.ops).await;
+                let replies = self.propose_barred(&group, entry.ops, entry.bars).await;
                 (entry.writes, replies)
             });
             for (writes, replies) in join_all(proposed).await {
@@ -104,7 +109,13 @@ impl Replicas {
 impl GroupBatch<'_> {
     /// Decides the writes without a result. Returns the operations, and whether a read barrier is needed before the rest can be
     /// decided.
-    async fn decide(&mut self, replicas: &Replicas, group: &Group, spent: &mut Spent) -> (Vec<EntryPart>, bool) {
+    async fn decide(
+        &mut self,
+        replicas: &Replicas,
+        group: &Group,
+        mut bars: Bars,
+        spent: &mut Spent,
+    ) -> (Vec<EntryPart>, bool) {
         let (mut moment, limits) = (replicas.moment(), replicas.limits());
         let (mut entries, mut needs_barrier) = (vec![EntryPart::default()], false);
         // The tasks with a write that has no result in this round. Their later writes wait for the next one.
@@ -125,9 +136,10 @@ impl GroupBatch<'_> {
                 tokio::task::yield_now().await;
                 moment = replicas.moment();
             }
+            let sends = bars.sends(place);
             let quick = spent.quickly(|| {
                 let unread = is_new.then(|| decide_unread(request, moment)).flatten();
-                unread.map_or_else(|| decide(request, group.store().as_ref(), moment), Ok)
+                unread.map_or_else(|| decide_with(request, group.store().as_ref(), moment, sends), Ok)
             });
             let decided = match quick {
                 Some(decided) => decided,
@@ -136,7 +148,7 @@ impl GroupBatch<'_> {
                     needs_barrier = true;
                     break;
                 }
-                None => match Box::pin(replicas.decide_apart(group, request, spent)).await {
+                None => match Box::pin(replicas.decide_apart(group, request, sends, spent)).await {
                     Ok(decided) => decided,
                     Err(refusal) => {
                         self.refused.insert(key, refusal.clone());
@@ -150,7 +162,7 @@ impl GroupBatch<'_> {
                     Ok(()) => {
                         group.store().header_keys.seal(&mut op);
                         has_new_task |= written.is_new;
-                        add(&mut entries, &op, (place, written));
+                        add(&mut entries, &op, (place, written), bars.take(place));
                         None
                     }
                     Err(refusal) => Some(Err(refusal)),
@@ -199,13 +211,15 @@ impl GroupBatch<'_> {
 }
 
 /// Adds an operation to the last entry, or to a new one if that is full.
-fn add(entries: &mut Vec<EntryPart>, op: &Op<'_>, write: (usize, Written)) {
+fn add(entries: &mut Vec<EntryPart>, op: &Op<'_>, write: (usize, Written), bar: Option<Bar>) {
     let last = entries.last_mut().expect("there is at least one entry");
-    match last.ops.push(op) {
-        None => last.writes.push(write),
-        Some(ops) => entries.push(EntryPart {
+    if let Some(ops) = last.ops.push(op) {
+        entries.push(EntryPart {
             ops,
-            writes: vec![write],
-        }),
+            ..EntryPart::default()
+        });
     }
+    let last = entries.last_mut().expect("there is at least one entry");
+    last.writes.push(write);
+    last.bars.extend(bar);
 }

@@ -1,11 +1,75 @@
-//! Serves the calls for deleting and reviving tasks from this node's replicas.
+//! Prepares the decision of deletes: bars the sends of their tasks, and waits briefly for attempts in flight.
 
-use crate::router::lifecycle::{LifecycleCall, LifecycleReply};
-use crate::router::refusal::Refusal;
+use std::time::Duration;
+
+use crate::raft::{Bar, Group};
 use crate::router::replica::Replicas;
+use xcron_core::intent::{Intent, Request, Sends};
+use xcron_core::release::SECOND;
+use xcron_types::id::TaskKey;
+use xcron_types::limits::DELETE_WAIT_MS;
+
+/// How often a waiting delete looks again.
+const POLL_INTERVAL: Duration = Duration::from_millis(4);
+
+/// The bars for the writes of one call in one group.
+pub(super) struct Bars {
+    /// `None` while only operations of release 0.1.0 may be proposed.
+    generation: Option<u64>,
+    /// By the place of the write. Empty if there is no delete.
+    bars: Vec<Option<Bar>>,
+}
+
+impl Bars {
+    /// What the decision of this write may rely on.
+    pub(super) fn sends(&self, place: usize) -> Option<Sends> {
+        let bar = self.bars.get(place).and_then(Option::as_ref);
+        bar.map(Bar::sends).or(self.generation.map(Sends::unknown))
+    }
+
+    /// The bar that the proposal of this write must hold. Those that stay here are lifted when this is dropped.
+    pub(super) fn take(&mut self, place: usize) -> Option<Bar> {
+        self.bars.get_mut(place)?.take()
+    }
+}
 
 impl Replicas {
-    pub(super) async fn lifecycle(&self, call: &LifecycleCall) -> Result<LifecycleReply, Refusal> {
-        match *call {}
+    /// Bars the tasks that are deleted by the writes whose place `is_open`. All of them wait together, and no longer than
+    /// `waits_until`, which the first wait of a call sets.
+    pub(super) async fn bar(
+        &self,
+        group: &Group,
+        writes: &[(TaskKey, &Request)],
+        is_open: impl Fn(usize) -> bool,
+        waits_until: &mut Option<Duration>,
+    ) -> Bars {
+        let is_delete = |place: &usize| matches!(writes[*place].1.intent, Intent::Delete(_)) && is_open(*place);
+        let mut open: Vec<usize> = (0..writes.len()).filter(is_delete).collect();
+        // Only a delete needs the generation. If the leadership has ended, no operation with generation 0 is applied.
+        let generation = || {
+            open.first()
+                .and_then(|_| group.leads())
+                .map_or(0, |lead| lead.generation)
+        };
+        let generation = (self.0.hints.release() >= SECOND).then(generation);
+        let mut bars = Vec::new();
+        while let Some(generation) = generation.filter(|_| !open.is_empty()) {
+            bars.resize_with(writes.len(), || None);
+            open.retain(|&place| {
+                // The new bar is set before the old one is lifted.
+                bars[place] = group.bar(generation, writes[place].0);
+                bars[place].as_ref().is_none_or(Bar::is_in_flight)
+            });
+            if open.is_empty() {
+                break;
+            }
+            let now = self.0.clock.monotonic();
+            let end = *waits_until.get_or_insert(now + Duration::from_millis(DELETE_WAIT_MS));
+            if now >= end || group.leads().is_none_or(|lead| lead.generation != generation) {
+                break;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Bars { generation, bars }
     }
 }

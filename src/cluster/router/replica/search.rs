@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::raft::Group;
 use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
-use xcron_core::intent::{Decision, Request, Undecided, decide};
+use xcron_core::intent::{Decision, Request, Sends, Undecided, decide_with};
 use xcron_core::release::SECOND;
 use xcron_core::schedule::steps;
 use xcron_runtime::searches::WAIT_MAX;
@@ -56,10 +56,15 @@ impl Spent {
 
 impl Replicas {
     /// Decides a single write.
-    pub(super) async fn decide(&self, group: &Group, request: &Request) -> Result<Decided, Refusal> {
-        match steps::quickly(|| decide(request, group.store().as_ref(), self.moment())) {
+    pub(super) async fn decide(
+        &self,
+        group: &Group,
+        request: &Request,
+        sends: Option<Sends>,
+    ) -> Result<Decided, Refusal> {
+        match steps::quickly(|| decide_with(request, group.store().as_ref(), self.moment(), sends)) {
             Some(decided) => Ok(decided),
-            None => Box::pin(self.decide_apart(group, request, &mut Spent::default())).await,
+            None => Box::pin(self.decide_apart(group, request, sends, &mut Spent::default())).await,
         }
     }
 
@@ -68,6 +73,7 @@ impl Replicas {
         &self,
         group: &Group,
         request: &Request,
+        sends: Option<Sends>,
         spent: &mut Spent,
     ) -> Result<Decided, Refusal> {
         let now = self.0.clock.monotonic();
@@ -82,7 +88,7 @@ impl Replicas {
             return Err(self.too_many_searches());
         };
         let (request, store, moment) = (request.clone(), group.store().clone(), self.moment());
-        let search = move || steps::counted(|| decide(&request, store.as_ref(), moment));
+        let search = move || steps::counted(|| decide_with(&request, store.as_ref(), moment, sends));
         let (decided, taken) = turn.run(search).await;
         spent.steps += taken;
         Ok(decided)

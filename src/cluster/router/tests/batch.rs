@@ -31,12 +31,23 @@ async fn write_all(router: &Router, intents: Vec<(String, Intent)>) -> Vec<CallR
 const NEW: CallResult<Written> = Ok(Written {
     revision: 1,
     is_new: true,
+    fired: None,
 });
 /// A success that creates nothing.
 const OLD: CallResult<Written> = Ok(Written {
     revision: 1,
     is_new: false,
+    fired: None,
 });
+
+/// These replicas fire nothing, so they cannot rule out that somebody else does.
+fn gone(revision: u32) -> Written {
+    Written {
+        revision,
+        is_new: false,
+        fired: Some(xcron_types::tasks::Fired::Maybe),
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_needs_few_log_entries_and_is_read_back() {
@@ -74,15 +85,31 @@ async fn each_write_of_a_batch_has_its_own_result_and_those_of_one_task_keep_the
         refused(Rejection::NotFound),
         OLD,
         refused(Rejection::Taken),
-        OLD,
-        Ok(Written {
-            revision: 0,
-            is_new: false,
-        }),
-        refused(Rejection::Taken),
+        Ok(gone(1)),
+        Ok(gone(0)),
         NEW,
     ];
-    assert_eq!(write_all(&router, intents).await, expected);
+    let mut results = write_all(&router, intents).await;
+    let reserved = results.remove(7);
+    assert!(matches!(
+        reserved,
+        Err(Failed::Rejected(Rejection::Reserved { is_create: true, .. }))
+    ));
+    assert_eq!(results, expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn beside_an_older_node_a_delete_has_no_verdict_and_nothing_is_revived() {
+    let (_cluster, _, router, hints) = three().await;
+    *hints.1.lock() = FIRST;
+    let arming = xcron_core::intent::Arming {
+        revives: true,
+        ..Default::default()
+    };
+    let revive = ("t".to_owned(), Intent::Arm(to("http://y/"), Condition::None, arming));
+    let results = write_all(&router, vec![deleted("t"), created("t", "http://y/"), revive]).await;
+    assert_eq!(results[..2], [OLD, Err(Failed::Rejected(Rejection::Taken))]);
+    assert!(matches!(&results[2], Err(Failed::NotDone(NotDone::Unavailable(why))) if why.contains("older release")));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -93,7 +120,7 @@ async fn a_batch_finds_the_new_leader_and_says_what_it_does_not_know() {
     let next = cluster.leader().await;
     *hints.0.lock() = Some(next);
     let both = || vec![created("a", "http://y/"), deleted("t")];
-    assert_eq!(write_all(&router, both()).await, [NEW, OLD]);
+    assert_eq!(write_all(&router, both()).await, [NEW, Ok(gone(1))]);
     // Without a majority nothing can be committed: the writes may be done later.
     cluster.net.only(|_, _, request| request.is_none());
     let lost = write_all(&router, vec![created("c", "http://y/")]).await;

@@ -102,6 +102,7 @@ fn answers_come_back() {
     let written = Written {
         revision: 3,
         is_new: true,
+        fired: None,
     };
     for answer in [
         Ok(GroupReply::Written(written)),
@@ -137,6 +138,52 @@ fn answers_come_back() {
     );
     let batch = GroupReply::Batch(vec![Ok(written), Err(Refusal::Unknown)]);
     assert_eq!(hex(&encode_answer(&Ok(batch))), "0109020003010103");
+}
+
+#[test]
+fn verdicts_are_sent_beside_the_frozen_bytes_of_a_write() {
+    let deleted = Written {
+        revision: 3,
+        is_new: false,
+        fired: Some(xcron_types::tasks::Fired::Maybe),
+    };
+    let reserved = Refusal::Rejected(Rejection::Reserved {
+        until_ms: 7,
+        is_create: true,
+    });
+    for (answer, bytes) in [
+        (GroupReply::Written(deleted), "01 13 0300 02"),
+        (
+            GroupReply::Batch(vec![Ok(deleted), Err(reserved)]),
+            "01 14 02 000300 01050c0701 02 0102 00",
+        ),
+    ] {
+        let answer = Ok(answer);
+        assert_eq!(hex(&encode_answer(&answer)), bytes.replace(' ', ""));
+        assert_eq!(decode_answer(&encode_answer(&answer)), answer);
+    }
+}
+
+#[test]
+fn a_put_that_revives_or_restarts_keeps_its_bytes() {
+    let encoded = |intent| {
+        let request = Request {
+            id: TaskId::parse("t").expect("valid"),
+            key: 1,
+            received_ms: 2,
+            intent,
+        };
+        hex(&GroupCall::Write(Box::new(request)).encode())
+    };
+    let arming = xcron_core::intent::Arming {
+        revives: true,
+        restarts: false,
+        max_wait_ms: Some(9),
+    };
+    let definition = cron("@daily", "http://a/");
+    let put = encoded(Intent::Put(definition.clone(), Condition::None));
+    let expected = put.replacen("0174010201", "017401020b", 1) + "01000109";
+    assert_eq!(encoded(Intent::Arm(definition, Condition::None, arming)), expected);
 }
 
 proptest! {

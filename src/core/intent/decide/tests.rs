@@ -2,6 +2,8 @@
 
 use std::convert::Infallible;
 
+mod arm;
+mod fired;
 mod replay;
 mod updates;
 

@@ -24,7 +24,7 @@ impl<V: View> Decider<'_, V> {
                 is_once || state.life == Life::Pending || self.next_due(definition, &task, state).is_err()
             }
             Condition::Revision(replaced) => replaced.checked_add(1) == Some(state.revision),
-            Condition::Absent => state.revision == 1,
+            Condition::Absent => state.revision == 1 || state.lifecycle.was_deleted(state.revision - 1),
         };
         if is_done && task.definition.is_same(definition) {
             return Ok(Decision::Already(written(state.revision)));
@@ -142,11 +142,27 @@ impl<V: View> Decider<'_, V> {
         Ok((due_ms, counts_on.then(|| Seen::of(state))))
     }
 
-    /// `due`: the first due time of the new revision; and the state that it was decided for, if the task's progress goes on.
     fn replace(&self, old: Task, definition: &Definition, due: (u64, Option<Seen>), state: &TaskState) -> Decided<V> {
+        let replace = self.replacement(old, definition, due, state)?;
+        let written = written(replace.revision);
+        let op = match self.delay_ms(definition) {
+            0 => Op::Replace(replace),
+            delay_ms => Op::ReplaceDelayed(replace, delay_ms),
+        };
+        Ok(Decision::Propose(op, written))
+    }
+
+    /// `due`: the first due time of the new revision; and the state that it was decided for, if the task's progress goes on.
+    pub(super) fn replacement(
+        &self,
+        old: Task,
+        definition: &Definition,
+        due: (u64, Option<Seen>),
+        state: &TaskState,
+    ) -> Result<Replace<'static>, Rejection> {
         let passed = self.passed(&old, state)?;
         let task = revised(old, definition);
-        let replace = Replace {
+        Ok(Replace {
             key: task.id.key(),
             task: stored::encode_task(&task).into(),
             revision: task.revision,
@@ -155,12 +171,7 @@ impl<V: View> Decider<'_, V> {
             passed,
             stamp: self.stamp(),
             seen: due.1,
-        };
-        let op = match self.delay_ms(definition) {
-            0 => Op::Replace(replace),
-            delay_ms => Op::ReplaceDelayed(replace, delay_ms),
-        };
-        Ok(Decision::Propose(op, written(task.revision)))
+        })
     }
 }
 

@@ -11,12 +11,10 @@ use xcron_types::limits::{LIVE_FIRES_MAX, REPLAYS_MAX, TOUCH_BEFORE_MS};
 
 impl<V: View> Decider<'_, V> {
     pub(super) fn with_task(&self, state: &TaskState) -> Decided<V> {
-        if let Some(done) = state.answer_to(self.request.key) {
-            return Ok(Decision::Already(written(done.revision)));
-        }
         match &self.request.intent {
             Intent::Create(definition) => self.create_again(definition, state),
             Intent::Put(definition, condition) => self.put(definition, *condition, state),
+            Intent::Arm(definition, condition, arming) => self.arm(definition, *condition, *arming, state),
             Intent::Patch(patch, condition) => self.patch(patch, *condition, state),
             Intent::Delete(condition) => self.delete(*condition, state),
             Intent::Pause { until_ms, note } => self.pause(*until_ms, note, state),

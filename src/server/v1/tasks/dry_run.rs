@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use crate::ApiState;
-use crate::http::call::{random_key, show};
+use crate::http::call::{random_key, show, within};
+use crate::http::error::read_error;
 use crate::http::search::{bounded, searched};
 use crate::http::{ApiError, Tagged, Upserted};
 use crate::v1::explain::explanation;
 use crate::v1::writes::words;
 use xcron_cluster::router::{Consistency, Failed};
-use xcron_core::intent::{self, Intent, Rejection, rehearse};
+use xcron_core::intent::{self, Condition, Intent, Rejection, rehearse};
 use xcron_types::id::TaskId;
 use xcron_types::language::Language;
 use xcron_types::problem::Code;
@@ -39,6 +40,22 @@ pub(super) async fn explain(
         intent,
     };
     let rejected = |rejection| words(done).error(Failed::Rejected(rejection));
+    if stored.is_none()
+        && let Intent::Arm(definition, _, arming) = &request.intent
+        && !arming.revives
+    {
+        // A read does not tell a deleted id from a free one. A write for revision 0, which no task has, does, and changes nothing.
+        let probe = intent::Request {
+            intent: Intent::Put(definition.clone(), Condition::Revision(0)),
+            ..request.clone()
+        };
+        match within(limit, api.tasks.write(probe)).await {
+            Some(Err(Failed::Rejected(reserved @ Rejection::Reserved { .. }))) => return Err(rejected(reserved)),
+            Some(Ok(_) | Err(Failed::Rejected(_))) => {}
+            Some(Err(failed)) => return Err(read_error(failed, "id")),
+            None => return Err(read_error(Failed::Unknown, "id")),
+        }
+    }
     let search = move || bounded("use fewer exclusions", || rehearse(&request, stored.clone(), now_ms));
     let view = searched(api, namespace, search).await?.map_err(rejected)?;
     let view = view.ok_or_else(|| rejected(Rejection::NotFound))?;

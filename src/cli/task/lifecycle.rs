@@ -1,0 +1,70 @@
+//! What `task delete` says of the callback, and the flags of `task create` that revive and restart a task.
+
+use http::StatusCode;
+
+use crate::cli::complain;
+use crate::cli::online::Api;
+use crate::cli::output::Show;
+use crate::cli::task::ids::{checked, for_each};
+use xcron_types::json::Duration;
+use xcron_types::task::Definition;
+use xcron_types::tasks::Fired;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct ArmingFlags {
+    /// Reuse the id even if a deleted task still reserves it
+    #[arg(long, requires = "id")]
+    revive: bool,
+    /// Debounce: count --after from now, and replace the task if it exists or has finished
+    #[arg(long, requires = "id", conflicts_with_all = ["cron", "at", "every"])]
+    restart: bool,
+    /// With --restart: run at most this long after the first restart since the last run, such as 1h
+    #[arg(long, value_name = "DURATION", requires = "restart")]
+    max_wait: Option<Duration>,
+}
+
+impl ArmingFlags {
+    pub(super) fn is_set(&self) -> bool {
+        self.revive || self.restart
+    }
+
+    pub(super) async fn run(&self, api: &Api, show: Show, id: &str, definition: &Definition) -> anyhow::Result<()> {
+        let mut request = api.sdk().replace_task(checked(id)?, definition);
+        if self.revive {
+            request = request.revive();
+        }
+        // Like any create, it must not overwrite another task.
+        request = if self.restart { request.restart() } else { request.if_absent() };
+        if let Some(max_wait) = self.max_wait {
+            request = request.max_wait(max_wait);
+        }
+        let response = request.raw().await?;
+        let is_new = response.status == StatusCode::CREATED;
+        if !is_new && !self.restart {
+            complain(&format!("{id} already exists"));
+        }
+        let verb = if is_new || !self.restart { "created" } else { "restarted" };
+        show.done(id, &response.body, &format!("{verb} {id}"))
+    }
+}
+
+/// Deletes each task. The verdict goes to standard error unless the output is a terminal, because scripts read `deleted ID`.
+pub(super) async fn delete(api: &Api, show: Show, ids: &[String]) -> anyhow::Result<()> {
+    let delete = async |id: &str| {
+        let response = api.sdk().delete_task(id).send().await?;
+        let verdict = match response.value.fired {
+            Some(Fired::No) => "its callback was not sent, and never will be",
+            Some(Fired::Yes) => "its callback had already been sent",
+            Some(Fired::Maybe) | None => "its callback may have been sent",
+        };
+        if show.is_interactive() {
+            return show.done(id, &response.body, &format!("deleted {id}: {verdict}"));
+        }
+        show.done(id, &response.body, &format!("deleted {id}"))?;
+        if show.is_for_people() {
+            complain(&format!("{id}: {verdict}"));
+        }
+        Ok(())
+    };
+    for_each(ids, delete).await
+}

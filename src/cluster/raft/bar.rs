@@ -1,0 +1,51 @@
+//! Bars the sends of a task while its delete is decided and committed (doc/decisions/053-delete-verdict.md).
+
+use std::sync::Arc;
+
+use crate::raft::hook::{AppliedHook, Unrecorded};
+use xcron_core::intent::Sends;
+use xcron_types::id::{GroupId, TaskKey};
+
+/// No request of the task starts under one leadership until this is dropped.
+#[derive(Debug)]
+pub struct Bar {
+    hook: Arc<dyn AppliedHook>,
+    group: GroupId,
+    generation: u64,
+    key: TaskKey,
+    unrecorded: Unrecorded,
+}
+
+impl Bar {
+    pub(super) fn set(hook: &Arc<dyn AppliedHook>, group: GroupId, generation: u64, key: TaskKey) -> Option<Self> {
+        hook.bar(group, generation, key).map(|unrecorded| Self {
+            hook: hook.clone(),
+            group,
+            generation,
+            key,
+            unrecorded,
+        })
+    }
+
+    /// Whether an attempt was waiting for its response or its report when the bar was set.
+    pub fn is_in_flight(&self) -> bool {
+        self.unrecorded == Unrecorded::InFlight
+    }
+
+    /// It holds for every state of the task that is read after the bar was set.
+    pub fn sends(&self) -> Sends {
+        match self.unrecorded {
+            Unrecorded::InFlight => Sends::unknown(self.generation),
+            Unrecorded::DueUntil(unrecorded_to_ms) => Sends {
+                generation: self.generation,
+                unrecorded_to_ms,
+            },
+        }
+    }
+}
+
+impl Drop for Bar {
+    fn drop(&mut self) {
+        self.hook.lift(self.group, self.generation, self.key);
+    }
+}

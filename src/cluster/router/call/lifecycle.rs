@@ -1,1 +1,0 @@
-//! Sends the calls for deleting and reviving tasks to the right node.

@@ -1,0 +1,157 @@
+//! Deletes that keep a verdict, revivals, and restarts. They wrap the plain operations of `write.rs`.
+
+use crate::apply::write::{answered, hold, is_done};
+use crate::apply::{Batch, View};
+use crate::op::{LifecycleOp, Rearm, Replace, Reply, Seen, Stamp, Start};
+use crate::task::lifecycle::{Deletion, Series};
+use crate::task::{Life, TaskState};
+use xcron_types::id::TaskKey;
+
+impl<V: View> Batch<'_, V> {
+    pub(super) fn lifecycle(&mut self, op: &LifecycleOp<'_>) -> Result<Reply, V::Error> {
+        match *op {
+            LifecycleOp::Delete {
+                ref delete,
+                request,
+                fired,
+                generation,
+            } => {
+                if generation != self.group.generation {
+                    return Ok(Reply::Stale);
+                }
+                let reply = self.delete(delete)?;
+                if let Some(state) = self.changed(delete.key, reply) {
+                    state.lifecycle.set_series(None);
+                    state.lifecycle.add(Deletion {
+                        request,
+                        revision: delete.revision,
+                        fired: Some(fired),
+                    });
+                }
+                Ok(reply)
+            }
+            LifecycleOp::DeleteAgain { key, deletion } => {
+                let Some(state) = self.tombstone(key, deletion.revision)? else {
+                    return Ok(Reply::Changed);
+                };
+                if state.lifecycle.deletion_by(deletion.request).is_none() {
+                    state.lifecycle.add(deletion);
+                }
+                Ok(Reply::Done)
+            }
+            LifecycleOp::Confirm { key, revision, stamp } => {
+                let Some(state) = self.touch(key)?.0.live(revision) else {
+                    return Ok(Reply::Changed);
+                };
+                if !is_done(state, stamp) {
+                    answered(state, stamp);
+                }
+                Ok(Reply::Done)
+            }
+            LifecycleOp::Start(ref start) => self.start(start),
+            LifecycleOp::Postpone {
+                key,
+                revision,
+                dues_past,
+                series,
+                stamp,
+            } => self.postpone(key, (revision, dues_past), series, stamp),
+            LifecycleOp::Rearm(ref rearm) => self.rearm(rearm),
+        }
+    }
+
+    /// The state of the task, if the operation with this reply was done.
+    fn changed(&mut self, key: TaskKey, reply: Reply) -> Option<&mut TaskState> {
+        self.state_mut(key).filter(|_| reply == Reply::Done)
+    }
+
+    fn tombstone(&mut self, key: TaskKey, revision: u32) -> Result<Option<&mut TaskState>, V::Error> {
+        let state = self.touch(key)?.0.after.as_mut();
+        Ok(state.filter(|state| state.life == Life::Deleted && state.revision == revision))
+    }
+
+    /// A revived task is a new one, with an empty history. It inherits only what keeps late requests and reports harmless.
+    fn start(&mut self, start: &Start<'_>) -> Result<Reply, V::Error> {
+        let key = start.create.key;
+        let mut inherited = None;
+        if let Some(revision) = start.revives {
+            let Some(old) = self.tombstone(key, revision)? else {
+                return Ok(Reply::Changed);
+            };
+            inherited = Some(old.clone());
+            self.expire(key, u64::MAX)?;
+        }
+        let reply = self.create(&start.create, start.delay_ms)?;
+        let Some(state) = self.changed(key, reply) else {
+            return Ok(reply);
+        };
+        if let Some(old) = inherited {
+            state.revision = old.revision.saturating_add(1);
+            (state.answered, state.lifecycle, state.jobs) = (old.answered, old.lifecycle, old.jobs);
+            answered(state, start.create.stamp.unwrap_or_default());
+        }
+        state.lifecycle.set_series(start.series);
+        Ok(reply)
+    }
+
+    /// It does not name the old due time, so that concurrent restarts of one task do not make each other fail.
+    fn postpone(&mut self, key: TaskKey, seen: (u32, u64), series: Series, stamp: Stamp) -> Result<Reply, V::Error> {
+        let (touched, _) = self.touch(key)?;
+        let Some(state) = touched.live(seen.0).filter(|state| state.dues_past == seen.1) else {
+            return Ok(Reply::Changed);
+        };
+        if is_done(state, stamp) {
+            return Ok(Reply::Done);
+        }
+        let since_ms = state.lifecycle.series_since_ms(state.next_due_ms);
+        let is_same_series = since_ms.is_none_or(|since_ms| since_ms == series.since_ms);
+        let Some(old_ms) = state.next_due_ms.filter(|_| is_same_series) else {
+            return Ok(Reply::Changed);
+        };
+        state.next_due_ms = Some(series.due_ms);
+        state.lifecycle.set_series(Some(series));
+        answered(state, stamp);
+        if old_ms != series.due_ms {
+            note_move(state, old_ms);
+            // Frequent restarts must not keep an earlier run from being sent.
+            touched.is_cancelled |= state.live.is_empty();
+        }
+        Ok(Reply::Done)
+    }
+
+    fn rearm(&mut self, rearm: &Rearm<'_>) -> Result<Reply, V::Error> {
+        let Replace {
+            key, revision, due_ms, ..
+        } = rearm.replace;
+        let (touched, tally) = self.touch(key)?;
+        let Some(state) = touched.live(revision.saturating_sub(1)) else {
+            return Ok(Reply::Changed);
+        };
+        let (mut replace, mut moved_from_ms) = (rearm.replace.clone(), None);
+        if let Some(seen) = replace.seen {
+            if seen != Seen::of(state) {
+                return Ok(Reply::Changed);
+            }
+            match state.next_due_ms.take() {
+                Some(old_ms) if rearm.keeps_due => hold(state, old_ms, replace.stamp.at_ms, tally),
+                old_ms => moved_from_ms = old_ms.filter(|old_ms| *old_ms != due_ms),
+            }
+            // The task has changed, so the replacement must not fail any more.
+            (replace.seen, replace.passed) = (Some(Seen::of(state)), None);
+        }
+        let reply = self.replace(&replace, rearm.delay_ms)?;
+        if let Some(state) = self.changed(key, reply) {
+            let since_ms = rearm.since_ms;
+            state.lifecycle.set_series(Some(Series { since_ms, due_ms }));
+            if let Some(old_ms) = moved_from_ms {
+                note_move(state, old_ms);
+            }
+        }
+        Ok(reply)
+    }
+}
+
+fn note_move(state: &mut TaskState, from_ms: u64) {
+    state.is_touched = true;
+    state.moved_from_ms = state.moved_from_ms.max(from_ms);
+}

@@ -1,0 +1,134 @@
+//! Decides a `PUT` that may revive a deleted task, or restarts a countdown.
+
+use crate::apply::View;
+use crate::intent::decide::{Decided, Decider, Decision, check, without_hidden, written};
+use crate::intent::{Arming, Condition, Rejection, Written};
+use crate::op::{Create, LifecycleOp, Op, Rearm, Seen, Start};
+use crate::stored;
+use crate::target::target_in;
+use crate::task::lifecycle::Series;
+use crate::task::{Definition, Life, Schedule, Task, TaskState, Trigger};
+use xcron_types::json::malformed;
+use xcron_types::limits::TOUCH_BEFORE_MS;
+
+impl<V: View> Decider<'_, V> {
+    /// For an id that is free, or that a task with the revision `deleted` has had.
+    pub(super) fn start(&self, definition: &Definition, arming: Arming, deleted: Option<u32>) -> Decided<V> {
+        let definition = without_hidden(definition, None)?.into_owned();
+        let series = arming.restarts.then(|| self.series(&definition, arming, None));
+        let series = series.transpose()?;
+        let due_ms = match series {
+            Some(series) => series.due_ms,
+            None => self.first_due(&definition, self.received_ms)?,
+        };
+        let task = Task {
+            id: self.request.id.clone(),
+            definition,
+            created_ms: self.received_ms,
+            revision: deleted.map_or(1, |revision| revision.saturating_add(1)),
+        };
+        let start = Start {
+            create: Create {
+                key: self.key,
+                task: stored::encode_task(&task).into(),
+                due_ms,
+                target: target_in(task.id.other_namespace(), &task.definition.callback.url),
+                stamp: Some(self.stamp()),
+            },
+            delay_ms: self.delay_ms(&task.definition),
+            revives: deleted,
+            series,
+        };
+        let made = Written {
+            is_new: true,
+            ..written(task.revision)
+        };
+        Ok(Decision::Propose(Op::Lifecycle(LifecycleOp::Start(start)), made))
+    }
+
+    /// For a task that exists.
+    pub(super) fn arm(
+        &self,
+        definition: &Definition,
+        condition: Condition,
+        arming: Arming,
+        state: &TaskState,
+    ) -> Decided<V> {
+        if arming.restarts {
+            check(condition, state.revision)?;
+            return self.restart(definition, arming, state);
+        }
+        Ok(match self.put(definition, condition, state)? {
+            Decision::Already(written) => {
+                let confirm = LifecycleOp::Confirm {
+                    key: self.key,
+                    revision: state.revision,
+                    stamp: self.stamp(),
+                };
+                Decision::Propose(Op::Lifecycle(confirm), written)
+            }
+            changed @ Decision::Propose(..) => changed,
+        })
+    }
+
+    fn restart(&self, definition: &Definition, arming: Arming, state: &TaskState) -> Decided<V> {
+        let old = self.task(state)?;
+        let definition = &without_hidden(definition, Some(&old.definition))?;
+        let was_countdown = matches!(old.definition.schedule, Schedule::After { .. });
+        // What is due within a moment would be sent before this is committed.
+        let is_due = |start_ms| start_ms <= self.at.now_ms + TOUCH_BEFORE_MS && state.pause.is_none();
+        let is_waiting = was_countdown && state.next_start_ms().is_some_and(|start_ms| !is_due(start_ms));
+        let mut series = self.series(definition, arming, is_waiting.then_some(state))?;
+        // Otherwise calls that never stop would cancel each run that `max_wait` has forced.
+        let keeps_runs = was_countdown && arming.max_wait_ms.is_some() && state.life == Life::Pending;
+        let kept_ms = state.next_due_ms.filter(|_| keeps_runs && !is_waiting);
+        let has_run = state.live.iter().any(|live| live.fire.trigger == Trigger::Schedule);
+        let moves = is_waiting && (keeps_runs || !has_run);
+        if moves || keeps_runs {
+            // Two fires for the same due time would have the same id.
+            let taken_ms = state.latest_due_ms().max(kept_ms);
+            series.due_ms = series.due_ms.max(taken_ms.map_or(0, |taken_ms| taken_ms + 1));
+        }
+        if moves && old.definition.is_same(definition) {
+            let postpone = LifecycleOp::Postpone {
+                key: self.key,
+                revision: state.revision,
+                dues_past: state.dues_past,
+                series,
+                stamp: self.stamp(),
+            };
+            return Ok(Decision::Propose(Op::Lifecycle(postpone), written(state.revision)));
+        }
+        let seen = (moves || keeps_runs).then(|| Seen::of(state));
+        let rearm = Rearm {
+            replace: self.replacement(old, definition, (series.due_ms, seen), state)?,
+            delay_ms: self.delay_ms(definition),
+            keeps_due: kept_ms.is_some(),
+            since_ms: series.since_ms,
+        };
+        let written = written(rearm.replace.revision);
+        Ok(Decision::Propose(Op::Lifecycle(LifecycleOp::Rearm(rearm)), written))
+    }
+
+    /// The series after this restart. It continues that of a task which is still `waiting` for its due time.
+    fn series(
+        &self,
+        definition: &Definition,
+        arming: Arming,
+        waiting: Option<&TaskState>,
+    ) -> Result<Series, Rejection> {
+        let Schedule::After { after_ms } = definition.schedule else {
+            let invalid = malformed("`schedule.after` is required with `restart`, which counts it from now");
+            return Err(Rejection::Invalid(invalid));
+        };
+        let now_ms = self.at.now_ms;
+        let old_ms = waiting.and_then(|state| state.next_due_ms);
+        let since_ms = waiting.and_then(|state| state.lifecycle.series_since_ms(old_ms));
+        let since_ms = since_ms.unwrap_or(now_ms);
+        let last_ms = since_ms.saturating_add(arming.max_wait_ms.unwrap_or(u64::MAX));
+        // A limit that has passed makes the task due now, unless it is due already.
+        let last_ms = last_ms.max(now_ms.min(old_ms.unwrap_or(now_ms)));
+        let due_ms = now_ms.saturating_add(after_ms).min(last_ms);
+        Ok(Series { since_ms, due_ms })
+    }
+}

@@ -1,0 +1,48 @@
+//! The parameters `revive`, `restart` and `max_wait` of a replace.
+
+use crate::http::{ApiError, Incoming, Input, Query, Signature};
+use xcron_core::intent::{Arming, Condition, Intent};
+use xcron_core::task::Definition;
+use xcron_types::json::Duration;
+use xcron_types::tasks::ReplaceQuery;
+
+/// `None` for a plain replace.
+#[derive(Clone, Copy)]
+pub(super) struct ArmingOptions(Option<Arming>);
+
+impl ArmingOptions {
+    /// The name of the request in its stored key. Frozen.
+    pub(super) fn name(self) -> String {
+        self.0.map_or("PUT".to_owned(), |arming| {
+            let max_wait_ms = arming.max_wait_ms.unwrap_or(0);
+            format!("PUT {} {} {max_wait_ms}", arming.revives, arming.restarts)
+        })
+    }
+
+    pub(super) fn intent(self, definition: Definition, condition: Condition) -> Intent {
+        match self.0 {
+            Some(arming) => Intent::Arm(definition, condition, arming),
+            None => Intent::Put(definition, condition),
+        }
+    }
+}
+
+impl Input for ArmingOptions {
+    fn describe(signature: &mut Signature) {
+        Query::<ReplaceQuery>::describe(signature);
+    }
+
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        let Query(query) = Query::<ReplaceQuery>::extract(request).await?;
+        let arming = Arming {
+            revives: query.revive == Some(true),
+            restarts: query.restart == Some(true),
+            max_wait_ms: query.max_wait.map(Duration::as_millis),
+        };
+        match arming.max_wait_ms {
+            Some(_) if !arming.restarts => Err(ApiError::malformed("`max_wait` requires `restart=true`")),
+            Some(0) => Err(ApiError::malformed("`max_wait` must be longer than 0")),
+            _ => Ok(Self((arming.revives || arming.restarts).then_some(arming))),
+        }
+    }
+}
