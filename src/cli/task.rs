@@ -24,6 +24,7 @@ mod definition;
 mod failed;
 mod history;
 mod ids;
+mod lifecycle;
 mod list;
 mod paging;
 mod schedule;
@@ -94,7 +95,7 @@ enum Command {
     /// Update a task; options that are not given keep their values
     #[command(mut_arg("body", |body| body.help(update::BODY_HELP)))]
     Update(Box<Update>),
-    /// Delete tasks
+    /// Delete tasks, and say whether their callbacks had been sent
     Delete(Selection),
     /// Pause tasks until they are resumed
     Pause {
@@ -155,6 +156,8 @@ struct Create {
     #[arg(long)]
     id: Option<String>,
     #[command(flatten)]
+    arming: lifecycle::ArmingFlags,
+    #[command(flatten)]
     definition: DefinitionFlags,
 }
 
@@ -182,7 +185,7 @@ impl Command {
             Self::History(history) => history.run(api, show).await,
             Self::Update(update) => update.run(api, show).await,
             Self::Delete(tasks) if tasks.is_filter() => tasks.apply(api, BulkAction::Delete, None).await,
-            Self::Delete(tasks) => act(show, &tasks.ids, "deleted", |id| sdk.delete_task(id)).await,
+            Self::Delete(tasks) => lifecycle::delete(api, show, &tasks.ids).await,
             Self::Pause { selection, note, until } => {
                 let pause = PauseRequest { until, note };
                 if selection.is_filter() {
@@ -248,6 +251,9 @@ async fn explain(api: &Api, show: Show, id: &str, due: Option<Timestamp>, has_he
 
 impl Create {
     async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
+        if let Some(id) = self.id.as_ref().filter(|_| self.arming.is_set()) {
+            return self.arming.run(api, show, id, &self.definition.definition()?).await;
+        }
         let response = api.sdk().create_task(&self.task()?).send().await?;
         let id = &response.value.id;
         if response.status != StatusCode::CREATED {

@@ -13,6 +13,8 @@ mod cluster;
 mod commands;
 mod damage;
 mod defaults;
+mod delete_race;
+mod deletes;
 mod delivery;
 mod dev;
 mod disk;
