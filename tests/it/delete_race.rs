@@ -60,7 +60,11 @@ impl Caller {
         let task = || {
             let at_ms = wall_ms() + LEAD_MS;
             due_ms.store(at_ms, Ordering::Relaxed);
-            let delivery = if id.ends_with('7') { "at_most_once" } else { "at_least_once" };
+            let delivery = if id.ends_with('7') {
+                "at_most_once"
+            } else {
+                "at_least_once"
+            };
             json!({"schedule": {"at": rfc3339_ms(at_ms)}, "callback": {"url": url}, "delivery": delivery}).to_string()
         };
         self.call(Method::PUT, &path, task).await;

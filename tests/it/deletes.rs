@@ -5,7 +5,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 use xcron_client::Client;
 use xcron_types::json::Duration;
-use xcron_types::task::Definition;
+use xcron_types::task::{BatchItem, Definition, DeleteTask};
 use xcron_types::tasks::Fired;
 
 use crate::harness::cluster::free_address;
@@ -73,7 +73,10 @@ async fn a_delete_tells_a_response_from_a_request_in_flight_and_from_a_refused_c
     }
     assert_eq!(fixture.delete("failing").await, Some(Fired::Yes));
     assert_eq!(fixture.delete("hanging").await, Some(Fired::Maybe));
-    assert_eq!(fixture.node.client().delete("refused").await.done(), json!({"fired": "no"}));
+    assert_eq!(
+        fixture.node.client().delete("refused").await.done(),
+        json!({"fired": "no"})
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -93,11 +96,14 @@ async fn refused_deletes_do_not_keep_a_task_from_running() {
 async fn a_revived_task_runs_under_a_new_id_and_survives_a_late_delete() {
     let fixture = Fixture::start().await;
     let (sdk, task) = (&fixture.sdk, fixture.task("1ms", "/ok"));
-    let batch = [serde_json::from_str(r#"{"delete":"t"}"#).expect("an item")];
+    let batch = [BatchItem::Delete(DeleteTask { delete: "t".to_owned() })];
     let delete_twice = async || {
         let single = sdk.delete_task("t").idempotency_key("single").await.expect("deleted");
         let batch = sdk.batch(&batch).idempotency_key("batch").await.expect("deleted");
-        assert_eq!((single.fired, batch.results[0].fired), (Some(Fired::Yes), Some(Fired::Yes)));
+        assert_eq!(
+            (single.fired, batch.results[0].fired),
+            (Some(Fired::Yes), Some(Fired::Yes))
+        );
     };
     sdk.replace_task("t", &task).await.expect("created");
     eventually("the outcome", async || sdk.get_task("t").await.ok()?.outcomes.pop()).await;
@@ -105,7 +111,10 @@ async fn a_revived_task_runs_under_a_new_id_and_survives_a_late_delete() {
     let dry_run = sdk.replace_task("t", &task).restart().dry_run().await.map(drop);
     for refused in [sdk.replace_task("t", &task).await.map(drop), dry_run] {
         let message = refused.expect_err("reserved").to_string();
-        assert!(message.contains("reserved until 2") && message.contains("revive=true"), "{message}");
+        assert!(
+            message.contains("reserved until 2") && message.contains("revive=true"),
+            "{message}"
+        );
     }
     sdk.replace_task("t", &task).revive().dry_run().await.expect("valid");
     assert!(sdk.get_task("t").await.is_err(), "a dry run revives nothing");
@@ -128,7 +137,11 @@ async fn max_wait_lets_a_task_run_that_is_restarted_without_a_break() {
     })
     .await;
     assert!(arrivals.is_sorted_by(|earlier, later| earlier.due_ms < later.due_ms));
-    let alone = fixture.sdk.replace_task("t", &task).max_wait(Duration::from_secs(1)).await;
+    let alone = fixture
+        .sdk
+        .replace_task("t", &task)
+        .max_wait(Duration::from_secs(1))
+        .await;
     assert!(alone.is_err_and(|error| error.to_string().contains("`max_wait` requires `restart=true`")));
 }
 
@@ -137,7 +150,9 @@ async fn a_revived_task_counts_for_the_quota() {
     let fixture = Fixture::start().await;
     let (sdk, task) = (&fixture.sdk, fixture.task("1h", "/ok"));
     let mut client = fixture.node.client();
-    let set = client.request(hyper::Method::PUT, "/v1/namespaces/default", r#"{"quota":{"pending":1}}"#).await;
+    let set = client
+        .request(hyper::Method::PUT, "/v1/namespaces/default", r#"{"pending":1}"#)
+        .await;
     assert!(set.as_ref().is_ok_and(|reply| reply.status.is_success()), "{set:?}");
     let create = async |id| eventually("room", async || sdk.replace_task(id, &task).await.ok()).await;
     create("old").await;

@@ -34,7 +34,11 @@ impl ArmingFlags {
             request = request.revive();
         }
         // Like any create, it must not overwrite another task.
-        request = if self.restart { request.restart() } else { request.if_absent() };
+        request = if self.restart {
+            request.restart()
+        } else {
+            request.if_absent()
+        };
         if let Some(max_wait) = self.max_wait {
             request = request.max_wait(max_wait);
         }
@@ -43,7 +47,11 @@ impl ArmingFlags {
         if !is_new && !self.restart {
             complain(&format!("{id} already exists"));
         }
-        let verb = if is_new || !self.restart { "created" } else { "restarted" };
+        let verb = if is_new || !self.restart {
+            "created"
+        } else {
+            "restarted"
+        };
         show.done(id, &response.body, &format!("{verb} {id}"))
     }
 }

@@ -3,7 +3,7 @@
 use crate::apply::write::{answered, hold, is_done};
 use crate::apply::{Batch, View};
 use crate::op::{LifecycleOp, Rearm, Replace, Reply, Seen, Stamp, Start};
-use crate::task::lifecycle::{Deletion, Series};
+use crate::task::lifecycle::{Deletion, Restarts};
 use crate::task::{Life, TaskState};
 use xcron_types::id::TaskKey;
 
@@ -95,7 +95,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// It does not name the old due time, so that concurrent restarts of one task do not make each other fail.
-    fn postpone(&mut self, key: TaskKey, seen: (u32, u64), series: Series, stamp: Stamp) -> Result<Reply, V::Error> {
+    fn postpone(&mut self, key: TaskKey, seen: (u32, u64), series: Restarts, stamp: Stamp) -> Result<Reply, V::Error> {
         let (touched, _) = self.touch(key)?;
         let Some(state) = touched.live(seen.0).filter(|state| state.dues_past == seen.1) else {
             return Ok(Reply::Changed);
@@ -142,7 +142,7 @@ impl<V: View> Batch<'_, V> {
         let reply = self.replace(&replace, rearm.delay_ms)?;
         if let Some(state) = self.changed(key, reply) {
             let since_ms = rearm.since_ms;
-            state.lifecycle.set_series(Some(Series { since_ms, due_ms }));
+            state.lifecycle.set_series(Some(Restarts { since_ms, due_ms }));
             if let Some(old_ms) = moved_from_ms {
                 note_move(state, old_ms);
             }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use crate::op::{Create, Delete, Replace, Stamp};
-use crate::task::lifecycle::{Deletion, Series};
+use crate::task::lifecycle::{Deletion, Restarts};
 use xcron_types::id::TaskKey;
 use xcron_types::tasks::Fired;
 
@@ -34,7 +34,7 @@ pub enum LifecycleOp<'a> {
         revision: u32,
         /// How many due times had an outcome or a live fire then.
         dues_past: u64,
-        series: Series,
+        series: Restarts,
         stamp: Stamp,
     },
     #[serde(borrow)]
@@ -50,7 +50,7 @@ pub struct Start<'a> {
     pub delay_ms: u64,
     /// The revision of the deleted task. The new one has the next.
     pub revives: Option<u32>,
-    pub series: Option<Series>,
+    pub series: Option<Restarts>,
 }
 
 /// Restarts a countdown with a new revision.
@@ -105,7 +105,7 @@ mod tests {
     const KEY: TaskKey = TaskKey([0xab; 16]);
     const TARGET: Target = Target([0xcd; 16]);
     const STAMP: Stamp = Stamp { request: 5, at_ms: 6 };
-    const SERIES: Series = Series { since_ms: 7, due_ms: 8 };
+    const SERIES: Restarts = Restarts { since_ms: 7, due_ms: 8 };
     const DELETION: Deletion = Deletion {
         request: 5,
         revision: 2,

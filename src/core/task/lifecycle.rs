@@ -13,7 +13,7 @@ pub struct Lifecycle(Option<Box<Remembered>>);
 struct Remembered {
     /// Oldest first; at most `ANSWERED_KEPT`. They are apart from the task's other answers, so that restarts do not displace them.
     deletions: Vec<Deletion>,
-    series: Option<Series>,
+    series: Option<Restarts>,
 }
 
 /// A delete that was answered.
@@ -27,9 +27,9 @@ pub struct Deletion {
     pub fired: Option<Fired>,
 }
 
-/// Restarts without a run between them. Instants are in milliseconds since the Unix epoch.
+/// A series of restarts without a run between them. Instants are in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Series {
+pub struct Restarts {
     /// When the first one was made.
     pub since_ms: u64,
     /// The due time that the last one has set. The series is over as soon as the task has another one.
@@ -74,7 +74,7 @@ impl Lifecycle {
         (Some(series.due_ms) == next_due_ms).then_some(series.since_ms)
     }
 
-    pub fn set_series(&mut self, series: Option<Series>) {
+    pub fn set_series(&mut self, series: Option<Restarts>) {
         if series.is_some() || self.0.is_some() {
             self.0.get_or_insert_default().series = series;
         }

@@ -6,7 +6,7 @@ use crate::intent::{Arming, Condition, Rejection, Written};
 use crate::op::{Create, LifecycleOp, Op, Rearm, Seen, Start};
 use crate::stored;
 use crate::target::target_in;
-use crate::task::lifecycle::Series;
+use crate::task::lifecycle::Restarts;
 use crate::task::{Definition, Life, Schedule, Task, TaskState, Trigger};
 use xcron_types::json::malformed;
 use xcron_types::limits::TOUCH_BEFORE_MS;
@@ -116,7 +116,7 @@ impl<V: View> Decider<'_, V> {
         definition: &Definition,
         arming: Arming,
         waiting: Option<&TaskState>,
-    ) -> Result<Series, Rejection> {
+    ) -> Result<Restarts, Rejection> {
         let Schedule::After { after_ms } = definition.schedule else {
             let invalid = malformed("`schedule.after` is required with `restart`, which counts it from now");
             return Err(Rejection::Invalid(invalid));
@@ -129,6 +129,6 @@ impl<V: View> Decider<'_, V> {
         // A limit that has passed makes the task due now, unless it is due already.
         let last_ms = last_ms.max(now_ms.min(old_ms.unwrap_or(now_ms)));
         let due_ms = now_ms.saturating_add(after_ms).min(last_ms);
-        Ok(Series { since_ms, due_ms })
+        Ok(Restarts { since_ms, due_ms })
     }
 }
