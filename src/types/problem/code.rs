@@ -117,7 +117,7 @@ codes! {
         "Change or delete the rules in the channel's `used_by` first.";
     Deleted: 409 "deleted" "Task was deleted"
         "The task was deleted, and its id stays reserved until its retention ends."
-        "Choose another id.";
+        "Choose another id, or add `revive=true`.";
     Finished: 409 "finished" "Task is finished"
         "The task has no runs left."
         "Give it a new schedule with `PUT`, or run it with `/run`.";
