@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -25,6 +25,9 @@ const CLIENTS: u64 = 100;
 const LEAD_MS: u64 = CLIENTS * SPACING_MS / 2;
 /// Longer than a call to a running node takes. A paused node never responds.
 const CALL_LIMIT: Duration = Duration::from_secs(3);
+/// Due times this soon after a change of leader are in doubt.
+const NEAR_A_NEW_LEADER: Duration = Duration::from_secs(2);
+const ROUNDS_MAX: usize = 4;
 
 /// A client that goes to the next node after a failure.
 struct Caller {
@@ -34,17 +37,22 @@ struct Caller {
 }
 
 impl Caller {
-    /// Repeats the request until it is accepted.
-    async fn call(&mut self, method: Method, path: &str, body: impl Fn() -> String) -> Value {
+    /// Repeats the request until it is accepted, or refused because its time has passed.
+    async fn call(&mut self, method: Method, path: &str, body: &Value) -> Value {
+        let body = if body.is_null() {
+            String::new()
+        } else {
+            body.to_string()
+        };
         eventually(&format!("{method} {path}"), async || {
-            let reply = tokio::time::timeout(CALL_LIMIT, self.client.request(method.clone(), path, body())).await;
-            match reply {
-                Ok(Ok(reply)) if reply.status.is_success() => return serde_json::from_str(&reply.text()).ok(),
-                // The time of a create can pass while it waits for a leader.
-                Ok(Ok(reply)) if reply.status.is_client_error() && reply.status != StatusCode::TOO_MANY_REQUESTS => {
-                    assert!(reply.text().contains(r#""code":"past""#), "{path}: {}", reply.text());
-                }
-                _ => {}
+            let request = self.client.request(method.clone(), path, body.clone());
+            if let Ok(Ok(reply)) = tokio::time::timeout(CALL_LIMIT, request).await
+                && !reply.status.is_server_error()
+                && reply.status != StatusCode::TOO_MANY_REQUESTS
+            {
+                let json: Value = serde_json::from_str(&reply.text()).expect("JSON");
+                assert!(reply.status.is_success() || json["code"] == "past", "{path}: {json}");
+                return Some(json);
             }
             self.node = (self.node + 1) % NODES;
             self.client = Client::new(self.apis[self.node]);
@@ -53,33 +61,37 @@ impl Caller {
         .await
     }
 
-    /// Returns the verdict of the delete, which is sent `offset_ms` after the due time.
-    async fn race(&mut self, id: &str, url: &str, offset_ms: i64, is_batch: bool) -> String {
-        let path = format!("/v1/tasks/{id}");
-        let due_ms = AtomicU64::new(0);
-        let task = || {
-            let at_ms = wall_ms() + LEAD_MS;
-            due_ms.store(at_ms, Ordering::Relaxed);
-            let delivery = if id.ends_with('7') {
-                "at_most_once"
-            } else {
-                "at_least_once"
-            };
-            json!({"schedule": {"at": rfc3339_ms(at_ms)}, "callback": {"url": url}, "delivery": delivery}).to_string()
+    /// Returns the id and the due time of a new task. Each id has only one due time, so any request with it is that run.
+    async fn create(&mut self, number: u64, url: &str) -> (String, u64) {
+        let delivery = if number % 10 == 7 {
+            "at_most_once"
+        } else {
+            "at_least_once"
         };
-        self.call(Method::PUT, &path, task).await;
-        let due_ms = due_ms.into_inner();
-        sleep_until(due_ms.saturating_add_signed(offset_ms)).await;
-        let mut fired = Value::Null;
-        if is_batch {
-            let batch = || json!([{"delete": id}]).to_string();
-            fired = self.call(Method::POST, "/v1/tasks:batch", batch).await["results"][0]["fired"].take();
+        loop {
+            let due_ms = wall_ms() + LEAD_MS;
+            let id = format!("order-{number}-{due_ms}");
+            let schedule = json!({"at": rfc3339_ms(due_ms)});
+            let task = json!({"id": id, "schedule": schedule, "callback": {"url": url}, "delivery": delivery});
+            if self.call(Method::POST, "/v1/tasks", &task).await["id"] == id {
+                return (id, due_ms);
+            }
         }
-        // After a batch, it is a repetition.
-        let single = self.call(Method::DELETE, &path, String::new).await["fired"].take();
-        assert!(fired.is_null() || fired == single, "{id}: first {fired}, then {single}");
-        sleep_until(due_ms + LEAD_MS).await;
-        single.as_str().expect("a verdict").to_owned()
+    }
+
+    /// Returns the verdict. After a batch, the single delete is a repetition, and must agree.
+    async fn delete(&mut self, id: &str, is_batch: bool) -> String {
+        let mut first = Value::Null;
+        if is_batch {
+            let batch = json!([{"delete": id}]);
+            first = self.call(Method::POST, "/v1/tasks:batch", &batch).await["results"][0]["fired"].take();
+        }
+        let fired = self
+            .call(Method::DELETE, &format!("/v1/tasks/{id}"), &Value::Null)
+            .await["fired"]
+            .take();
+        assert!(first.is_null() || first == fired, "{id}: first {first}, then {fired}");
+        fired.as_str().expect("a verdict").to_owned()
     }
 }
 
@@ -90,8 +102,18 @@ async fn sleep_until(at_ms: u64) {
 /// Races all tasks, and returns the id and the verdict of each.
 async fn race_all(apis: Vec<SocketAddr>, sink: &Sink) -> Vec<(String, String)> {
     let (tasks, url) = (setting("XCRON_TEST_RACING_DELETES", 1_000), sink.url("/ok"));
+    let mut random = random(53);
+    let mut race = |number| {
+        // Most deletes are within milliseconds of the due time. The rest gives both sides a win on any machine.
+        let spread_ms: i64 = if random.random_bool(0.7) { 10 } else { 400 };
+        (
+            number,
+            random.random_range(-spread_ms..=spread_ms),
+            random.random_bool(0.2),
+        )
+    };
+    let races: Vec<_> = (0..tasks).map(&mut race).collect();
     let clients = (0..CLIENTS).map(async |number| {
-        let mut random = random(53 + number);
         let node = usize::try_from(number).expect("few clients") % NODES;
         let mut caller = Caller {
             client: Client::new(apis[node]),
@@ -100,12 +122,12 @@ async fn race_all(apis: Vec<SocketAddr>, sink: &Sink) -> Vec<(String, String)> {
         };
         tokio::time::sleep(Duration::from_millis(number * SPACING_MS)).await;
         let mut verdicts = Vec::new();
-        for task in (0..tasks).filter(|task| task % CLIENTS == number) {
-            // Most are within milliseconds of the due time. The rest gives both sides a win on any machine.
-            let spread_ms = if random.random_bool(0.7) { 10 } else { 400 };
-            let (id, offset_ms) = (format!("order-{task}"), random.random_range(-spread_ms..=spread_ms));
-            let verdict = caller.race(&id, &url, offset_ms, random.random_bool(0.2)).await;
+        for &(task, offset_ms, is_batch) in races.iter().filter(|(task, ..)| task % CLIENTS == number) {
+            let (id, due_ms) = caller.create(task, &url).await;
+            sleep_until(due_ms.saturating_add_signed(offset_ms)).await;
+            let verdict = caller.delete(&id, is_batch).await;
             verdicts.push((id, verdict));
+            sleep_until(due_ms + LEAD_MS).await;
         }
         verdicts
     });
@@ -128,25 +150,34 @@ async fn judge(what: &str, verdicts: &[(String, String)], sink: &Sink) -> usize 
     maybe
 }
 
-/// A cluster whose leaders have been in place for so long that no due time is near a change of leader.
-async fn settled() -> Cluster {
-    let cluster = Cluster::start(NODES).await;
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    cluster
+/// How often a node has become the leader of a group.
+async fn leaderships(cluster: &Cluster) -> u64 {
+    let counts = (0..NODES).map(async |node| cluster.client(node).count("xcron_leaderships_total").await);
+    join_all(counts).await.into_iter().sum()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_faults_every_verdict_is_true_and_few_are_maybe() {
-    let (cluster, sink) = (settled().await, Sink::start().await);
-    let verdicts = race_all(cluster.apis(), &sink).await;
-    let maybe = judge("without faults", &verdicts, &sink).await;
-    assert!(maybe * 100 < verdicts.len(), "{maybe} are maybe");
-    cluster.terminate().await;
+    let cluster = Cluster::start(NODES).await;
+    // A machine that starves the nodes into an election has caused a fault, so that round may have more.
+    for _ in 0..ROUNDS_MAX {
+        cluster.at_rest().await;
+        let (before, sink) = (leaderships(&cluster).await, Sink::start().await);
+        tokio::time::sleep(NEAR_A_NEW_LEADER).await;
+        let verdicts = race_all(cluster.apis(), &sink).await;
+        let elections = leaderships(&cluster).await - before;
+        let maybe = judge(&format!("with {elections} changes of leader"), &verdicts, &sink).await;
+        if maybe * 100 < verdicts.len() {
+            return cluster.terminate().await;
+        }
+        assert!(elections > 0, "{maybe} are maybe");
+    }
+    panic!("the leaders have changed in every round: the machine is too busy for this test");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn through_kills_and_pauses_every_verdict_is_true() {
-    let (mut cluster, sink) = (settled().await, Sink::start().await);
+    let (mut cluster, sink) = (Cluster::start(NODES).await, Sink::start().await);
     let (apis, is_over) = (cluster.apis(), AtomicBool::new(false));
     let race = async {
         let verdicts = race_all(apis, &sink).await;

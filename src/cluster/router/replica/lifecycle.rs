@@ -52,7 +52,7 @@ impl Replicas {
                 .map_or(0, |lead| lead.generation)
         };
         let generation = (self.0.hints.release() >= SECOND).then(generation);
-        let mut bars = Vec::new();
+        let (mut bars, mut is_last) = (Vec::new(), false);
         while let Some(generation) = generation.filter(|_| !open.is_empty()) {
             bars.resize_with(writes.len(), || None);
             open.retain(|&place| {
@@ -60,12 +60,14 @@ impl Replicas {
                 bars[place] = group.bar(generation, writes[place].0);
                 bars[place].as_ref().is_none_or(Bar::is_in_flight)
             });
-            if open.is_empty() {
+            if open.is_empty() || is_last || group.leads().is_none_or(|lead| lead.generation != generation) {
                 break;
             }
             let now = self.0.clock.monotonic();
             let end = *waits_until.get_or_insert(now + Duration::from_millis(DELETE_WAIT_MS));
-            if now >= end || group.leads().is_none_or(|lead| lead.generation != generation) {
+            is_last = now >= end;
+            // On a slow disk the report may be proposed already. The delete would be committed behind it anyway.
+            if is_last && self.barrier(group).await.is_err() {
                 break;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
