@@ -21,13 +21,13 @@ mod attempts;
 mod backfill;
 pub(super) mod body;
 mod definition;
-mod failed;
+pub(super) mod failed;
 mod history;
 mod ids;
 mod lifecycle;
 mod list;
-mod paging;
-mod schedule;
+pub(super) mod paging;
+pub(super) mod schedule;
 mod selection;
 mod update;
 mod wait;
@@ -48,6 +48,7 @@ Examples:
   xcron task create --cron '0 9 * * *' --exclude '* * 25,26 12 *' --jitter 5m --to http://127.0.0.1:9000/report
   xcron task ls --due
   xcron task ls --failed
+  xcron task ls --health failing
   xcron task show clearing
   xcron task explain clearing
   xcron task history clearing

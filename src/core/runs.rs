@@ -3,6 +3,11 @@
 //! A group has one list for each namespace and verdict, so that frequent successes never push out a failure. `apply/runs.rs` writes
 //! the rows. All types in here are stored: frozen. See doc/decisions/053-runs.md.
 
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;
+
 use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};

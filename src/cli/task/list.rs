@@ -6,13 +6,16 @@ use crate::cli::output::table::{Column, Table, optional};
 use crate::cli::task::paging::Items;
 use crate::cli::task::schedule;
 use xcron_types::common::Label;
-use xcron_types::tasks::{Filter, KindFilter, ListOrder, StatusFilter, Task};
+use xcron_types::tasks::{Filter, Health, KindFilter, ListOrder, StatusFilter, Task};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct List {
     /// Only `pending`, `paused` or `finished` tasks
     #[arg(long)]
     status: Option<StatusFilter>,
+    /// Only `scheduled`, `running`, `retrying`, `failing`, `paused`, `succeeded`, `failed` or `skipped` tasks
+    #[arg(long)]
+    health: Option<Health>,
     /// Only tasks with failed runs that have not been redriven ('xcron task failed' lists the runs)
     #[arg(long)]
     failed: bool,
@@ -39,10 +42,18 @@ pub(super) struct List {
     limit: u32,
 }
 
-const TASKS: Table<Task> = Table {
-    columns: &[
+const TASKS: Table<Task> = table(&columns(Column::text("status", status)));
+/// A terminal gets the health instead of the status. The columns of a pipe are stable.
+const TASKS_WITH_HEALTH: Table<Task> = table(&columns(Column::text("health", health)));
+
+const fn table(columns: &'static [Column<Task>]) -> Table<Task> {
+    Table { columns, id: |task| task.id.clone(), if_empty: "no tasks" }
+}
+
+const fn columns(state: Column<Task>) -> [Column<Task>; 12] {
+    [
         Column::id("id", |task| task.id.clone()),
-        Column::text("status", status),
+        state,
         Column::lines("schedule", |task, times| {
             vec![schedule::summary(&task.definition.schedule, times)]
         }),
@@ -55,15 +66,14 @@ const TASKS: Table<Task> = Table {
         Column::text("labels", labels).wide(),
         Column::text("revision", |task: &Task| task.revision.to_string()).wide(),
         Column::time("created", |task: &Task| task.created_at.to_string()).wide(),
-    ],
-    id: |task| task.id.clone(),
-    if_empty: "no tasks",
-};
+    ]
+}
 
 impl List {
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let filter = Filter {
             status: self.status,
+            health: self.health,
             id_prefix: self.prefix,
             label: self.labels,
             target: self.target,
@@ -77,7 +87,7 @@ impl List {
         for row in &mut tasks.rows {
             row.zone = schedule::zone(&row.value.definition.schedule).map(str::to_owned);
         }
-        tasks.print(show, &TASKS)
+        tasks.print(show, if show.is_interactive() { &TASKS_WITH_HEALTH } else { &TASKS })
     }
 }
 
@@ -88,6 +98,14 @@ fn status(task: &Task) -> String {
         task.status.name()
     };
     status.to_owned()
+}
+
+fn health(task: &Task) -> String {
+    match task.health {
+        Health::Unknown => status(task),
+        Health::Failing if task.consecutive_failures > 1 => format!("failing ({}x)", task.consecutive_failures),
+        health => health.to_string(),
+    }
 }
 
 fn labels(task: &Task) -> String {

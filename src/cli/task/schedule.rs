@@ -130,7 +130,7 @@ pub(super) fn zone(schedule: &Schedule) -> Option<&str> {
 }
 
 /// The time zone of a task, if the output needs it. If the task cannot be read, its times are shown in UTC.
-pub(super) async fn look_up_zone(api: &Api, show: Show, id: &str) -> Option<String> {
+pub(in crate::cli) async fn look_up_zone(api: &Api, show: Show, id: &str) -> Option<String> {
     if !show.uses_zones() {
         return None;
     }

@@ -18,7 +18,7 @@ use xcron_types::id::{GroupId, Namespace, TaskKey};
 use xcron_types::limits::LIST_PAGE_BYTES_MAX;
 
 /// Groups that are asked at the same time.
-const GROUPS_AT_ONCE: usize = 64;
+pub(super) const GROUPS_AT_ONCE: usize = 64;
 
 /// How often all groups are asked for one page that would be empty.
 const ROUNDS_MAX: usize = 8;
@@ -27,7 +27,7 @@ const ROUNDS_MAX: usize = 8;
 const TASKS_AT_ONCE: usize = 64;
 
 /// A group is asked for twice its part of a page, and for so many more. Hashes spread the tasks so evenly that this is nearly always enough.
-const PLACES_SPARE: usize = 16;
+pub(super) const PLACES_SPARE: usize = 16;
 
 /// Groups that count their fires at the same time.
 const COUNTS_AT_ONCE: usize = 8;
@@ -35,9 +35,9 @@ const COUNTS_AT_ONCE: usize = 8;
 // Every page has a task.
 const _: () = assert!(2 * xcron_types::limits::ENTRY_BYTES_MAX < LIST_PAGE_BYTES_MAX);
 
-struct Gathered {
-    replies: Vec<(GroupId, GroupReply)>,
-    missing: Vec<Missing>,
+pub(super) struct Gathered {
+    pub(super) replies: Vec<(GroupId, GroupReply)>,
+    pub(super) missing: Vec<Missing>,
 }
 
 /// What a list in the order of instants wants of every group.
@@ -277,7 +277,7 @@ impl Router {
         tasks.map(flow).collect()
     }
 
-    async fn scatter(&self, calls: Vec<(GroupId, GroupCall)>) -> Gathered {
+    pub(super) async fn scatter(&self, calls: Vec<(GroupId, GroupCall)>) -> Gathered {
         let asked = calls
             .into_iter()
             .map(async |(group, call)| (group, self.ask_newest(group, &call).await));

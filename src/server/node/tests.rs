@@ -9,6 +9,7 @@ mod once;
 mod overload;
 mod replays;
 mod results;
+mod runs;
 mod searches;
 mod update;
 

@@ -147,6 +147,12 @@ async fn the_filter_with_the_fewest_tasks_is_read_from_its_index() {
         ("?id_prefix=a&label=team=a", Some(FoundBy::Ids("/a".to_owned()))),
         ("?id_prefix=a&status=paused", Some(FoundBy::Facet(Facet::Paused))),
         ("?label=team=a&status=paused", Some(FoundBy::Facet(Facet::Paused))),
+        ("?health=scheduled", None),
+        ("?health=running&id_prefix=a", Some(FoundBy::Facet(Facet::Running))),
+        ("?health=retrying&label=team=a", Some(FoundBy::Facet(Facet::Retrying))),
+        ("?health=paused", Some(FoundBy::Facet(Facet::Paused))),
+        ("?health=failed", Some(FoundBy::Facet(Facet::Failed))),
+        ("?health=failing", Some(FoundBy::Facet(Facet::Label(xcron_core::secondary_index::periodic())))),
         ("?status=paused&failed=true", Some(FoundBy::Facet(Facet::Failed))),
         (
             "?kind=periodic&label=team=a",

@@ -315,6 +315,8 @@ impl Filter {
     async fn read(&self, api: &ApiState, from: Cursor) -> CallResult<router::Page> {
         let facet = match self.index() {
             Some(ids @ FoundBy::Ids(_)) => return api.tasks.find(ids, from).await,
+            // A node of release 0.1.0 has no such index.
+            Some(FoundBy::Facet(Facet::Running | Facet::Retrying)) if api.tasks.has_older_node() => None,
             Some(FoundBy::Facet(facet)) => Some(facet),
             None => None,
         };

@@ -1,4 +1,4 @@
-//! Trims the history of tasks while a replica's disk is in its reserve.
+//! Trims the history of tasks and the list of runs while a replica's disk is in its reserve.
 //!
 //! Creates are refused then, but fires go on, and each adds to the history. Replicas must stay equal, so the leader of a group does it,
 //! by operations in the log, whichever replica is short of space. Started by `assemble.rs`.
@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use xcron_cluster::gossip::{ClusterView, Health};
 use xcron_cluster::raft::{Group, Groups};
+use xcron_cluster::router::runs::halve_runs;
 use xcron_core::apply::View;
 use xcron_core::op::{Op, Reply};
 use xcron_core::release::SECOND;
@@ -68,6 +69,9 @@ pub(in crate::node) async fn run(
                 match halve(&group).await {
                     Ok(removed) => pages += removed,
                     Err(error) => return failure.report(error.to_string()),
+                }
+                if let Err(error) = halve_runs(&group).await {
+                    return failure.report(error.to_string());
                 }
             }
         }

@@ -1,0 +1,84 @@
+//! `xcron stats`: counts the runs that have ended, by verdict and time.
+
+use std::process::ExitCode;
+
+use crate::cli::bench::thousands;
+use crate::cli::online::{Api, Online};
+use crate::cli::output::{Form, Show};
+use crate::cli::output::table::{Column, Table, rows};
+use crate::cli::print;
+use crate::cli::task::failed::since;
+use crate::cli::task::paging::require_all_groups;
+use xcron_types::json::{Duration, Timestamp};
+use xcron_types::runs::{StatsBucket, StatsQuery, VerdictCounts};
+
+const EXAMPLES: &str = "\
+Examples:
+  xcron stats                          the last 24 hours, by hour
+  xcron stats --since 30m              by minute
+  xcron stats --since 7d --step 1d     by day, in UTC
+  xcron stats -o json                  one line for each step
+
+Counts are kept for 7 days. The table omits steps without runs, except with -o wide.";
+
+/// Arguments of `xcron stats`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct Args {
+    /// Count from this time on, or for this duration, such as 12h [default: 24 hours before the end]
+    #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = since)]
+    since: Option<Timestamp>,
+    /// Count up to this time, or up to this duration ago [default: now]
+    #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = since)]
+    until: Option<Timestamp>,
+    /// Length of a step, in whole minutes [default: 1m for up to 3 hours, else 1h]
+    #[arg(long, value_name = "DURATION")]
+    step: Option<Duration>,
+    #[command(flatten)]
+    online: Online,
+    #[command(flatten)]
+    show: Show,
+}
+
+const BUCKETS: Table<StatsBucket> = Table {
+    columns: &[
+        Column::time("from", |bucket| bucket.at.to_string()),
+        Column::text("delivered", |bucket| bucket.counts.delivered.to_string()),
+        Column::text("failed", |bucket| bucket.counts.failed.to_string()),
+        Column::text("skipped", |bucket| bucket.counts.skipped.to_string()),
+        Column::text("cancelled", |bucket| bucket.counts.cancelled.to_string()),
+    ],
+    id: |bucket| bucket.at.to_string(),
+    if_empty: "no runs",
+};
+
+/// Runs the command.
+pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(args.count(&args.online.api()?))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Args {
+    async fn count(&self, api: &Api) -> anyhow::Result<()> {
+        let (since, until, step) = (self.since, self.until, self.step);
+        let response = api.sdk().stats(&StatsQuery { since, until, step }).send().await?;
+        let (stats, mut buckets) = (&response.value, rows::<StatsBucket>(&response.body, "buckets")?);
+        if self.show.form() == Form::Table {
+            buckets.retain(|bucket| bucket.value.counts != VerdictCounts::default());
+        }
+        self.show.table(&buckets, &BUCKETS)?;
+        if self.show.is_for_people() {
+            let (times, total) = (self.show.times(None), stats.total);
+            let [delivered, failed, skipped, cancelled] =
+                [total.delivered, total.failed, total.skipped, total.cancelled].map(thousands);
+            print(&format!(
+                "from {} to {}, by {}:\n{delivered} delivered, {failed} failed, {skipped} skipped, {cancelled} cancelled\n",
+                times.format(stats.since),
+                times.format(stats.until),
+                stats.step,
+            ))?;
+        }
+        require_all_groups(stats.incomplete.len())
+    }
+}

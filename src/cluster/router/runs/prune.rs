@@ -1,0 +1,247 @@
+//! Keeps the list of runs and their counts within their bounds: the leader of a group finds the oldest rows, and proposes their removal.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::raft::{Group, Groups};
+use crate::router::LeaderHints;
+use xcron_core::apply::View;
+use xcron_core::auxiliary::{AuxKey, AuxRow, Recording};
+use xcron_core::op::runs::{RemoveCounts, RemoveRuns, RunsOp};
+use xcron_core::op::{Op, Reply};
+use xcron_core::release::SECOND;
+use xcron_core::runs::{HOUR_MS, HourCounts, ListUsage, RunRow, RunUsage, namespace_of, namespace_prefix};
+use xcron_core::task::Verdict;
+use xcron_runtime::clock::Clock;
+use xcron_storage::store::{GroupStore, StoreError, key};
+use xcron_types::id::GroupCount;
+use xcron_types::limits::{RUNS_KEPT_BYTES_MAX, RUNS_KEPT_MAX, RUNS_KEPT_MS, RUNS_REMOVED_AT_ONCE};
+
+/// How soon a group that this node has begun to lead is looked at. It costs no read.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often it is looked at after that.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
+/// A group that has lost its majority holds up the others for no longer.
+const PROPOSAL_DEADLINE: Duration = Duration::from_secs(5);
+/// Namespaces whose usage is read at a time.
+const NAMESPACES_AT_ONCE: usize = 256;
+
+/// A group as the leader sees it.
+pub(super) trait Led {
+    fn store(&self) -> &GroupStore;
+    /// Whether the operation was applied, and has done its work.
+    fn propose(&self, op: RunsOp) -> impl Future<Output = bool> + Send;
+}
+
+impl Led for Group {
+    fn store(&self) -> &GroupStore {
+        Self::store(self)
+    }
+
+    async fn propose(&self, op: RunsOp) -> bool {
+        let reply = tokio::time::timeout(PROPOSAL_DEADLINE, self.propose_waiting(&Op::Runs(op))).await;
+        matches!(reply, Ok(Ok(Reply::Done)))
+    }
+}
+
+/// What one list may keep.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bound {
+    pub(super) runs: u64,
+    pub(super) bytes: u64,
+    /// No run that ended earlier, in milliseconds since the Unix epoch.
+    pub(super) since_ms: u64,
+}
+
+impl Bound {
+    pub(super) fn of_group(groups: GroupCount, now_ms: u64) -> Self {
+        Self {
+            runs: RUNS_KEPT_MAX / u64::from(groups.get()),
+            bytes: RUNS_KEPT_BYTES_MAX / u64::from(groups.get()),
+            // It moves once an hour, so a steady trickle of runs needs one log entry an hour.
+            since_ms: now_ms.saturating_sub(RUNS_KEPT_MS) / HOUR_MS * HOUR_MS,
+        }
+    }
+
+    /// How many runs are too many, if they all have the same size.
+    fn surplus(self, list: &ListUsage) -> u64 {
+        let average = list.bytes / list.runs.max(1);
+        let by_bytes = list.bytes.saturating_sub(self.bytes).div_ceil(average.max(1));
+        by_bytes.max(list.runs.saturating_sub(self.runs))
+    }
+}
+
+/// Ends only if the store fails.
+pub(in crate::router) async fn keep_runs(groups: &Groups, hints: &dyn LeaderHints, clock: &dyn Clock) -> StoreError {
+    let mut next_look = BTreeMap::new();
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if hints.release() < SECOND {
+            continue;
+        }
+        let now = clock.monotonic();
+        let is_due = |group: &Group| next_look.get(&group.id()).is_none_or(|at| *at <= now) && group.may_act();
+        for group in groups.with_tasks().filter(is_due).collect::<Vec<_>>() {
+            let bound = Bound::of_group(groups.count(), clock.wall_ms());
+            match keep(&group, bound).await {
+                Ok(true) => _ = next_look.insert(group.id(), now + PRUNE_INTERVAL),
+                Ok(false) => {}
+                Err(error) => return error,
+            }
+        }
+    }
+}
+
+/// Returns whether the group is recording.
+async fn keep(group: &Group, bound: Bound) -> Result<bool, StoreError> {
+    let store = group.store();
+    // Otherwise the runs that are skipped or cancelled before the group's first attempt would be missing.
+    if store.row::<Recording>(&Recording::key([], store.home()))?.is_none() {
+        return Ok(Led::propose(group, RunsOp::Start).await);
+    }
+    prune(group, |_| bound).await?;
+    Ok(true)
+}
+
+/// Removes the older half of each list of the group, for a disk that is full. Ends early if the leadership does.
+pub async fn halve_runs(group: &Group) -> Result<(), StoreError> {
+    let half = |list: &ListUsage| Bound {
+        runs: list.runs.div_ceil(2),
+        bytes: u64::MAX,
+        since_ms: 0,
+    };
+    prune(group, half).await
+}
+
+/// Prunes every namespace of the group.
+pub(super) async fn prune(group: &impl Led, bound_of: impl Fn(&ListUsage) -> Bound) -> Result<(), StoreError> {
+    let mut next = Some(Vec::new());
+    while let Some(from) = next {
+        let mut rows = (group.store()).rows_bounded::<RunUsage>(&[], &from, NAMESPACES_AT_ONCE + 1)?;
+        let unread = rows.found.split_off(rows.found.len().min(NAMESPACES_AT_ONCE));
+        next = (unread.first().map(|(key, _)| key::auxiliary_position(key))).or(rows.stopped_at);
+        for (key, usage) in rows.found {
+            let namespace = namespace_of(&key);
+            for ((_, verdict), list) in Verdict::ALL.into_iter().zip(usage.lists) {
+                prune_list(group, (&namespace, verdict), list, bound_of(&list)).await?;
+            }
+            let first_hour = bound_of(&ListUsage::default()).since_ms / HOUR_MS;
+            if usage.hours > 0 && usage.first_hour < first_hour {
+                prune_counts(group, namespace, first_hour).await?;
+            }
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(())
+}
+
+async fn prune_list(
+    group: &impl Led,
+    (namespace, verdict): (&str, Verdict),
+    mut list: ListUsage,
+    bound: Bound,
+) -> Result<(), StoreError> {
+    let (store, mut span_ms) = (group.store(), 1);
+    // Runs that end from now on are left for the next time, so that one list cannot hold up the others.
+    for _ in 0..list.runs.div_ceil(RUNS_REMOVED_AT_ONCE as u64) * 4 + 4 {
+        let (wanted, before_ms) = match usize::try_from(bound.surplus(&list)).unwrap_or(usize::MAX) {
+            _ if list.runs == 0 => break,
+            _ if list.oldest_ms < bound.since_ms => (RUNS_REMOVED_AT_ONCE, bound.since_ms),
+            0 => break,
+            surplus => (surplus.min(RUNS_REMOVED_AT_ONCE), u64::MAX),
+        };
+        let oldest = Oldest {
+            store,
+            prefix: RunRow::prefix(namespace, verdict),
+            wanted,
+        };
+        let (keys, before_ms) = oldest.find(list.oldest_ms, before_ms, &mut span_ms).await?;
+        let remove = RemoveRuns {
+            namespace: namespace.to_owned(),
+            verdict,
+            removals: list.removals,
+            keys,
+            before_ms,
+        };
+        if !group.propose(RunsOp::RemoveRuns(Box::new(remove))).await {
+            break;
+        }
+        let usage: Option<RunUsage> = store.row(&RunUsage::key_of(namespace, store.home()))?;
+        list = usage.unwrap_or_default().lists[verdict as usize];
+    }
+    Ok(())
+}
+
+/// The search for the oldest runs of a list. A scan meets the newest first, so it searches for periods that have few enough.
+struct Oldest<'s> {
+    store: &'s GroupStore,
+    prefix: Vec<u8>,
+    wanted: usize,
+}
+
+impl Oldest<'_> {
+    /// The oldest runs from `since_ms` on and before `before_ms`, at most `wanted`, and the instant before which there are no others.
+    /// `span_ms` is the length of the next period to try: it doubles while runs fit, and is halved when they do not.
+    async fn find(
+        &self,
+        mut since_ms: u64,
+        mut before_ms: u64,
+        span_ms: &mut u64,
+    ) -> Result<(Vec<AuxKey>, u64), StoreError> {
+        let mut keys = Vec::new();
+        while since_ms < before_ms && keys.len() < self.wanted {
+            let (room, end_ms) = (self.wanted - keys.len(), before_ms.min(since_ms.saturating_add(*span_ms)));
+            let mut found = self.between(since_ms, end_ms, room + 1).await?;
+            if found.len() <= room {
+                keys.append(&mut found);
+                (since_ms, *span_ms) = (end_ms, span_ms.saturating_mul(2));
+            } else if end_ms - since_ms > 1 {
+                (before_ms, *span_ms) = (end_ms, (end_ms - since_ms) / 2);
+            } else {
+                // They have all ended in the same millisecond.
+                keys.extend(found.into_iter().take(room));
+                *span_ms = 1;
+            }
+            // The rest is not worth more scans.
+            if self.wanted == RUNS_REMOVED_AT_ONCE && 2 * keys.len() >= self.wanted {
+                break;
+            }
+        }
+        Ok((keys, since_ms))
+    }
+
+    /// Up to `limit` runs that ended from `since_ms` on and before `end_ms`.
+    async fn between(&self, since_ms: u64, end_ms: u64, limit: usize) -> Result<Vec<AuxKey>, StoreError> {
+        let position = |at_ms| [&self.prefix[..], &RunRow::boundary(at_ms)].concat();
+        let (mut keys, mut next, end) = (Vec::new(), Some(position(end_ms)), position(since_ms));
+        while let Some(from) = next.filter(|_| keys.len() < limit) {
+            let rows = self.store.rows_between::<RunRow>(&from, &end, limit - keys.len())?;
+            keys.extend(rows.found.into_iter().map(|(key, _)| key));
+            next = rows.stopped_at;
+            tokio::task::yield_now().await;
+        }
+        Ok(keys)
+    }
+}
+
+/// Removes counts before `first_hour`. If they are too many for one entry, the next time removes more.
+async fn prune_counts(group: &impl Led, namespace: String, first_hour: u64) -> Result<(), StoreError> {
+    let (prefix, mut rows) = (namespace_prefix(&namespace), Vec::new());
+    let mut next = Some(Vec::new());
+    while let Some(from) = next.filter(|_| rows.len() <= RUNS_REMOVED_AT_ONCE) {
+        let limit = RUNS_REMOVED_AT_ONCE + 1 - rows.len();
+        let scanned = group.store().rows_bounded::<HourCounts>(&prefix, &from, limit)?;
+        rows.extend(scanned.found.into_iter().map(|(key, row)| (key, row.hour)));
+        next = scanned.stopped_at;
+        tokio::task::yield_now().await;
+    }
+    let old = rows.partition_point(|(_, hour)| *hour < first_hour);
+    let kept = rows.split_off(old.min(RUNS_REMOVED_AT_ONCE));
+    let remove = RemoveCounts {
+        namespace,
+        keys: rows.into_iter().map(|(key, _)| key).collect(),
+        first_hour: kept.first().map_or(first_hour, |(_, hour)| *hour),
+    };
+    group.propose(RunsOp::RemoveCounts(Box::new(remove))).await;
+    Ok(())
+}

@@ -1,0 +1,134 @@
+//! `GET /v1/runs`: the runs of all tasks of a namespace.
+
+use axum::extract::State;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use hyper::Uri;
+
+use crate::Shared;
+use crate::auth::url_visibility::Sight;
+use crate::http::call::{timed_out, within};
+use crate::http::error::read_error;
+use crate::http::{ApiError, Context, Json, Operation, Page, Query, READS, Routes, next_page};
+use crate::v1::page_tokens::PageTokens;
+use crate::v1::paging::{incomplete, target};
+use xcron_cluster::router::runs::{ListedRun, RunKind, RunList, RunSelection, Stage};
+use xcron_core::secondary_index;
+use xcron_core::task::Phase;
+use xcron_types::common::{Label, PageQuery};
+use xcron_types::id::{Namespace, TaskId};
+use xcron_types::json::{Timestamp, one_of};
+use xcron_types::runs::{Run, RunFilter, RunPage, RunStatus};
+
+pub(super) fn routes() -> Routes {
+    Routes::default().route(&LIST, list)
+}
+
+static LIST: Operation = Operation {
+    id: "listRuns",
+    summary: "List runs",
+    description: "The finished runs of the last 7 days, newest first: those of recurring tasks, long jobs, and every run that was not \
+                  delivered, except for one-shots that were cancelled before any attempt. With `status`, the runs in progress. A \
+                  page may be short or empty before the last one.",
+    problems: &[READS],
+    ..Operation::get("/v1/runs")
+};
+
+async fn list(
+    State(api): Shared,
+    Context { limit, .. }: Context,
+    uri: Uri,
+    sight: Sight,
+    namespace: Namespace,
+    Query(filter): Query<RunFilter>,
+    Query(page): Query<PageQuery>,
+) -> Result<Page<Json<RunPage>>, ApiError> {
+    let selection = selection(&namespace, &filter)?;
+    let tokens = PageTokens::new(&api, format!("runs {:x} {selection:?}", api.cluster.id()));
+    let from = match page.token() {
+        Some(token) => tokens.read(token, |position| URL_SAFE_NO_PAD.decode(position).ok())?,
+        None => Vec::new(),
+    };
+    let list = within(limit, api.runs.list_runs(&selection, from, page.size())).await;
+    let list = list.ok_or_else(|| timed_out(limit, "could not read the runs", "retry"))?;
+    let RunList { found, missing } = list.map_err(|failed| read_error(failed, "task"))?;
+    let now_ms = api.clock.wall_ms();
+    let page = RunPage {
+        runs: found.runs.into_iter().map(|run| show(run, sight, now_ms)).collect(),
+        next_page_token: found.next.map(|next| tokens.token(&URL_SAFE_NO_PAD.encode(next))),
+        truncated_before: (found.truncated_ms > selection.since_ms).then(|| Timestamp::from_millis(found.truncated_ms)),
+        incomplete: incomplete(&missing),
+    };
+    let link = page.next_page_token.as_ref().map(|token| next_page(&uri, token));
+    Ok(Page(Json(page), link))
+}
+
+fn selection(namespace: &Namespace, filter: &RunFilter) -> Result<RunSelection, ApiError> {
+    let kind = match (filter.status, filter.verdict) {
+        (None | Some(RunStatus::Finished), verdict) => RunKind::Finished(verdict),
+        (Some(RunStatus::Running), None) => RunKind::Running,
+        (Some(RunStatus::Retrying), None) => RunKind::Retrying,
+        (Some(RunStatus::Unknown), _) => {
+            let names = one_of(&RunStatus::ALL.map(|(name, _)| name));
+            return Err(ApiError::malformed(format!("invalid `status`: must be {names}")));
+        }
+        (Some(_), Some(_)) => return Err(ApiError::malformed("`verdict` requires `status=finished`")),
+    };
+    let since_ms = filter.since.map_or(0, Timestamp::as_millis);
+    let until_ms = filter.until.map_or(u64::MAX, Timestamp::as_millis);
+    if since_ms > until_ms {
+        return Err(ApiError::malformed("`since` must not be after `until`"));
+    }
+    let task = filter.task.as_deref().map(TaskId::parse).transpose();
+    let task = task.map_err(|error| ApiError::malformed(format!("invalid `task`: {error}")))?;
+    let hash = |Label { name, value }: &Label| secondary_index::label(name, value);
+    Ok(RunSelection {
+        namespace: namespace.to_string(),
+        kind,
+        task: task.map(|id| id.within(namespace)),
+        labels: filter.label.iter().map(hash).collect(),
+        target: target(namespace, filter.target.as_deref())?,
+        since_ms,
+        until_ms,
+    })
+}
+
+fn show(ListedRun { summary, stage, .. }: ListedRun, sight: Sight, now_ms: u64) -> Run {
+    let (fire, revision, attempts, outcome, progress) = match stage {
+        Stage::Finished(outcome) => (outcome.fire, outcome.revision, outcome.attempts, Some(outcome), None),
+        Stage::InProgress {
+            live,
+            revision,
+            progress,
+        } => (live.fire, revision, live.attempts, None, progress),
+    };
+    let (status, reason, retry_ms) = match stage {
+        Stage::Finished(outcome) => (RunStatus::Finished, Some(outcome.reason), None),
+        Stage::InProgress { live, .. } => match live.phase {
+            Phase::Retrying { at_ms, reason, .. } => (RunStatus::Retrying, Some(reason), Some(at_ms)),
+            _ => (RunStatus::Running, None, None),
+        },
+    };
+    let (at, ended_ms) = (Timestamp::from_millis, outcome.map(|outcome| outcome.at_ms));
+    let has_id = attempts > 0 || outcome.is_none();
+    Run {
+        task: summary.task.id().to_owned(),
+        namespace: summary.task.namespace().to_owned(),
+        status,
+        verdict: outcome.map(|outcome| outcome.verdict),
+        reason: reason.map(|reason| reason.name().into_owned()),
+        cause: reason.and_then(|reason| reason.cause().map(str::to_owned)),
+        fire_id: has_id.then(|| fire.id(summary.task.key(), revision).to_string()),
+        trigger: fire.trigger.into(),
+        dues: outcome.map_or(1, |outcome| outcome.count),
+        attempts,
+        due_at: at(fire.due_ms),
+        started_at: summary.started_ms.map(at),
+        ended_at: ended_ms.map(at),
+        duration_ms: (summary.started_ms).map(|started_ms| ended_ms.unwrap_or(now_ms).saturating_sub(started_ms)),
+        retry_at: retry_ms.map(at),
+        progress: progress.map(|millionths| f64::from(millionths) / 1e6),
+        target: summary.origin,
+        excerpt: Some(summary.excerpt).filter(|text| sight == Sight::Whole && !text.is_empty()),
+    }
+}
