@@ -47,7 +47,11 @@ const TASKS: Table<Task> = table(&columns(Column::text("status", status)));
 const TASKS_WITH_HEALTH: Table<Task> = table(&columns(Column::text("health", health)));
 
 const fn table(columns: &'static [Column<Task>]) -> Table<Task> {
-    Table { columns, id: |task| task.id.clone(), if_empty: "no tasks" }
+    Table {
+        columns,
+        id: |task| task.id.clone(),
+        if_empty: "no tasks",
+    }
 }
 
 const fn columns(state: Column<Task>) -> [Column<Task>; 12] {
@@ -87,7 +91,14 @@ impl List {
         for row in &mut tasks.rows {
             row.zone = schedule::zone(&row.value.definition.schedule).map(str::to_owned);
         }
-        tasks.print(show, if show.is_interactive() { &TASKS_WITH_HEALTH } else { &TASKS })
+        tasks.print(
+            show,
+            if show.is_interactive() {
+                &TASKS_WITH_HEALTH
+            } else {
+                &TASKS
+            },
+        )
     }
 }
 

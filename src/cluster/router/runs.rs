@@ -97,7 +97,8 @@ impl FoundRuns {
 
     /// Sorts the runs, and keeps the first `limit` of those before which none is missing.
     pub(super) fn cut(&mut self, limit: usize) {
-        self.runs.sort_unstable_by(|one, other| one.position.cmp(&other.position));
+        self.runs
+            .sort_unstable_by(|one, other| one.position.cmp(&other.position));
         self.stop_at(self.runs.get(limit).map(|run| run.position.clone()));
         if let Some(next) = &self.next {
             self.runs.retain(|run| run.position < *next);

@@ -38,12 +38,17 @@ fn delete(task: &Task, at_ms: u64) -> Op<'static> {
 
 /// The attempt that ends the task's first run.
 fn second_attempt(task: &Task) -> Settle {
-    Settle { attempt: 2, ..settle(task, 0, Failed, 7_000) }
+    Settle {
+        attempt: 2,
+        ..settle(task, 0, Failed, 7_000)
+    }
 }
 
 /// The runs of one task, one for each result, a second apart.
 fn runs_of(task: &Task, results: &[AttemptResult]) -> Vec<Op<'static>> {
-    let ended = (0..).zip(results).map(|(run, result)| attempt(task, run, *result, 1_000 * (run + 1)));
+    let ended = (0..)
+        .zip(results)
+        .map(|(run, result)| attempt(task, run, *result, 1_000 * (run + 1)));
     [create(task)].into_iter().chain(ended).collect()
 }
 
@@ -55,7 +60,10 @@ fn listed(group: &MemoryGroup) -> Vec<String> {
 
 fn counted(group: &MemoryGroup) -> Vec<(String, u64, ByVerdict)> {
     let minutes = |(key, row): (AuxKey, HourCounts)| {
-        Vec::from_iter(row.by_minute().map(|(at_ms, counts)| (namespace_of(&key), at_ms, counts)))
+        Vec::from_iter(
+            row.by_minute()
+                .map(|(at_ms, counts)| (namespace_of(&key), at_ms, counts)),
+        )
     };
     group.rows().into_iter().flat_map(minutes).collect()
 }
@@ -105,7 +113,12 @@ fn one_shots_that_are_delivered_or_deleted_in_time_are_only_counted() {
 #[test]
 fn the_runs_of_a_recurring_task_are_listed_by_verdict_and_newest_first() {
     let group = group_of(&runs_of(&recurring("a"), &[Delivered, Failed, Skipped, Delivered]));
-    let expected = ["a delivered 4000", "a delivered 1000", "a failed 2000", "a skipped 3000"];
+    let expected = [
+        "a delivered 4000",
+        "a delivered 1000",
+        "a failed 2000",
+        "a skipped 3000",
+    ];
     assert_eq!(listed(&group), expected);
 }
 
@@ -131,8 +144,13 @@ fn outcomes_are_counted_in_their_minute_and_skipped_ones_for_each_due_time() {
         attempt(&task, 1, Failed, MINUTE_MS),
         Op::Attempted(late, None),
     ]);
-    let counts = counted(&group).into_iter().map(|(_, at_ms, counts)| (at_ms / MINUTE_MS, counts));
-    assert_eq!(Vec::from_iter(counts), [(1, [0, 1, 0, 0]), (59, [0, 1, 0, 0]), (60, [1, 0, 2, 0])]);
+    let counts = counted(&group)
+        .into_iter()
+        .map(|(_, at_ms, counts)| (at_ms / MINUTE_MS, counts));
+    assert_eq!(
+        Vec::from_iter(counts),
+        [(1, [0, 1, 0, 0]), (59, [0, 1, 0, 0]), (60, [1, 0, 2, 0])]
+    );
 }
 
 #[test]
@@ -187,7 +205,10 @@ fn a_row_describes_its_run_after_the_task_has_gone() {
         },
     ]);
     let (_, RunRow { outcome, summary }) = group.rows().remove(0);
-    assert_eq!((summary.started_ms, outcome.at_ms, outcome.attempts), (Some(995), 7_000, 2));
+    assert_eq!(
+        (summary.started_ms, outcome.at_ms, outcome.attempts),
+        (Some(995), 7_000, 2)
+    );
     assert_eq!(summary.origin.as_deref(), Some("http://a.test"));
     assert_eq!(summary.labels, [label("team", "billing")]);
     assert_eq!(summary.excerpt, format!("x{}", "é".repeat(127)));
@@ -201,7 +222,10 @@ fn a_removal_shrinks_the_list_and_says_up_to_when() {
     assert_eq!(listed(&group), ["a failed 4000", "a failed 3000"]);
     let bytes = group.rows::<RunRow>().iter().map(|(key, row)| row.bytes(key)).sum();
     let list = usage(&group).lists[FAILED];
-    assert_eq!((list.runs, list.bytes, list.oldest_ms, list.truncated_ms), (2, bytes, 2_500, 2_001));
+    assert_eq!(
+        (list.runs, list.bytes, list.oldest_ms, list.truncated_ms),
+        (2, bytes, 2_500, 2_001)
+    );
 }
 
 #[test]
@@ -211,7 +235,10 @@ fn a_run_that_the_leaders_scan_has_missed_stays_within_reach() {
     group.apply(remove_failed(&group, 1_500));
     let (removal, stale) = (remove_failed(&group, 2_500), remove_failed(&group, 2_600));
     group.apply(attempt(&task, 3, Failed, 1_700));
-    assert_eq!([group.apply(removal), group.apply(stale)], [Reply::Done, Reply::Changed]);
+    assert_eq!(
+        [group.apply(removal), group.apply(stale)],
+        [Reply::Done, Reply::Changed]
+    );
     assert_eq!(listed(&group), ["a failed 3000", "a failed 1700"]);
     assert!(usage(&group).lists[FAILED].oldest_ms <= 1_700);
 }
@@ -237,9 +264,17 @@ fn the_bytes_of_rows_and_operations_are_frozen() {
         format!("{} {}", hex(&key.order), hex(&row.encode()))
     }
     let group = group_of(&runs_of(&one_shot("a"), &[Failed]));
-    let ops = [Op::Runs(RunsOp::Start), remove_failed(&group, 2_000), remove_counts("n", 1)];
+    let ops = [
+        Op::Runs(RunsOp::Start),
+        remove_failed(&group, 2_000),
+        remove_counts("n", 1),
+    ];
     let ops = ops.map(|op| hex(&postcard::to_stdvec(&op).expect("encodes")));
-    let rows = [row::<RunRow>(&group), row::<HourCounts>(&group), row::<RunUsage>(&group)];
+    let rows = [
+        row::<RunRow>(&group),
+        row::<HourCounts>(&group),
+        row::<RunUsage>(&group),
+    ];
     assert_eq!([rows, ops].concat(), ["GOLDEN"]);
 }
 

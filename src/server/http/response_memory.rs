@@ -9,7 +9,16 @@ use crate::http::operation::{Operation, is_monitoring};
 use crate::http::shares::Tenant;
 
 /// The operations that read many tasks or runs for one response.
-pub(crate) const COLLECTING_CALLS: [&str; 8] = ["listTasks", "listFailed", "listRuns", "getStats", "listFires", "export", "bulk", "redrive"];
+pub(crate) const COLLECTING_CALLS: [&str; 8] = [
+    "listTasks",
+    "listFailed",
+    "listRuns",
+    "getStats",
+    "listFires",
+    "export",
+    "bulk",
+    "redrive",
+];
 
 /// Runs the handler, unless there is no room for its response.
 pub(crate) async fn within_share<Fut: Future<Output = Response>>(

@@ -152,7 +152,10 @@ async fn the_filter_with_the_fewest_tasks_is_read_from_its_index() {
         ("?health=retrying&label=team=a", Some(FoundBy::Facet(Facet::Retrying))),
         ("?health=paused", Some(FoundBy::Facet(Facet::Paused))),
         ("?health=failed", Some(FoundBy::Facet(Facet::Failed))),
-        ("?health=failing", Some(FoundBy::Facet(Facet::Label(xcron_core::secondary_index::periodic())))),
+        (
+            "?health=failing",
+            Some(FoundBy::Facet(Facet::Label(xcron_core::secondary_index::periodic()))),
+        ),
         ("?status=paused&failed=true", Some(FoundBy::Facet(Facet::Failed))),
         (
             "?kind=periodic&label=team=a",

@@ -190,7 +190,10 @@ impl Oldest<'_> {
     ) -> Result<(Vec<AuxKey>, u64), StoreError> {
         let mut keys = Vec::new();
         while since_ms < before_ms && keys.len() < self.wanted {
-            let (room, end_ms) = (self.wanted - keys.len(), before_ms.min(since_ms.saturating_add(*span_ms)));
+            let (room, end_ms) = (
+                self.wanted - keys.len(),
+                before_ms.min(since_ms.saturating_add(*span_ms)),
+            );
             let mut found = self.between(since_ms, end_ms, room + 1).await?;
             if found.len() <= room {
                 keys.append(&mut found);

@@ -1,8 +1,6 @@
 //! Reads the runs and the counts of one namespace in one group, with bounded work.
 
-use crate::router::runs::{
-    Buckets, FoundRuns, ListedRun, Period, RunKind, RunSelection, RunsOf, Stage, add_counts,
-};
+use crate::router::runs::{Buckets, FoundRuns, ListedRun, Period, RunKind, RunSelection, RunsOf, Stage, add_counts};
 use xcron_core::apply::View;
 use xcron_core::auxiliary::AuxKey;
 use xcron_core::runs::{HOUR_MS, HourCounts, ListUsage, RunRow, RunSummary, RunUsage, excerpt};
@@ -125,7 +123,12 @@ async fn in_progress(
 }
 
 /// The matching runs in progress of one task.
-fn live_runs(store: &GroupStore, asked: &RunsOf, key: TaskKey, state: &TaskState) -> Result<Vec<ListedRun>, StoreError> {
+fn live_runs(
+    store: &GroupStore,
+    asked: &RunsOf,
+    key: TaskKey,
+    state: &TaskState,
+) -> Result<Vec<ListedRun>, StoreError> {
     let (selection, mut runs) = (&asked.selection, Vec::new());
     if !(state.extract.id.as_ref()).is_some_and(|id| selection.includes(id, &state.extract.labels, state.target)) {
         return Ok(runs);
@@ -137,7 +140,12 @@ fn live_runs(store: &GroupStore, asked: &RunsOf, key: TaskKey, state: &TaskState
     let task = store.task(key)?;
     for live in all {
         let (fire, job) = (live.fire, state.jobs.get(live.fire));
-        let position = [&key::task(key)[..], &fire.due_ms.to_be_bytes(), &fire.number.to_be_bytes()].concat();
+        let position = [
+            &key::task(key)[..],
+            &fire.due_ms.to_be_bytes(),
+            &fire.number.to_be_bytes(),
+        ]
+        .concat();
         if position < asked.from || !(selection.since_ms..selection.until_ms).contains(&fire.due_ms) {
             continue;
         }

@@ -89,13 +89,25 @@ impl OneGroup {
     }
 
     fn count<R: AuxRow>(&self) -> usize {
-        self.store.rows_bounded::<R>(&[], &[], 1 << 20).expect("readable").found.len()
+        self.store
+            .rows_bounded::<R>(&[], &[], 1 << 20)
+            .expect("readable")
+            .found
+            .len()
     }
 
     /// All runs, in pages of 7 for which 10 rows of each list may be read, and the instant before which some were removed.
     async fn walk(&self, selection: RunSelection) -> (Vec<ListedRun>, u64) {
         let (from, limit, rows) = (Vec::new(), 7, 10);
-        let (mut all, mut asked) = (Vec::new(), RunsOf { selection, from, limit, rows });
+        let (mut all, mut asked) = (
+            Vec::new(),
+            RunsOf {
+                selection,
+                from,
+                limit,
+                rows,
+            },
+        );
         loop {
             let before = self.kv.rows_read.load(Ordering::SeqCst);
             let page = read::runs(&self.store, &asked).await.expect("readable");
@@ -193,14 +205,29 @@ async fn a_list_over_its_count_loses_its_oldest_runs_in_bounded_entries() {
     group.add("a", Failed, ends.clone());
     group.add("b", Delivered, [1]);
     let entries = group.prune(Bound { runs: 100, ..NO_BOUND }).await;
-    assert!(entries.len() < 40 && entries.iter().all(|keys| *keys <= RUNS_REMOVED_AT_ONCE), "{entries:?}");
-    assert_eq!(group.ends(failed()).await, Vec::from_iter(ends.iter().rev().take(100).copied()));
+    assert!(
+        entries.len() < 40 && entries.iter().all(|keys| *keys <= RUNS_REMOVED_AT_ONCE),
+        "{entries:?}"
+    );
+    assert_eq!(
+        group.ends(failed()).await,
+        Vec::from_iter(ends.iter().rev().take(100).copied())
+    );
     assert_eq!(group.walk(failed()).await.1, ends[ends.len() - 101] + 1);
     let (others, truncated_ms) = group.walk(of_kind(RunKind::Finished(Some(Verdict::Delivered)))).await;
     assert_eq!((others.len(), truncated_ms), (1, 0));
     // It ends at the oldest run, and not in the 7,400 tombstones behind it.
     let (selection, from, limit, rows) = (failed(), Vec::new(), 1_000, 1_000);
-    let whole = read::runs(&group.store, &RunsOf { selection, from, limit, rows }).await;
+    let whole = read::runs(
+        &group.store,
+        &RunsOf {
+            selection,
+            from,
+            limit,
+            rows,
+        },
+    )
+    .await;
     assert_eq!(whole.expect("readable").next, None);
 }
 
@@ -208,7 +235,12 @@ async fn a_list_over_its_count_loses_its_oldest_runs_in_bounded_entries() {
 async fn a_list_over_its_bytes_loses_its_oldest_runs() {
     let group = OneGroup::new();
     group.add("a", Failed, 1_000..1_100);
-    let (key, row) = group.store.rows_bounded::<RunRow>(&[], &[], 1).expect("readable").found.remove(0);
+    let (key, row) = group
+        .store
+        .rows_bounded::<RunRow>(&[], &[], 1)
+        .expect("readable")
+        .found
+        .remove(0);
     let bytes = 10 * row.bytes(&key);
     group.prune(Bound { bytes, ..NO_BOUND }).await;
     assert_eq!(group.ends(failed()).await, Vec::from_iter((1_090..1_100).rev()));
@@ -222,10 +254,20 @@ async fn runs_and_counts_go_after_a_week_and_leave_nothing() {
     let at = |hours| Bound::of_group(group.store.groups(), RUNS_KEPT_MS + hours * HOUR_MS);
     assert_eq!(group.prune(at(1)).await, [0; 0]);
     group.prune(at(2)).await;
-    assert_eq!((group.ends(failed()).await, group.count::<HourCounts>()), (vec![2 * HOUR_MS], 1));
+    assert_eq!(
+        (group.ends(failed()).await, group.count::<HourCounts>()),
+        (vec![2 * HOUR_MS], 1)
+    );
     assert_eq!(group.prune(at(2)).await, [0; 0]);
     group.prune(at(3)).await;
-    assert_eq!([group.count::<RunRow>(), group.count::<HourCounts>(), group.count::<RunUsage>()], [0; 3]);
+    assert_eq!(
+        [
+            group.count::<RunRow>(),
+            group.count::<HourCounts>(),
+            group.count::<RunUsage>()
+        ],
+        [0; 3]
+    );
 }
 
 #[tokio::test]
@@ -249,15 +291,30 @@ async fn the_bytes_of_calls_and_replies_are_frozen() {
         until_ms: 2,
         step_ms: 3,
     };
-    let list = RunsCall::List(GroupId(5), Box::new(RunsOf { selection, from, limit, rows }));
+    let list = RunsCall::List(
+        GroupId(5),
+        Box::new(RunsOf {
+            selection,
+            from,
+            limit,
+            rows,
+        }),
+    );
     let calls = [list, RunsCall::Count(GroupId(5), period)].map(|call| <GroupCall>::Runs(call).encode().to_vec());
     let found = FoundRuns {
-        runs: [group.walk(failed()).await.0, group.walk(of_kind(RunKind::Retrying)).await.0].concat(),
+        runs: [
+            group.walk(failed()).await.0,
+            group.walk(of_kind(RunKind::Retrying)).await.0,
+        ]
+        .concat(),
         next: Some(vec![8]),
         truncated_ms: 6,
     };
     let replies = [RunsReply::Runs(found), RunsReply::Counts([(1, [2, 3, 4, 5])].into())];
     let replies = replies.map(|reply| xcron_core::stored::versioned(1, &reply));
-    let sums = [calls, replies].concat().into_iter().map(|bytes| (bytes.len(), crc32fast::hash(&bytes)));
+    let sums = [calls, replies]
+        .concat()
+        .into_iter()
+        .map(|bytes| (bytes.len(), crc32fast::hash(&bytes)));
     assert_eq!(Vec::from_iter(sums), [(0, 0)]);
 }
