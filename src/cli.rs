@@ -28,10 +28,12 @@ mod process;
 mod profile;
 pub mod receiver;
 mod recover;
+mod runs;
 mod secret;
 mod serve;
 mod shell;
 mod signals;
+mod stats;
 mod systemd;
 mod task;
 mod terminal;
@@ -67,6 +69,10 @@ enum Command {
     Serve(serve::Args),
     /// Create, list, show, update, pause, run and delete tasks
     Task(task::Args),
+    /// List the runs of all tasks: those in progress, then the finished ones, newest first
+    Runs(runs::Args),
+    /// Count the runs of the last 7 days, by verdict and time
+    Stats(stats::Args),
     /// Benchmark a cluster: create tasks, receive their callbacks, report throughput and lateness
     Bench(bench::BenchArgs),
     /// Preview the run times of a cron expression
@@ -152,6 +158,8 @@ fn start(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Serve(args) => serve::run(args),
         Command::Task(args) => task::run(args),
+        Command::Runs(args) => runs::run(&args),
+        Command::Stats(args) => stats::run(&args),
         Command::Bench(args) => bench::run(args, Arc::new(SystemClock::default())),
         Command::Cron(args) => {
             let clock = SystemClock::default();

@@ -10,6 +10,7 @@ mod error;
 mod reporter;
 mod jobs;
 mod request;
+mod runs;
 mod sender;
 mod signature;
 mod stream;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::apply::{GroupState, digest_of_row};
-use crate::auxiliary::AuxKey;
+use crate::auxiliary::{AuxKey, AuxKind};
 use crate::stored::{self, RecordError};
 use xcron_types::id::{GroupCount, GroupId, TaskKey};
 
@@ -116,6 +116,11 @@ impl BackupCheck {
         for row in &part.rows {
             digest = digest.wrapping_add(replicated_digest(row)?);
             self.inventory.tasks += u64::from(matches!(row, BackupRow::Task(..)));
+            // Each group of a restored cluster writes these anew.
+            let is_derived = |kind| matches!(kind, AuxKind::Recording | AuxKind::RunUsage);
+            if matches!(row, BackupRow::Auxiliary(key, _) if is_derived(key.kind)) {
+                continue;
+            }
             let hash = xxh3_128(&stored::versioned(PART_V1, row));
             self.inventory.digest = self.inventory.digest.wrapping_add(hash);
         }

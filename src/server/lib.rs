@@ -60,6 +60,7 @@ pub struct ApiState {
     pub operations: Arc<Operations>,
     pub forecast: Arc<Forecasts>,
     pub jobs: Arc<Jobs>,
+    pub runs: Arc<dyn xcron_cluster::router::runs::RunCalls>,
     pub signing_secrets: SigningSecrets,
     /// The time of a request, and the clock for its duration.
     pub clock: Arc<dyn Clock>,

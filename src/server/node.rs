@@ -324,6 +324,7 @@ impl Node {
             operations: Arc::default(),
             forecast: Arc::default(),
             jobs: self.jobs(),
+            runs: self.router.clone(),
             clock: Arc::new(self.trusted_clock.clone()),
             entropy: self.entropy.clone(),
             readiness,

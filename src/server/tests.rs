@@ -62,6 +62,7 @@ mod openapi;
 mod pages;
 mod repeat;
 mod routes;
+mod runs;
 mod secrets;
 mod v1;
 
@@ -401,6 +402,7 @@ pub(crate) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
         operations: Arc::default(),
         forecast: Arc::default(),
         jobs: jobs::fake(),
+        runs: Arc::new(runs::FakeRuns),
         signing_secrets: Arc::new(|namespace, name| Some(vec![format!("whsec_{namespace}/{name}")])),
         clock: Arc::new(FixedClock),
         entropy: Arc::new(CountingEntropy::default()),

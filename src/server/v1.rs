@@ -30,8 +30,10 @@ mod operations;
 pub(crate) mod page_tokens;
 mod paging;
 mod redrive;
+mod runs;
 pub(crate) mod secrets;
 mod started_run;
+mod stats;
 mod tasks;
 mod tokens;
 mod writes;
@@ -47,6 +49,8 @@ pub(crate) fn routes() -> Routes {
         .merge(operations::routes())
         .merge(fires::routes())
         .merge(redrive::routes())
+        .merge(runs::routes())
+        .merge(stats::routes())
         .merge(explain::routes())
         .merge(events::routes())
         .merge(forecast::routes())

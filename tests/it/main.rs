@@ -40,6 +40,7 @@ mod readme;
 mod receivers;
 mod releases;
 mod responses;
+mod runs;
 mod sdk;
 mod targets;
 mod teams;

@@ -98,7 +98,7 @@ const REDRIVEN: Table<FireRef> = Table {
     if_empty: "no failed runs",
 };
 
-fn since(text: &str) -> Result<Timestamp, &'static str> {
+pub(in crate::cli) fn since(text: &str) -> Result<Timestamp, &'static str> {
     match text.parse::<Duration>() {
         Ok(ago) => Ok(Timestamp::from_millis(
             SystemClock::default().wall_ms().saturating_sub(ago.as_millis()),

@@ -13,16 +13,29 @@ use xcron_types::json::JsonMembers;
 use xcron_types::limits::LIST_TASKS_MAX;
 
 /// The first items of a list.
-pub(super) struct Items<T> {
-    pub(super) rows: Vec<Row<T>>,
-    has_more: bool,
-    missing_groups: usize,
+pub(in crate::cli) struct Items<T> {
+    pub(in crate::cli) rows: Vec<Row<T>>,
+    pub(in crate::cli) has_more: bool,
+    pub(in crate::cli) missing_groups: usize,
     first_page: Bytes,
 }
 
 impl<T: DeserializeOwned + Send> Items<T> {
     /// Reads up to `limit` items. `field` names their array in a page.
     pub(super) async fn read<P>(request: Request<P>, field: &str, limit: u32) -> anyhow::Result<Self>
+    where
+        P: Page<Item = T> + Send + 'static,
+    {
+        Self::read_with(request, field, limit, |_| ()).await
+    }
+
+    /// The same, and shows each page to `look`.
+    pub(in crate::cli) async fn read_with<P>(
+        request: Request<P>,
+        field: &str,
+        limit: u32,
+        mut look: impl FnMut(&P),
+    ) -> anyhow::Result<Self>
     where
         P: Page<Item = T> + Send + 'static,
     {
@@ -33,6 +46,7 @@ impl<T: DeserializeOwned + Send> Items<T> {
             let response = request.send().await?;
             all.extend(rows(&response.body, field)?);
             missing_groups += response.value.incomplete().len();
+            look(&response.value);
             first_page.get_or_insert(response.body);
             next = response.next;
         }
@@ -69,7 +83,7 @@ impl<T: DeserializeOwned + Send> Items<T> {
 }
 
 /// Fails if groups did not respond, so that a partial result is not mistaken for the whole.
-pub(super) fn require_all_groups(missing: usize) -> anyhow::Result<()> {
+pub(in crate::cli) fn require_all_groups(missing: usize) -> anyhow::Result<()> {
     if missing == 0 {
         return Ok(());
     }

@@ -72,7 +72,14 @@ impl Operation {
     /// Whether it is in the request metrics. Administration and monitoring are not: their polling would dilute the error rate.
     pub(crate) fn is_measured(&self) -> bool {
         const PREFIXES: [&str; 5] = ["/xcron/", "/v1/tasks", "/v1/fires", "/v1/schedules", "/v1/operations"];
-        const PATHS: [&str; 4] = ["/v1/events", "/v1/forecast", "/v1/export", "/v1/backup"];
+        const PATHS: [&str; 6] = [
+            "/v1/runs",
+            "/v1/stats",
+            "/v1/events",
+            "/v1/forecast",
+            "/v1/export",
+            "/v1/backup",
+        ];
         PREFIXES.iter().any(|prefix| self.path.starts_with(prefix)) || PATHS.contains(&self.path)
     }
 }

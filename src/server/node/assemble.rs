@@ -78,6 +78,7 @@ impl Node {
         let verify_interval = Duration::from_secs(config.store.verify_interval_secs);
         watches.spawn(groups.clone().keep_verified(verify_interval));
         let replicas = replicas(&config, &world, &groups, &dispatcher, space.clone(), &trusted_clock);
+        watches.spawn(replicas.clone().keep_runs(failure.clone()));
         let routes = Routes {
             direct: call,
             links: Arc::default(),

@@ -34,6 +34,7 @@ fn api_of(node: &Node) -> crate::ApiState {
         operations: Arc::default(),
         forecast: Arc::default(),
         jobs: node.jobs(),
+        runs: node.router.clone(),
         signing_secrets: Arc::new(|_, _| None),
         clock: node.clock.clone(),
         entropy: node.entropy.clone(),
