@@ -107,7 +107,9 @@ impl Args {
             ..asked.clone()
         };
         let has_all = self.status.is_none() && self.verdict.is_none() && self.until.is_none();
-        let first = [RunStatus::Running, RunStatus::Retrying].into_iter().filter(|_| has_all);
+        let first = [RunStatus::Running, RunStatus::Retrying]
+            .into_iter()
+            .filter(|_| has_all);
         let first = first.map(|status| (in_progress(status), self.limit.min(IN_PROGRESS_SHOWN)));
         first.chain([(asked.clone(), self.limit)]).collect()
     }
@@ -196,7 +198,10 @@ mod tests {
     fn runs_in_progress_come_first_whenever_they_began() {
         let lists = queries("--since 1970-01-01T00:00:01Z");
         assert_eq!(lists[..2], ["status=running 10", "status=retrying 10"]);
-        assert!(lists[2].starts_with("since=1970") && lists[2].ends_with(" 50"), "{lists:?}");
+        assert!(
+            lists[2].starts_with("since=1970") && lists[2].ends_with(" 50"),
+            "{lists:?}"
+        );
     }
 
     #[test]

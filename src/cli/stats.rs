@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use crate::cli::bench::thousands;
 use crate::cli::online::{Api, Online};
-use crate::cli::output::{Form, Show};
 use crate::cli::output::table::{Column, Table, rows};
+use crate::cli::output::{Form, Show};
 use crate::cli::print;
 use crate::cli::task::failed::since;
 use crate::cli::task::paging::require_all_groups;

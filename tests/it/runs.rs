@@ -24,7 +24,11 @@ async fn walk(client: &mut Client, list: &str, query: &str, field: &str) -> Opti
         let reply = client.request(Method::GET, &path, "").await.ok()?;
         let page: Value = serde_json::from_slice(&reply.body).expect("JSON");
         let items = page[list].as_array().filter(|_| page.get("incomplete").is_none())?;
-        all.extend(items.iter().map(|item| item[field].as_str().unwrap_or_default().to_owned()));
+        all.extend(
+            items
+                .iter()
+                .map(|item| item[field].as_str().unwrap_or_default().to_owned()),
+        );
         token = page["next_page_token"].clone();
     }
     Some(all)
@@ -37,7 +41,10 @@ async fn tasks_of_runs(client: &mut Client, query: &str) -> Vec<String> {
 async fn wait_for_total(client: &mut Client, query: &str, [delivered, failed, skipped, cancelled]: [u64; 4]) {
     let total = json!({"delivered": delivered, "failed": failed, "skipped": skipped, "cancelled": cancelled});
     eventually(&format!("the counts {total}"), async || {
-        let reply = client.request(Method::GET, &format!("/v1/stats?{query}"), "").await.ok()?;
+        let reply = client
+            .request(Method::GET, &format!("/v1/stats?{query}"), "")
+            .await
+            .ok()?;
         (serde_json::from_slice::<Value>(&reply.body).ok()?["total"] == total).then_some(())
     })
     .await;
@@ -45,7 +52,8 @@ async fn wait_for_total(client: &mut Client, query: &str, [delivered, failed, sk
 
 /// Creates a one-shot that is due now and has one attempt.
 async fn run_once(client: &mut Client, path: &str, url: &str, team: &str) {
-    let task = json!({"schedule": {"after": "0s"}, "retry": "none", "labels": {"team": team}, "callback": {"url": url}});
+    let task =
+        json!({"schedule": {"after": "0s"}, "retry": "none", "labels": {"team": team}, "callback": {"url": url}});
     call(client, Method::PUT, &format!("/v1/tasks/{path}"), task).await;
 }
 
@@ -53,7 +61,10 @@ async fn run_once(client: &mut Client, path: &str, url: &str, team: &str) {
 async fn fill(client: &mut Client, sink: &Sink) {
     run_once(client, "sent", &sink.url("/ok/x"), "a").await;
     run_once(client, "lost", REFUSING, "a").await;
-    let (retry, callback) = (json!({"attempts": 2, "backoff": "1h"}), json!({"url": REFUSING}));
+    let (retry, callback) = (
+        json!({"max_attempts": 2, "initial_delay": "1h", "max_delay": "1h"}),
+        json!({"url": REFUSING}),
+    );
     let stuck = json!({"schedule": {"after": "0s"}, "retry": retry, "callback": callback});
     call(client, Method::PUT, "/v1/tasks/stuck", stuck).await;
     wait_for_total(client, "", [1, 1, 0, 0]).await;
@@ -74,7 +85,13 @@ async fn every_node_lists_the_runs_of_a_namespace_also_after_a_failover() {
     let (mut cluster, sink) = (Cluster::start(3).await, Sink::start().await);
     let mut client = cluster.client(0);
     for number in 0..20 {
-        run_once(&mut client, &format!("t{number}"), &sink.url("/fail/x"), ["a", "b"][number % 2]).await;
+        run_once(
+            &mut client,
+            &format!("t{number}"),
+            &sink.url("/fail/x"),
+            ["a", "b"][number % 2],
+        )
+        .await;
     }
     run_once(&mut client, "t0?namespace=shop", REFUSING, "a").await;
     wait_for_total(&mut client, "", [0, 20, 0, 0]).await;
@@ -84,7 +101,10 @@ async fn every_node_lists_the_runs_of_a_namespace_also_after_a_failover() {
     cluster.kill(0);
     for index in [1, 2] {
         let mut client = cluster.client(index);
-        eventually("the same runs", async || (tasks_of_runs(&mut client, "").await == all).then_some(())).await;
+        eventually("the same runs", async || {
+            (tasks_of_runs(&mut client, "").await == all).then_some(())
+        })
+        .await;
     }
     let mut client = cluster.client(1);
     let ended = eventually("the ends", async || walk(&mut client, "runs", "", "ended_at").await).await;
@@ -109,7 +129,13 @@ async fn the_command_line_shows_health_runs_and_counts() {
     let node = place.node().set("groups", 2).start().await;
     fill(&mut node.client(), &sink).await;
     let run = |line: &str| ends(&format!("{line} --api {}", node.address()), 0, "");
-    for (health, ids) in [("succeeded", "sent\n"), ("failed", "lost\n"), ("retrying", "stuck\n"), ("failing", "nightly\n"), ("running", "")] {
+    for (health, ids) in [
+        ("succeeded", "sent\n"),
+        ("failed", "lost\n"),
+        ("retrying", "stuck\n"),
+        ("failing", "nightly\n"),
+        ("running", ""),
+    ] {
         assert_eq!(run(&format!("task list --health {health} -o id")), ids);
     }
     assert!(run("task show nightly -o json").contains(r#""health":"failing","consecutive_failures":2"#));
@@ -117,8 +143,16 @@ async fn the_command_line_shows_health_runs_and_counts() {
         let run: Value = serde_json::from_str(line).expect("JSON");
         format!("{} {} {}", run["task"], run["status"], run["reason"]).replace('"', "")
     };
-    let expected = ["stuck retrying refused", "nightly finished http_500", "nightly finished http_500", "lost finished refused"];
-    assert_eq!(Vec::from_iter(run("runs --since 12h -o json").lines().map(brief)), expected);
+    let expected = [
+        "stuck retrying refused",
+        "nightly finished http_500",
+        "nightly finished http_500",
+        "lost finished refused",
+    ];
+    assert_eq!(
+        Vec::from_iter(run("runs --since 12h -o json").lines().map(brief)),
+        expected
+    );
     assert!(run("runs --verdict failed --task lost").contains("refused"));
     assert!(run("stats --since 1h").contains("1 delivered, 3 failed, 0 skipped, 0 cancelled"));
     assert!(run("task pause --health failing --yes").contains("1 task done"));
@@ -151,7 +185,10 @@ async fn a_token_sees_only_its_namespace_and_responses_only_with_scope_write() {
 #[tokio::test(flavor = "multi_thread")]
 async fn runs_and_counts_outlast_a_recovery_and_a_restore_into_more_groups() {
     let (place, sink) = (Place::new(), Sink::start().await);
-    let (backup, data) = (place.path("backup").display().to_string(), place.data().display().to_string());
+    let (backup, data) = (
+        place.path("backup").display().to_string(),
+        place.data().display().to_string(),
+    );
     let node = place.node().set("groups", 2).start().await;
     fill(&mut node.client(), &sink).await;
     ends(&format!("backup create {backup} --api {}", node.address()), 0, "saved");
@@ -164,7 +201,11 @@ async fn runs_and_counts_outlast_a_recovery_and_a_restore_into_more_groups() {
         let node = place.node().set("groups", groups).start().await;
         let mut client = node.client();
         wait_for_total(&mut client, "", [1, 3, 0, 0]).await;
-        assert_eq!(tasks_of_runs(&mut client, "").await, ["nightly", "nightly", "lost"], "{line}");
+        assert_eq!(
+            tasks_of_runs(&mut client, "").await,
+            ["nightly", "nightly", "lost"],
+            "{line}"
+        );
         assert_eq!(tasks_of_runs(&mut client, "status=retrying").await, ["stuck"], "{line}");
         ends(&format!("cluster verify --api {}", node.address()), 0, "");
         node.kill();
@@ -175,9 +216,14 @@ async fn runs_and_counts_outlast_a_recovery_and_a_restore_into_more_groups() {
 #[tokio::test(flavor = "multi_thread")]
 async fn while_a_downgrade_is_allowed_health_works_and_runs_are_refused() {
     let place = Place::new();
-    let node = place.node().set("groups", 1).argument("--allow-downgrade").start().await;
+    let node = place
+        .node()
+        .set("groups", 1)
+        .argument("--allow-downgrade")
+        .start()
+        .await;
     let mut client = node.client();
-    let stuck = json!({"schedule": {"after": "0s"}, "retry": {"attempts": 2, "backoff": "1h"}, "callback": {"url": REFUSING}});
+    let stuck = json!({"schedule": {"after": "0s"}, "retry": {"max_attempts": 2, "initial_delay": "1h", "max_delay": "1h"}, "callback": {"url": REFUSING}});
     call(&mut client, Method::PUT, "/v1/tasks/stuck", stuck).await;
     eventually("it is found without an index", async || {
         (walk(&mut client, "tasks", "health=retrying", "id").await? == ["stuck"]).then_some(())
@@ -185,6 +231,9 @@ async fn while_a_downgrade_is_allowed_health_works_and_runs_are_refused() {
     .await;
     for command in ["runs", "stats"] {
         let (code, _, errors) = xcron(&format!("{command} --api {}", node.address()), &[]);
-        assert!(code == 5 && errors.contains("older release"), "{command}: {code} {errors}");
+        assert!(
+            code == 5 && errors.contains("older release"),
+            "{command}: {code} {errors}"
+        );
     }
 }

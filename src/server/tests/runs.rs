@@ -79,7 +79,10 @@ async fn a_token_continues_only_its_own_list() {
     let first = get(&app, "/v1/runs?verdict=failed").await.json();
     let token = first["next_page_token"].as_str().expect("a token");
     let last = get(&app, &format!("/v1/runs?verdict=failed&page_token={token}")).await;
-    assert_eq!((last.status, &last.json()["next_page_token"]), (StatusCode::OK, &Value::Null));
+    assert_eq!(
+        (last.status, &last.json()["next_page_token"]),
+        (StatusCode::OK, &Value::Null)
+    );
     for other in ["verdict=skipped", "verdict=failed&namespace=shop"] {
         let answer = get(&app, &format!("/v1/runs?{other}&page_token={token}")).await;
         assert_eq!(answer.status, StatusCode::BAD_REQUEST, "{other}");
@@ -101,7 +104,10 @@ async fn a_bad_filter_is_refused_with_its_name() {
     ] {
         let answer = get(&app, &format!("/v1/{path}")).await;
         let detail = answer.json()["detail"].as_str().map(str::to_owned).unwrap_or_default();
-        assert!(answer.status == StatusCode::BAD_REQUEST && detail.contains(cause), "{path}: {detail}");
+        assert!(
+            answer.status == StatusCode::BAD_REQUEST && detail.contains(cause),
+            "{path}: {detail}"
+        );
     }
 }
 
@@ -109,9 +115,7 @@ async fn a_bad_filter_is_refused_with_its_name() {
 async fn stats_have_every_bucket_and_the_total() {
     let (app, _readiness) = app_with(FakeTasks::default());
     let stats = get(&app, "/v1/stats?since=2026-02-28T23:52:10Z&step=5m").await.json();
-    let bucket = |at: &str, [delivered, failed, skipped, cancelled]: [u64; 4]| {
-        json!({"at": at, "delivered": delivered, "failed": failed, "skipped": skipped, "cancelled": cancelled})
-    };
+    let bucket = |at: &str, [delivered, failed, skipped, cancelled]: [u64; 4]| json!({"at": at, "delivered": delivered, "failed": failed, "skipped": skipped, "cancelled": cancelled});
     let expected = json!({
         "since": "2026-02-28T23:52:00.000Z", "until": "2026-03-01T00:01:00.000Z", "step": "5m",
         "total": {"delivered": 6, "failed": 2, "skipped": 3, "cancelled": 4},

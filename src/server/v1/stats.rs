@@ -68,7 +68,11 @@ fn period(namespace: &Namespace, query: &StatsQuery, now_ms: u64) -> Result<Peri
     let since_ms = kept(since_ms.unwrap_or(until_ms.saturating_sub(DEFAULT_PERIOD_MS)));
     let step_ms = match query.step.map(Duration::as_millis) {
         Some(step_ms) if step_ms.is_multiple_of(MINUTE_MS) && (1..=RUNS_KEPT_MS).contains(&step_ms) => step_ms,
-        Some(_) => return Err(ApiError::malformed("invalid `step`: must be whole minutes, from 1m to 7d")),
+        Some(_) => {
+            return Err(ApiError::malformed(
+                "invalid `step`: must be whole minutes, from 1m to 7d",
+            ));
+        }
         None if until_ms - since_ms <= BY_MINUTE_MS => MINUTE_MS,
         None => HOUR_MS,
     };
@@ -110,7 +114,10 @@ mod tests {
             ("", "09T12:31 10T12:31 1h"),
             ("since=2026-03-10T09:30:20Z", "10T09:30 10T12:31 1m"),
             ("until=2026-03-08T00:00:01Z&step=15m", "07T00:01 08T00:01 15m"),
-            ("since=2020-01-01T00:00:00Z&until=9999-01-01T00:00:00Z", "03T12:31 10T12:31 1h"),
+            (
+                "since=2020-01-01T00:00:00Z&until=9999-01-01T00:00:00Z",
+                "03T12:31 10T12:31 1h",
+            ),
             ("until=2020-01-01T00:00:00Z", "03T12:31 03T12:31 1m"),
             ("since=2030-01-01T00:00:00Z", "10T12:31 10T12:31 1m"),
         ] {

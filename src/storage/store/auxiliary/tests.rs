@@ -76,7 +76,10 @@ fn the_keys_are_frozen() {
         assert_eq!(bytes, [&[1, 2, byte, 7, 0, 9][..], &[0xab; 16]].concat());
         assert_eq!(key::parse_auxiliary(&bytes), Some(row));
     }
-    assert_eq!([AuxKind::Run, AuxKind::RunCounts, AuxKind::RunUsage].map(|kind| kind as u8), [2, 3, 4]);
+    assert_eq!(
+        [AuxKind::Run, AuxKind::RunCounts, AuxKind::RunUsage].map(|kind| kind as u8),
+        [2, 3, 4]
+    );
     for (facet, kind) in [(Facet::Running, 8), (Facet::Retrying, 9)] {
         let bytes = key::facet(group, facet, home);
         assert_eq!(bytes, [&[1, 2, kind][..], &[0; 8], &key::task(home)].concat());
@@ -88,7 +91,11 @@ fn the_keys_are_frozen() {
 fn a_scan_keeps_to_its_kind_its_prefix_and_its_limit() {
     let rows = Rows::of(&["n/a", "n/b", "n/c", "nn/d", "m/e"], AttemptResult::Failed);
     let scan = |prefix: &[u8], from: &[u8], limit| {
-        let found = rows.store.rows_bounded::<RunRow>(prefix, from, limit).expect("readable").found;
+        let found = rows
+            .store
+            .rows_bounded::<RunRow>(prefix, from, limit)
+            .expect("readable")
+            .found;
         String::from_iter(found.iter().map(|(_, row)| row.summary.task.id()))
     };
     let second = key::auxiliary_position(&rows.all::<RunRow>()[2].0);
@@ -105,7 +112,11 @@ fn a_scan_keeps_to_its_kind_its_prefix_and_its_limit() {
 #[test]
 fn verification_finds_a_lost_a_changed_and_an_extra_row() {
     let rows = Rows::of(&["a"], AttemptResult::Failed);
-    let stored = rows.store.kv().scan(Table::Facet, &[0, 0, 0x80], &[0, 1], 100).expect("readable");
+    let stored = rows
+        .store
+        .kv()
+        .scan(Table::Facet, &[0, 0, 0x80], &[0, 1], 100)
+        .expect("readable");
     assert_eq!((stored.len(), rows.fault()), (4, None));
     for (key, value) in stored {
         let other = [&key[..3], b"x", &key[3..]].concat();
@@ -149,7 +160,10 @@ fn after_a_restore_into_more_groups_each_counts_the_runs_that_it_holds() {
         for (key, usage) in new.all::<RunUsage>() {
             let is_own = |(row, _): &(AuxKey, RunRow)| namespace_of(row) == namespace_of(&key);
             let held = new.all::<RunRow>().into_iter().filter(is_own).count() as u64;
-            assert_eq!((key.home, usage.lists[Verdict::Failed as usize].runs), (new.store.home(), held));
+            assert_eq!(
+                (key.home, usage.lists[Verdict::Failed as usize].runs),
+                (new.store.home(), held)
+            );
             (runs, hours) = (runs + held, hours + usage.hours);
         }
     }
