@@ -70,7 +70,7 @@ const RUNS: Table<Run> = Table {
         Column::time("due", |run| run.due_at.to_string()),
         Column::text("took", |run| optional(run.duration_ms.map(took))),
         Column::text("attempts", |run: &Run| run.attempts.to_string()).minor(),
-        Column::text("response", |run: &Run| optional(run.excerpt.as_deref().map(str::trim))),
+        Column::text("response", response),
         Column::time("ended", |run: &Run| optional(run.ended_at)).wide(),
         Column::time("retry at", |run: &Run| optional(run.retry_at)).wide(),
         Column::text("trigger", |run: &Run| run.trigger.to_string()).wide(),
@@ -169,6 +169,12 @@ fn status(run: &Run) -> String {
 fn reason(run: &Run) -> String {
     let cause = run.cause.as_ref().map(|cause| format!(" ({cause})"));
     optional(run.reason.as_ref()) + &optional(cause)
+}
+
+/// On one line. The table escapes control characters.
+fn response(run: &Run) -> String {
+    let words = run.excerpt.iter().flat_map(|text| text.split_whitespace());
+    words.collect::<Vec<_>>().join(" ")
 }
 
 /// Milliseconds matter only below ten seconds.

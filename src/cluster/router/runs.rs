@@ -63,12 +63,12 @@ pub struct ListedRun {
     /// Sorts the runs of all groups.
     pub position: Vec<u8>,
     pub summary: RunSummary,
-    pub stage: Stage,
+    pub stage: RunStage,
 }
 
 /// Sent between nodes: append-only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Stage {
+pub enum RunStage {
     Finished(Outcome),
     InProgress {
         live: LiveFire,

@@ -2,7 +2,7 @@
 
 use super::*;
 use xcron_cluster::router::Missing;
-use xcron_cluster::router::runs::{FoundRuns, ListedRun, Period, RunCalls, RunCounts, RunList, RunSelection, Stage};
+use xcron_cluster::router::runs::{FoundRuns, ListedRun, Period, RunCalls, RunCounts, RunList, RunSelection, RunStage};
 use xcron_core::reason::Reason;
 use xcron_core::runs::RunSummary;
 use xcron_core::task::{FireKey, Outcome, Verdict};
@@ -28,7 +28,7 @@ impl RunCalls for FakeRuns {
                 labels: Vec::new(),
                 excerpt: "ledger is locked".to_owned(),
             },
-            stage: Stage::Finished(Outcome {
+            stage: RunStage::Finished(Outcome {
                 fire: FireKey::scheduled(NOW_MS - 1_500),
                 revision: 1,
                 count: 1,

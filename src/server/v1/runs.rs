@@ -12,7 +12,7 @@ use crate::http::error::read_error;
 use crate::http::{ApiError, Context, Json, Operation, Page, Query, READS, Routes, next_page};
 use crate::v1::page_tokens::PageTokens;
 use crate::v1::paging::{incomplete, target};
-use xcron_cluster::router::runs::{ListedRun, RunKind, RunList, RunSelection, Stage};
+use xcron_cluster::router::runs::{ListedRun, RunKind, RunList, RunSelection, RunStage};
 use xcron_core::secondary_index;
 use xcron_core::task::Phase;
 use xcron_types::common::{Label, PageQuery};
@@ -95,16 +95,16 @@ fn selection(namespace: &Namespace, filter: &RunFilter) -> Result<RunSelection, 
 
 fn show(ListedRun { summary, stage, .. }: ListedRun, sight: Sight, now_ms: u64) -> Run {
     let (fire, revision, attempts, outcome, progress) = match stage {
-        Stage::Finished(outcome) => (outcome.fire, outcome.revision, outcome.attempts, Some(outcome), None),
-        Stage::InProgress {
+        RunStage::Finished(outcome) => (outcome.fire, outcome.revision, outcome.attempts, Some(outcome), None),
+        RunStage::InProgress {
             live,
             revision,
             progress,
         } => (live.fire, revision, live.attempts, None, progress),
     };
     let (status, reason, retry_ms) = match stage {
-        Stage::Finished(outcome) => (RunStatus::Finished, Some(outcome.reason), None),
-        Stage::InProgress { live, .. } => match live.phase {
+        RunStage::Finished(outcome) => (RunStatus::Finished, Some(outcome.reason), None),
+        RunStage::InProgress { live, .. } => match live.phase {
             Phase::Retrying { at_ms, reason, .. } => (RunStatus::Retrying, Some(reason), Some(at_ms)),
             _ => (RunStatus::Running, None, None),
         },

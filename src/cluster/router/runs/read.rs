@@ -1,6 +1,6 @@
 //! Reads the runs and the counts of one namespace in one group, with bounded work.
 
-use crate::router::runs::{Buckets, FoundRuns, ListedRun, Period, RunKind, RunSelection, RunsOf, Stage, add_counts};
+use crate::router::runs::{Buckets, FoundRuns, ListedRun, Period, RunKind, RunSelection, RunStage, RunsOf, add_counts};
 use xcron_core::apply::View;
 use xcron_core::auxiliary::AuxKey;
 use xcron_core::runs::{HOUR_MS, HourCounts, ListUsage, RunRow, RunSummary, RunUsage, excerpt};
@@ -73,7 +73,7 @@ async fn finished(
     found.stop_at(scanned.stopped_at.map(|mut at| at.split_off(prefix.len())));
     for (key, RunRow { outcome, summary }) in scanned.found {
         if selection.includes(&summary.task, &summary.labels, summary.target) {
-            let (position, stage) = (position(&key), Stage::Finished(outcome));
+            let (position, stage) = (position(&key), RunStage::Finished(outcome));
             found.runs.push(ListedRun {
                 position,
                 summary,
@@ -154,7 +154,7 @@ fn live_runs(
             Some(job) => job.message.clone(),
             None => excerpt(store.row(&AttemptKey { fire, number }.row(key))?),
         };
-        let stage = Stage::InProgress {
+        let stage = RunStage::InProgress {
             live: *live,
             revision: job.map_or(state.revision, |job| job.revision),
             progress: job.and_then(|job| job.progress),

@@ -123,8 +123,8 @@ impl OneGroup {
 
     async fn ends(&self, selection: RunSelection) -> Vec<u64> {
         let end = |run: &ListedRun| match run.stage {
-            Stage::Finished(outcome) => outcome.at_ms,
-            Stage::InProgress { .. } => panic!("{run:?}"),
+            RunStage::Finished(outcome) => outcome.at_ms,
+            RunStage::InProgress { .. } => panic!("{run:?}"),
         };
         self.walk(selection).await.0.iter().map(end).collect()
     }

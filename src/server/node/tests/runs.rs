@@ -1,7 +1,7 @@
 //! The list of runs across the groups of a node, and the loop that keeps it.
 
 use super::*;
-use xcron_cluster::router::runs::{RunCalls, RunKind, RunSelection, Stage, halve_runs};
+use xcron_cluster::router::runs::{RunCalls, RunKind, RunSelection, RunStage, halve_runs};
 use xcron_core::apply::View;
 use xcron_core::auxiliary::{AuxRow, Recording};
 use xcron_core::op::{AttemptResult, Op, Reply};
@@ -42,8 +42,8 @@ async fn ends(node: &Node, limit: usize) -> Vec<u64> {
         let page = page.expect("all groups are led");
         assert!(page.missing.is_empty() && page.found.runs.len() <= limit);
         all.extend(page.found.runs.iter().filter_map(|run| match run.stage {
-            Stage::Finished(outcome) => Some(outcome.at_ms),
-            Stage::InProgress { .. } => None,
+            RunStage::Finished(outcome) => Some(outcome.at_ms),
+            RunStage::InProgress { .. } => None,
         }));
         next = page.found.next;
     }
