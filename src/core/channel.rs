@@ -123,3 +123,6 @@ impl NotSent {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
