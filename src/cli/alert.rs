@@ -5,11 +5,12 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
+use crate::cli::complain;
 use crate::cli::exit::usage;
 use crate::cli::online::{Api, Online, segment};
 use crate::cli::output::Show;
 use crate::cli::output::table::{Column, Table, optional, rows};
-use xcron_types::alerts::{Alert, AlertDefinition, AlertMatch, AlertWhen, WhenFailed};
+use xcron_types::alerts::{Alert, AlertDefinition, AlertMatch, AlertWhen, Removed, WhenFailed};
 use xcron_types::common::Label;
 use xcron_types::json::{Duration, is_default};
 
@@ -79,7 +80,7 @@ struct Fields {
     /// Report runs that start more than this after their due time
     #[arg(long, value_name = "DURATION")]
     late: Option<Duration>,
-    /// Report runs that have no outcome this long after their start
+    /// Report jobs and requests that run longer than this
     #[arg(long, value_name = "DURATION")]
     running_longer_than: Option<Duration>,
     /// Report recurring tasks without a delivered run for this long
@@ -170,12 +171,22 @@ async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
         Command::Show { name } => show.one(&client.get_alert(named(&name)?).raw().await?.body, "name"),
         Command::Set { name, fields } => {
             let response = client.put_alert(named(&name)?, &fields.definition()?).raw().await?;
+            warn_of(&serde_json::from_slice::<Alert>(&response.body)?.unconfirmed_groups);
             show.one(&response.body, "name")
         }
         Command::Delete { name } => {
             let response = client.delete_alert(named(&name)?).raw().await?;
+            warn_of(&serde_json::from_slice::<Removed>(&response.body)?.unconfirmed_groups);
             show.done(&name, &response.body, &format!("deleted {name}"))
         }
+    }
+}
+
+fn warn_of(unconfirmed_groups: &[u16]) {
+    if let count @ 1.. = unconfirmed_groups.len() {
+        complain(&format!(
+            "warning: the change is stored, but {count} groups use the old rules until they have a leader; see 'xcron cluster status'"
+        ));
     }
 }
 

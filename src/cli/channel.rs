@@ -175,6 +175,11 @@ const CHANNELS: Table<Channel> = Table {
             optional(Some(channel.used_by.join(", ")).filter(|rules| !rules.is_empty()))
         })
         .minor(),
+        Column::text("waiting", |channel: &Channel| {
+            channel
+                .waiting
+                .map_or("unknown".to_owned(), |events| events.to_string())
+        }),
         Column::time("failing since", |channel: &Channel| {
             optional(channel.failing.as_ref().map(|failure| failure.since))
         }),

@@ -13,7 +13,7 @@ pub struct Rule {
     pub tasks: Vec<String>,
     /// Names of channels in the rule's namespace.
     pub channels: Vec<String>,
-    pub when: When,
+    pub when: Conditions,
     /// The shortest time between two messages.
     pub digest_ms: u64,
     /// When the first rule of this name was made, in milliseconds since the Unix epoch. A change keeps it.
@@ -24,7 +24,7 @@ pub struct Rule {
 
 /// The events that a rule reports. Frozen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct When {
+pub struct Conditions {
     /// A failed run, from this number of consecutive failures on: at least 1.
     pub failed_after: Option<u32>,
     pub skipped: bool,
@@ -32,6 +32,8 @@ pub struct When {
     pub running_longer_than_ms: Option<u64>,
     pub no_success_for_ms: Option<u64>,
 }
+
+pub use Conditions as When;
 
 impl Rule {
     /// Whether it watches the task of its namespace that has this id and these labels.

@@ -115,6 +115,10 @@ pub struct Channel {
     pub used_by: Vec<String>,
     /// Null unless the latest attempt to send an alert to it failed.
     pub failing: Option<ChannelFailure>,
+    /// The number of events that it has not received yet. Null if that cannot be read right now; `failing` is then unknown too.
+    pub waiting: Option<u64>,
+    /// When it last received an alert of one of these rules.
+    pub last_sent_at: Option<Timestamp>,
 }
 
 /// Why a channel takes no messages.
@@ -151,6 +155,9 @@ pub struct Removed {
     pub name: String,
     /// Always `true`.
     pub deleted: bool,
+    /// Groups that have not confirmed the change of a rule, and use the old rules until they have a leader. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub unconfirmed_groups: Vec<u16>,
 }
 
 /// Which events of which tasks are sent to which channels.
@@ -198,7 +205,7 @@ pub struct AlertWhen {
     /// A run starts more than this after its due time, from `1s` to `365d`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub late: Option<Duration>,
-    /// A run has had no outcome for this long since it started, from `1s` to `365d`.
+    /// A job or a request has been running for this long, from `1s` to `365d`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub running_longer_than: Option<Duration>,
     /// A recurring task has had no delivered run for this long, from `1s` to `365d`.
@@ -226,6 +233,9 @@ pub struct Alert {
     pub definition: AlertDefinition,
     /// When it was created.
     pub created_at: Timestamp,
+    /// Groups that have not confirmed the change of a rule, and use the old rules until they have a leader. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub unconfirmed_groups: Vec<u16>,
 }
 
 /// The alert rules of a namespace.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::form::callback::check_name;
 use crate::form::range::duration_within;
 use crate::form::read::labels;
-use crate::rule::{Rule, When};
+use crate::rule::{Conditions, Rule};
 use xcron_types::alerts::{AlertDefinition, AlertMatch, AlertWhen, WhenFailed};
 use xcron_types::json::{Bounded, Duration, Invalid, malformed, must_be};
 use xcron_types::limits::{ALERT_CONDITION_MS_MAX, ALERT_DIGEST_MS_MAX, RULE_CHANNELS_MAX, RULE_TASKS_MAX};
@@ -67,7 +67,7 @@ fn names(field: &str, given: Vec<String>, most: usize) -> Result<Vec<String>, In
     Ok(BTreeSet::from_iter(given).into_iter().collect())
 }
 
-fn when(given: AlertWhen) -> Result<When, Invalid> {
+fn when(given: AlertWhen) -> Result<Conditions, Invalid> {
     if given == AlertWhen::default() {
         return Err(malformed(
             "`when` must have at least one of `failed`, `skipped`, `late`, `running_longer_than` and `no_success_for`",
@@ -75,7 +75,7 @@ fn when(given: AlertWhen) -> Result<When, Invalid> {
     }
     let within = |field: &str, given| duration_within(field, given, SECOND_MS..=ALERT_CONDITION_MS_MAX);
     let after = |failed: WhenFailed| failed.after.map_or(1, |after| after.0.try_into().unwrap_or(u32::MAX));
-    Ok(When {
+    Ok(Conditions {
         failed_after: given.failed.map(after),
         skipped: given.skipped,
         late_ms: within("when.late", given.late)?,

@@ -2,10 +2,11 @@
 
 use axum::extract::State;
 
-use crate::Shared;
 use crate::auth::audit::Change;
+use crate::http::call::within;
 use crate::http::{ApiError, Context, Extended, Json, Operation, Path, PathParameter, Routes};
 use crate::v1::directory::{Editor, fresh, newest};
+use crate::{ApiState, Shared};
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::flow::{flow_key, parts_of};
 use xcron_core::form::rule::{read, show};
@@ -70,7 +71,7 @@ async fn get(
 static PUT: Operation = Operation {
     id: "putAlert",
     summary: "Create or replace an alert rule",
-    description: "The rule applies to every event after a successful response.",
+    description: "The rule applies to every outcome after the response, except in its `unconfirmed_groups`.",
     scope: Some(Scope::Operate),
     problems: &[&[Code::UnknownChannel, Code::NameTaken, Code::Unknown]],
     examples: &[
@@ -90,10 +91,11 @@ async fn put(
     let mut rule = read(definition, api.clock.wall_ms())?;
     let (directory, key) = (newest(&api, editor.limit).await?, flow_key(&editor.namespace, &name));
     rule.created_ms = directory.rules.get(&key).unwrap_or(&rule).created_ms;
-    let shown = public(&name, &rule);
+    let mut shown = public(&name, &rule);
     editor
         .edit(&api, &directory, Edit::PutRule(key, Box::new(rule)))
         .await?;
+    shown.unconfirmed_groups = spread(&api, &editor).await?;
     let change = Change::of("alert", &shown.definition);
     Ok(Extended(Json(shown), Some(change)))
 }
@@ -114,7 +116,25 @@ async fn delete(
     let (directory, key) = (newest(&api, editor.limit).await?, flow_key(&editor.namespace, &name));
     find(&directory, &key)?;
     editor.edit(&api, &directory, Edit::RemoveRule(key)).await?;
-    Ok(Json(Removed { name, deleted: true }))
+    Ok(Json(Removed {
+        name,
+        deleted: true,
+        unconfirmed_groups: spread(&api, &editor).await?,
+    }))
+}
+
+/// Gives the changed rules to every group, and returns those that may lack them.
+async fn spread(api: &ApiState, editor: &Editor) -> Result<Vec<u16>, ApiError> {
+    let spreading = async {
+        let directory = api.directory.newest().await.ok()?;
+        Some(api.alerts.spread_rules(&directory).await)
+    };
+    let lacking = within(editor.limit, spreading).await.flatten().ok_or_else(|| {
+        let message =
+            "the change is stored, but may not apply in every group yet; each group gets it once it has a leader";
+        ApiError::new(Code::Unknown, message)
+    })?;
+    Ok(lacking.into_iter().map(|group| group.0).collect())
 }
 
 fn find<'d>(directory: &'d Directory, key: &str) -> Result<&'d Rule, ApiError> {
@@ -132,5 +152,6 @@ fn public(name: &str, rule: &Rule) -> Alert {
         name: name.to_owned(),
         definition: show(rule),
         created_at: Timestamp::from_millis(rule.created_ms),
+        unconfirmed_groups: Vec::new(),
     }
 }

@@ -11,14 +11,16 @@ use crate::http::{ApiError, Context, Extended, Json, JsonBytes, Operation, Path,
 use crate::v1::directory::{Editor, fresh, newest};
 use crate::{ApiState, Shared};
 use xcron_core::alert::message::{AlertMessage, Digest};
+use xcron_core::alert::rows::Delivery;
 use xcron_core::channel::{self, NotSent};
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::flow::{flow_key, parts_of};
 use xcron_core::form::channel::{read, show};
 use xcron_fire::channels::Messenger;
 use xcron_storage::header_keys::HeaderKeys;
-use xcron_types::alerts::{Channel, ChannelDefinition, ChannelList, ChannelTest, Removed};
+use xcron_types::alerts::{Channel, ChannelDefinition, ChannelFailure, ChannelList, ChannelTest, Removed};
 use xcron_types::id::{FireId, Namespace, TaskId, TaskKey};
+use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
 use xcron_types::tasks::EmptyRequest;
 use xcron_types::tokens::Scope;
@@ -63,8 +65,10 @@ static LIST: Operation = Operation {
 
 async fn list(State(api): Shared, context: Context, namespace: Namespace) -> Result<Json<ChannelList>, ApiError> {
     let directory = fresh(&api, context.limit).await?;
+    let sending = deliveries(&api, &directory, &namespace, context.limit).await;
     let channels = directory.channels_of(namespace.as_str());
-    let channels = channels.map(|(name, channel)| public(&directory, &flow_key(&namespace, name), channel));
+    let channels =
+        channels.map(|(name, channel)| public(&directory, &flow_key(&namespace, name), channel, sending.as_deref()));
     Ok(Json(ChannelList {
         channels: channels.collect(),
     }))
@@ -84,7 +88,9 @@ async fn get(
     namespace: Namespace,
 ) -> Result<Json<Channel>, ApiError> {
     let (directory, key) = (fresh(&api, context.limit).await?, flow_key(&namespace, &name));
-    Ok(Json(public(&directory, &key, find(&directory, &key)?)))
+    let channel = find(&directory, &key)?;
+    let sending = deliveries(&api, &directory, &namespace, context.limit).await;
+    Ok(Json(public(&directory, &key, channel, sending.as_deref())))
 }
 
 static PUT: Operation = Operation {
@@ -119,7 +125,8 @@ async fn put(
     let channel = keys.seal_channel(&key, read(definition, old.as_ref())?);
     let edit = Edit::PutChannel(key.clone(), Box::new(channel.clone()));
     editor.edit(&api, &directory, edit).await?;
-    let shown = public(&directory, &key, &channel);
+    let sending = deliveries(&api, &directory, &editor.namespace, editor.limit).await;
+    let shown = public(&directory, &key, &channel, sending.as_deref());
     let change = Change::of(&format!("channel to {}", shown.target), &shown.definition);
     Ok(Extended(Json(shown), Some(change)))
 }
@@ -145,7 +152,11 @@ async fn delete(
     let (directory, key) = (newest(&api, editor.limit).await?, flow_key(&editor.namespace, &name));
     find(&directory, &key)?;
     editor.edit(&api, &directory, Edit::RemoveChannel(key)).await?;
-    Ok(Json(Removed { name, deleted: true }))
+    Ok(Json(Removed {
+        name,
+        deleted: true,
+        unconfirmed_groups: Vec::new(),
+    }))
 }
 
 static TEST: Operation = Operation {
@@ -205,12 +216,43 @@ fn find<'d>(directory: &'d Directory, key: &str) -> Result<&'d channel::Channel,
     })
 }
 
-fn public(directory: &Directory, key: &str, channel: &channel::Channel) -> Channel {
+/// How the messages of the namespace's rules get through. `None`: that is unknown.
+async fn deliveries(
+    api: &ApiState,
+    directory: &Directory,
+    namespace: &Namespace,
+    limit: Option<Duration>,
+) -> Option<Vec<Delivery>> {
+    if directory.rules_of(namespace.as_str()).next().is_none() {
+        return Some(Vec::new());
+    }
+    within(limit, api.alerts.deliveries(namespace.as_str())).await?.ok()
+}
+
+fn public(directory: &Directory, key: &str, channel: &channel::Channel, sending: Option<&[Delivery]>) -> Channel {
+    let name = parts_of(key).1;
+    let own = || {
+        sending
+            .into_iter()
+            .flatten()
+            .filter(|delivery| delivery.channel == name)
+    };
+    let failures = own().filter_map(|delivery| delivery.failure.as_ref());
     Channel {
-        name: parts_of(key).1.to_owned(),
+        name: name.to_owned(),
         definition: show(channel),
         target: channel.target.clone(),
         used_by: directory.users_of(key).map(str::to_owned).collect(),
-        failing: None,
+        failing: failures
+            .min_by_key(|failure| failure.since_ms)
+            .map(|failure| ChannelFailure {
+                since: Timestamp::from_millis(failure.since_ms),
+                error: failure.cause.clone(),
+            }),
+        waiting: sending.map(|_| own().fold(0, |sum: u64, delivery| sum.saturating_add(delivery.waiting))),
+        last_sent_at: own()
+            .filter_map(|delivery| delivery.sent_ms)
+            .max()
+            .map(Timestamp::from_millis),
     }
 }

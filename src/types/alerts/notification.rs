@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::json::Timestamp;
 use crate::task::Trigger;
 
-/// One message of an alert rule: its first events in full, and counts of all.
+/// One message of an alert rule: a few events in full, and counts of all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AlertNotification {
     /// The same as the `webhook-id` header.
@@ -23,9 +23,9 @@ pub struct AlertNotification {
     pub text: String,
     /// The exact number of events of each kind.
     pub totals: BTreeMap<String, u64>,
-    /// The events by kind, target and reason: the first 20 combinations.
+    /// The events by kind, target and reason: up to 20 combinations.
     pub counts: Vec<NotifiedCount>,
-    /// The first 10 events.
+    /// Up to 10 of the events.
     pub events: Vec<NotifiedEvent>,
 }
 
