@@ -10,7 +10,7 @@ use crate::http::call::{random_key, within};
 use crate::http::{ApiError, Context, Extended, Json, JsonBytes, Operation, Path, PathParameter, Routes};
 use crate::v1::directory::{Editor, fresh, newest};
 use crate::{ApiState, Shared};
-use xcron_core::alert::message::{AlertMessage, Digest};
+use xcron_core::alert::message::{AlertMessage, EventDigest};
 use xcron_core::alert::rows::Delivery;
 use xcron_core::channel::{self, NotSent};
 use xcron_core::directory::{Directory, Edit};
@@ -202,7 +202,7 @@ fn test_message(api: &ApiState, namespace: &Namespace) -> AlertMessage {
         namespace: namespace.to_string(),
         rule: String::new(),
         created_ms: now_ms,
-        events: Digest::default(),
+        events: EventDigest::default(),
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 
 use crate::harness::client::Client;
 use crate::harness::namespace::not_run;
-use xcron_core::alert::message::{AlertEvent, AlertMessage, Digest, EventKind};
+use xcron_core::alert::message::{AlertEvent, AlertMessage, EventDigest, EventKind};
 use xcron_core::channel::{Channel, Sent};
 use xcron_fire::channels::{Messenger, NetworkMessenger};
 use xcron_fire::deliver::{DeliverOptions, HttpDeliver};
@@ -138,9 +138,9 @@ fn channel(definition: &Value) -> Channel {
 
 /// Sends a digest that is too large for every chat, of outputs that try to be more than text.
 async fn send(messenger: &NetworkMessenger, definition: &Value) -> Sent {
-    let mut events = Digest::default();
+    let mut events = EventDigest::default();
     for number in 0..30 {
-        events.merge(Digest::from(AlertEvent {
+        events.merge(EventDigest::from(AlertEvent {
             kind: EventKind::Failed,
             at_ms: 0,
             task: format!("clearing-{number}"),

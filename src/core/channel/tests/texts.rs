@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
-use crate::alert::message::{AlertEvent, AlertMessage, Digest, EventKind, EventRun};
+use crate::alert::message::{AlertEvent, AlertMessage, EventDigest, EventKind, EventRun};
 use crate::reason::Reason;
 use crate::task::{FireKey, Trigger};
 use xcron_types::id::FireId;
@@ -40,7 +40,7 @@ fn failure(task: &str, target: &str, excerpt: &str) -> AlertEvent {
 }
 
 fn message(events: impl IntoIterator<Item = AlertEvent>) -> AlertMessage {
-    let mut digest = Digest::default();
+    let mut digest = EventDigest::default();
     for event in events {
         digest.merge(event.into());
     }
