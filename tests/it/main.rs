@@ -6,6 +6,7 @@ mod access;
 mod alerts;
 mod backup;
 mod calls;
+mod channels;
 mod clearing;
 mod cli;
 mod clock;
