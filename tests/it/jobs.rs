@@ -1,1 +1,133 @@
-//! Long jobs.
+//! Long jobs with real processes: they outlive their leader, and their reports need no token.
+
+use hyper::{Method, StatusCode};
+use serde_json::{Value, json};
+
+use crate::flows::call;
+use crate::harness::client::Client;
+use crate::harness::cluster::Cluster;
+use crate::harness::command::ends;
+use crate::harness::eventually;
+use crate::harness::node::Place;
+use crate::harness::sink::{Arrival, Sink};
+
+fn job(url: &str) -> Value {
+    json!({"schedule": {"after": "0s"}, "callback": {"url": url, "timeout": "5m", "completion": {"timeout": "2h"}}})
+}
+
+fn header<'a>(arrival: &'a Arrival, name: &str) -> &'a str {
+    arrival.headers[name].to_str().expect("text")
+}
+
+fn report_path(arrival: &Arrival) -> &str {
+    let url = header(arrival, "xcron-report-url");
+    &url[url.find("/v1/").expect("a path")..]
+}
+
+/// Reports as a receiver does: again until there is an answer.
+async fn report(client: &mut Client, arrival: &Arrival, status: &str) -> Value {
+    eventually("the report is answered", async || {
+        let body = json!({"status": status}).to_string();
+        let reply = client.request(Method::POST, report_path(arrival), body).await.ok()?;
+        assert!(!reply.status.is_client_error(), "{}", reply.text());
+        (reply.status == StatusCode::OK).then(|| serde_json::from_slice(&reply.body).expect("JSON"))
+    })
+    .await
+}
+
+async fn task_with(client: &mut Client, id: &str, pointer: &str) -> Value {
+    eventually(&format!("{id} has {pointer}"), async || {
+        let reply = client.request(Method::GET, &format!("/v1/tasks/{id}"), "").await.ok()?;
+        serde_json::from_slice::<Value>(&reply.body)
+            .ok()?
+            .pointer(pointer)
+            .cloned()
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_has_only_reported_is_not_sent_again_after_a_crash() {
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let node = place.node().start().await;
+    call(&mut node.client(), Method::PUT, "/v1/tasks/t", job(&sink.url("/hang/"))).await;
+    let arrival = sink.wait_for("t", 1).await.remove(0);
+    report(&mut node.client(), &arrival, "running").await;
+    node.kill();
+
+    let node = place.node().set_text("require_token", "true").start().await;
+    let refused = node.client().request(Method::GET, "/v1/tasks/t", "").await;
+    assert_eq!(refused.expect("it answers").status, StatusCode::UNAUTHORIZED);
+    assert_eq!(
+        report(&mut node.client(), &arrival, "running").await,
+        json!({"cancel": false})
+    );
+    let token = report_path(&arrival).rsplit('.').next().expect("a token");
+    assert!(!node.stderr().contains(token));
+    node.kill();
+
+    let node = place.node().start().await;
+    let cancel = format!("task cancel-run t --api http://{}", node.address());
+    task_with(&mut node.client(), "t", "/running/0").await;
+    ends(&cancel, 0, "cancelled the run of t");
+    assert_eq!(
+        report(&mut node.client(), &arrival, "running").await,
+        json!({"cancel": true})
+    );
+    assert_eq!(sink.count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn jobs_keep_their_places_in_a_flow_when_their_leader_dies() {
+    const PLACES: usize = 6;
+    let (mut cluster, sink) = (Cluster::start(3).await, Sink::start().await);
+    cluster.at_rest().await;
+    let mut client = cluster.client(0);
+    call(
+        &mut client,
+        Method::PUT,
+        "/v1/flows/night",
+        json!({"concurrency": PLACES}),
+    )
+    .await;
+    for index in 0..3 {
+        eventually("every node knows the flow", async || {
+            let page = cluster.client(index).request(Method::GET, "/metrics", "").await.ok()?;
+            page.text().contains("xcron_flow_waiting{").then_some(())
+        })
+        .await;
+    }
+    let mut task = job(&sink.url("/accept/"));
+    task["flow"] = json!("night");
+    for number in 0..2 * PLACES {
+        call(&mut client, Method::PUT, &format!("/v1/tasks/t{number}"), task.clone()).await;
+    }
+    sink.wait_for_count(PLACES).await;
+    let first = sink.arrivals();
+    for arrival in &first {
+        task_with(&mut client, &arrival.task, "/running/0").await;
+    }
+    let origins: Vec<_> = header(&first[0], "xcron-report-origins").split(',').collect();
+    let apis: Vec<_> = cluster.apis().iter().map(|api| format!("http://{api}")).collect();
+    assert!(apis.iter().all(|api| origins.contains(&api.as_str())), "{origins:?}");
+
+    // The node that has sent a request names itself first.
+    let leader = apis.iter().position(|api| api == origins[0]).expect("a node");
+    cluster.kill(leader);
+    let mut client = cluster.client((leader + 1) % 3);
+    for arrival in &first {
+        assert_eq!(report(&mut client, arrival, "running").await, json!({"cancel": false}));
+    }
+    // By now the flow's ledger has forgotten the dead node.
+    tokio::time::sleep(std::time::Duration::from_secs(7)).await;
+    assert_eq!(sink.count(), PLACES);
+    for arrival in &first {
+        report(&mut client, arrival, "succeeded").await;
+        assert_eq!(
+            task_with(&mut client, &arrival.task, "/outcomes/0/reason").await,
+            "job_succeeded"
+        );
+    }
+    sink.wait_for_count(2 * PLACES).await;
+    assert!(first.iter().all(|arrival| sink.of(&arrival.task).len() == 1));
+}

@@ -324,6 +324,15 @@ mod tests {
     }
 
     #[test]
+    fn only_a_report_may_be_posted_under_any_name_and_origin() {
+        for (path, wanted) in [("/v1/reports/a.b", Ok(())), ("/v1/tasks", Err(Refused::Origin))] {
+            let request = Request::post(path).header("host", "public.example");
+            let request = request.header("origin", "https://other.example").body(());
+            assert_eq!(guard(true).check(&request.expect("a request"), false), wanted);
+        }
+    }
+
+    #[test]
     fn health_is_answered_under_any_name() {
         for path in ["/healthz", "/readyz"] {
             let request = Request::builder().uri(path).header("host", "service.example");

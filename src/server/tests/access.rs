@@ -28,6 +28,8 @@ fn these_calls_alone_need_no_token() {
         .map(|call| call.path)
         .collect();
     let wanted = [
+        // Its URL is signed.
+        "/v1/reports/{token}",
         "/v1/limits",
         "/v1/whoami",
         "/healthz",

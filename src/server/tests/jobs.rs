@@ -1,4 +1,4 @@
-//! The routes of long jobs: what reaches the cluster of a report, and what does not.
+//! Long jobs for the tests of the API that have no node. `node/tests/jobs.rs` tests their routes.
 
 use super::*;
 use xcron_cluster::router::jobs::{CancelRuns, JobCalls};
@@ -21,6 +21,7 @@ impl JobCalls for FakeJobs {
     }
 }
 
+/// The example of a report URL in the OpenAPI document is signed for this cluster.
 pub(super) fn fake() -> Arc<crate::Jobs> {
     let urls = ReportUrls {
         secret: ClusterSecret::parse("the secret of these tests").expect("long enough"),

@@ -256,7 +256,8 @@ struct Token(String);
 
 impl PathParameter for Token {
     const DESCRIPTION: &str = "The last part of the path in `xcron-report-url`.";
-    const EXAMPLE: &str = "a037969387e65d81c692da75d980e3b0.AQcHBwcHBwcH";
+    const EXAMPLE: &str = "5dc5206f0c511f4c61d8151760b1e501.AforfLejtoeyPOO2jW7oyHEBgIWL9qw0AAABgIWL\
+                           9qw0AAAAAIC6twMAgMXWv680uGed6gkpsopbEK3EPpFq7BBt-EqVeNtzCCIxxNw-sVA";
 
     fn parse(text: String) -> Result<Self, ApiError> {
         Ok(Self(text))
