@@ -12,7 +12,7 @@ use crate::op::runs::{RemoveCounts, RemoveRuns, RunsOp};
 use crate::op::{Delete, Op, Pause, Reply, Settle, Stamp};
 use crate::secondary_index::{Facet, facets_of, label};
 use crate::stored::{decode_state, encode_state};
-use crate::task::job::{Job, JobTerms};
+use crate::task::job::{JobTerms, LongJob};
 use crate::task::{Captured, OnResult, Trigger};
 use xcron_types::limits::OUTCOMES_KEPT;
 use xcron_types::tasks::Health;
@@ -314,7 +314,7 @@ fn a_pending_task_has_the_first_health_that_applies() {
         assert_eq!(group.state_of(task.id.key()).health(), health);
     }
     let mut state = group.state_of(task.id.key());
-    state.jobs.begin(Job {
+    state.jobs.begin(LongJob {
         fire: state.live[0].fire,
         revision: 1,
         terms: JobTerms {

@@ -4,7 +4,7 @@ use super::*;
 use crate::alert::conditions::overdue;
 use crate::op::{Delete, Pause, Redrive, SkipNext, Stamp};
 use crate::task::Schedule;
-use crate::task::job::{Job, JobTerms};
+use crate::task::job::{JobTerms, LongJob};
 use EventKind::{Failed, Late, NoSuccess, Recovered, RunningTooLong};
 
 fn inspect(group: &mut MemoryGroup, at_ms: u64) -> Vec<EventKind> {
@@ -257,7 +257,7 @@ fn a_job_that_runs_too_long_is_reported_once() {
         ..When::default()
     };
     let (mut state, fire) = (group_with(when, hourly()).state_of(key("t")), FireKey::scheduled(DUE));
-    state.jobs.begin(Job {
+    state.jobs.begin(LongJob {
         fire,
         revision: 1,
         terms: JobTerms {
