@@ -33,8 +33,6 @@ pub struct Conditions {
     pub no_success_for_ms: Option<u64>,
 }
 
-pub use Conditions as When;
-
 impl Rule {
     /// Whether it watches the task of its namespace that has this id and these labels.
     pub fn matches(&self, id: &str, labels: &[(String, String)]) -> bool {

@@ -96,7 +96,11 @@ async fn the_command_line_sets_tests_and_deletes_channels_and_rules() {
 async fn a_channel_shows_that_it_fails_until_it_is_corrected_and_gets_the_alert() {
     let Some(services) = Services::chats() else { return };
     let (place, sink) = (Place::new(), Sink::start().await);
-    let node = place.node().start().await;
+    let node = place
+        .node()
+        .set_text("public_url", "https://a.test,https://b.test")
+        .start()
+        .await;
     let (mut client, path, right) = (node.client(), "/v1/channels/chat", services.chat("wecom"));
     let wrong = right.to_string().replace("hush-the-key", "hush-a-wrong-one");
     call(&mut client, Method::PUT, path, wrong.parse().expect("JSON")).await;
@@ -121,11 +125,7 @@ async fn a_channel_shows_that_it_fails_until_it_is_corrected_and_gets_the_alert(
     let working = shown_once("last_sent_at").await;
     assert!(working["waiting"] == 0 && working["failing"].is_null(), "{working}");
     let text = services.received().await[0]["text"].to_string();
-    let link = format!(
-        "http://{}/tasks/t?namespace=default#run-{}",
-        node.address(),
-        sink.of("t")[0].fire
-    );
+    let link = format!("https://a.test/tasks/t?namespace=default#run-{}", sink.of("t")[0].fire);
     assert!(
         text.contains("xcron: t failed") && text.contains("http_500") && text.contains(&link),
         "{text}"

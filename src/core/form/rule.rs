@@ -8,7 +8,9 @@ use crate::form::read::labels;
 use crate::rule::{Conditions, Rule};
 use xcron_types::alerts::{AlertDefinition, AlertMatch, AlertWhen, WhenFailed};
 use xcron_types::json::{Bounded, Duration, Invalid, malformed, must_be};
-use xcron_types::limits::{ALERT_CONDITION_MS_MAX, ALERT_DIGEST_MS_MAX, RULE_CHANNELS_MAX, RULE_TASKS_MAX};
+use xcron_types::limits::{
+    ALERT_CONDITION_MS_MAX, ALERT_DIGEST_MS_MAX, ALERT_DURATION_MS_MIN, RULE_CHANNELS_MAX, RULE_TASKS_MAX,
+};
 
 const SECOND_MS: u64 = 1_000;
 const DIGEST_MS: u64 = 60_000;
@@ -73,7 +75,7 @@ fn when(given: AlertWhen) -> Result<Conditions, Invalid> {
             "`when` must have at least one of `failed`, `skipped`, `late`, `running_longer_than` and `no_success_for`",
         ));
     }
-    let within = |field: &str, given| duration_within(field, given, SECOND_MS..=ALERT_CONDITION_MS_MAX);
+    let within = |field: &str, given| duration_within(field, given, ALERT_DURATION_MS_MIN..=ALERT_CONDITION_MS_MAX);
     let after = |failed: WhenFailed| failed.after.map_or(1, |after| after.0.try_into().unwrap_or(u32::MAX));
     Ok(Conditions {
         failed_after: given.failed.map(after),

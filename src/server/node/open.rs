@@ -86,7 +86,7 @@ impl World<TcpListener> {
             header_keys: header_keys.clone(),
             secret: secret.clone(),
             clock: clock.clone(),
-            dashboard: api.ip().is_loopback().then(|| format!("http://{api}")),
+            dashboard: dashboard_origin(config, api),
         });
         let peer_access = listener.map(|listener| PeerAccess {
             listener,
@@ -134,6 +134,14 @@ impl World<TcpListener> {
             loops,
         })
     }
+}
+
+/// Where the links in alerts lead. A node's own address is of use only to somebody on its machine.
+fn dashboard_origin(config: &Config, api: SocketAddr) -> Option<String> {
+    let has_tls = !config.tls_cert_file.as_os_str().is_empty();
+    let own = format!("{}://{api}", if has_tls { "https" } else { "http" });
+    let public = config.public_url.0.first().cloned();
+    public.or(api.ip().to_canonical().is_loopback().then_some(own))
 }
 
 /// Reads the files of the secret and of the credentials again while the node runs.
