@@ -4,7 +4,7 @@
 
 use crate::alert::message::EventKind;
 use crate::reason::Reason;
-use crate::rule::When;
+use crate::rule::Conditions;
 use crate::task::{FireKey, Lasting, Life, Outcome, Phase, TaskState, Trigger, Verdict};
 use xcron_types::limits::ALERT_DURATION_MS_MIN;
 
@@ -48,7 +48,7 @@ pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
 
 /// What a rule reports at an outcome, in order. `reported` is [`crate::task::Alerted::by`] the rule.
 pub fn at_outcome(
-    when: &When,
+    when: &Conditions,
     reported: Option<&[Lasting]>,
     state: &TaskState,
     outcome: &Outcome,
@@ -84,7 +84,7 @@ pub struct Look {
 
 /// The lasting conditions that a rule has not reported yet, each with its duration in milliseconds.
 pub fn overdue(
-    when: &When,
+    when: &Conditions,
     reported: &[Lasting],
     state: &TaskState,
     look: Look,
@@ -122,7 +122,7 @@ pub fn is_open(state: &TaskState, fire: FireKey) -> bool {
     state.next_due_ms.map(FireKey::scheduled) == Some(fire) || state.live.iter().any(|live| live.fire == fire)
 }
 
-fn is_news(when: &When, reported: &[Lasting], (overdue, elapsed_ms): (Lasting, u64)) -> bool {
+fn is_news(when: &Conditions, reported: &[Lasting], (overdue, elapsed_ms): (Lasting, u64)) -> bool {
     let limit_ms = match overdue {
         Lasting::Late(_) => when.late_ms,
         Lasting::Running(_) => when.running_longer_than_ms,

@@ -6,7 +6,7 @@ use crate::alert::conditions::{self, Look};
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::directory::Directory;
 use crate::flow::parts_of;
-use crate::rule::{Rule, When};
+use crate::rule::{Conditions, Rule};
 use crate::secondary_index;
 use crate::task::{Lasting, RuleId, TaskState};
 use xcron_types::id::{DEFAULT, TaskId, TaskKey};
@@ -35,7 +35,7 @@ pub struct GroupRule {
     /// Sorted. Unless it is empty, a task must be one of them.
     tasks: Vec<TaskKey>,
     pub channels: Vec<String>,
-    pub when: When,
+    pub when: Conditions,
     pub digest_ms: u64,
 }
 
@@ -61,7 +61,7 @@ impl RuleSet {
     }
 
     /// The shortest duration that any rule has for one condition.
-    pub fn shortest_ms(&self, condition: impl Fn(&When) -> Option<u64>) -> Option<u64> {
+    pub fn shortest_ms(&self, condition: impl Fn(&Conditions) -> Option<u64>) -> Option<u64> {
         self.rules.iter().filter_map(|rule| condition(&rule.when)).min()
     }
 }

@@ -10,7 +10,7 @@ use crate::alert::rules::{GroupRule, RuleSet};
 use crate::apply::{Batch, TaskChange, View};
 use crate::op::Reply;
 use crate::op::alert::AlertOp;
-use crate::rule::When;
+use crate::rule::Conditions;
 use crate::stored::decode_task;
 use crate::task::{Alerted, FireKey, Lasting, Life, Outcome, RuleId, Task, TaskState, Verdict};
 use xcron_types::id::TaskKey;
@@ -61,7 +61,7 @@ impl<V: View> Batch<'_, V> {
             let when = if rule.matches(key, state) {
                 rule.when
             } else {
-                When::default()
+                Conditions::default()
             };
             conditions::at_outcome(&when, state.alerted.by(rule.id), state, outcome, created_ms)
         };
