@@ -29,14 +29,14 @@ fn key(id: &str) -> TaskKey {
     TaskKey::of(id.as_bytes())
 }
 
-fn failed(after: u32) -> When {
-    When {
+fn failed(after: u32) -> Conditions {
+    Conditions {
         failed_after: Some(after),
-        ..When::default()
+        ..Conditions::default()
     }
 }
 
-fn rule(when: When) -> Rule {
+fn rule(when: Conditions) -> Rule {
     Rule {
         channels: vec!["chat".to_owned()],
         when,
@@ -65,7 +65,7 @@ fn apply(group: &mut MemoryGroup, op: AlertOp) -> bool {
 }
 
 /// A group with the rule `default/all` and the task `t`, which was created an hour before it is due.
-fn group_with(when: When, definition: Definition) -> MemoryGroup {
+fn group_with(when: Conditions, definition: Definition) -> MemoryGroup {
     let mut group = MemoryGroup::default();
     assert!(apply(
         &mut group,
@@ -159,7 +159,7 @@ fn hex(bytes: &[u8]) -> String {
 
 #[test]
 fn the_stored_bytes_are_frozen() {
-    let when = When {
+    let when = Conditions {
         skipped: true,
         late_ms: Some(2),
         running_longer_than_ms: Some(3),

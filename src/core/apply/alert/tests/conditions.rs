@@ -16,17 +16,17 @@ fn inspect(group: &mut MemoryGroup, at_ms: u64) -> Vec<EventKind> {
     take_kinds(group)
 }
 
-fn late(late_ms: u64) -> When {
-    When {
+fn late(late_ms: u64) -> Conditions {
+    Conditions {
         late_ms: Some(late_ms),
-        ..When::default()
+        ..Conditions::default()
     }
 }
 
-fn no_success_for(ms: u64) -> When {
-    When {
+fn no_success_for(ms: u64) -> Conditions {
+    Conditions {
         no_success_for_ms: Some(ms),
-        ..When::default()
+        ..Conditions::default()
     }
 }
 
@@ -171,9 +171,9 @@ fn a_deleted_task_or_rule_owes_no_recovery() {
 
 #[test]
 fn skipped_runs_are_counted_unless_a_client_asked_for_them() {
-    let when = When {
+    let when = Conditions {
         skipped: true,
-        ..When::default()
+        ..Conditions::default()
     };
     let mut group = group_with(when, hourly());
     let asked = SkipNext {
@@ -252,9 +252,9 @@ fn a_run_is_not_late_while_it_is_sent_or_paused_or_before_its_task_exists() {
 
 #[test]
 fn a_job_that_runs_too_long_is_reported_once() {
-    let when = When {
+    let when = Conditions {
         running_longer_than_ms: Some(HOUR),
-        ..When::default()
+        ..Conditions::default()
     };
     let (mut state, fire) = (group_with(when, hourly()).state_of(key("t")), FireKey::scheduled(DUE));
     state.jobs.begin(LongJob {
@@ -289,9 +289,9 @@ fn a_job_that_runs_too_long_is_reported_once() {
 
 #[test]
 fn a_slow_request_is_reported_when_it_ends() {
-    let when = When {
+    let when = Conditions {
         running_longer_than_ms: Some(5_000),
-        ..When::default()
+        ..Conditions::default()
     };
     let mut group = group_with(when, hourly());
     let slow = Settle {
