@@ -388,22 +388,22 @@ impl Sender {
                 let (fire_id, failed, error) = (attempt.fire_id, failure.fault, failure.text.as_str());
                 tracing::debug!(%fire_id, ?failed, error, "callback attempt got no response");
                 let is_kept = extras.reading.capture != Capture::Never;
-                let captured = is_kept.then(|| self.error(&attempt, &extras, &failure));
+                let captured = is_kept.then(|| Box::new(self.error(&attempt, &extras, &failure)));
                 (self.reports.failed(&attempt.url, &failure, is_sent), captured)
             }
         }
     }
 
     /// What is kept of an attempt without a response.
-    fn error(&self, attempt: &Attempt, extras: &Extras, failure: &Failure) -> Box<Captured> {
+    fn error(&self, attempt: &Attempt, extras: &Extras, failure: &Failure) -> Captured {
         let secrets = secrets(attempt, extras, None, None);
-        Box::new(Captured::Error {
+        Captured::Error {
             message: secrets.redact_text(failure.in_words().as_bytes(), CAPTURED_BYTES_MAX),
             address: failure
                 .is_of_the_target()
                 .then(|| self.clients.addresses_of(&attempt.url))
                 .flatten(),
-        })
+        }
     }
 
     /// Sends the request with the credentials of its target. Everything ends with `time`.

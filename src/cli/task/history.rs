@@ -75,7 +75,10 @@ impl History {
                 ));
             }
         }
-        if is_text && !(runs.rows.is_empty() && in_progress.is_empty()) {
+        if runs.rows.is_empty() && !in_progress.is_empty() && (is_text || show.is_interactive()) {
+            return runs.finish();
+        }
+        if is_text && !runs.rows.is_empty() {
             for Row { value: run, .. } in &runs.rows {
                 let (due, outcome) = (due(run, &times).concat(), &run.outcome);
                 let heading = format!("run due {due}: {} ({})", outcome.verdict, outcome.reason);

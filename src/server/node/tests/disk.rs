@@ -4,9 +4,11 @@ use std::sync::atomic::AtomicU64;
 
 use super::*;
 use xcron_cluster::router::NotDone;
+use xcron_fire::deliver::{Exchanging, Extras};
 use xcron_runtime::disk::{Disk, Room};
 use xcron_storage::store::BACKLOG_FULL;
 use xcron_storage::store::testing::Failing;
+use xcron_types::task::Capture;
 
 const GIB: u64 = 1 << 30;
 
@@ -152,4 +154,50 @@ async fn on_a_disk_that_is_nearly_full_no_log_keeps_what_is_applied() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     read(&node.router, "t99").await.expect("it is in the state");
+}
+
+/// Publishes what each attempt is asked to capture.
+#[derive(Debug)]
+struct Capturing(ToTargets, watch::Sender<Option<Capture>>);
+
+impl Deliver for Capturing {
+    fn deliver(&self, attempt: Attempt, may_send: MaySend) -> Delivering {
+        self.0.deliver(attempt, may_send)
+    }
+
+    fn exchange(&self, attempt: Attempt, extras: Extras, may_send: MaySend) -> Exchanging {
+        self.1.send_replace(Some(extras.reading.capture));
+        self.0.exchange(attempt, extras, may_send)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_response_is_captured_while_only_the_reserve_is_left() {
+    let fixture = Fixture::new();
+    let config = Config {
+        data: fixture.directory.path().to_owned(),
+        ..Config::default()
+    };
+    let mut world = open(&config).await.expect("opens");
+    let disk = Arc::new(Small(AtomicU64::new(50 * GIB)));
+    let (sender, mut asked) = watch::channel(None);
+    world.disk = disk.clone();
+    world.deliver = Arc::new(Capturing(ToTargets(fixture.targets.clone()), sender));
+    let node = Node::start(config, world).await.expect("starts");
+    node.all_led().await;
+    let mut task = fixture.task("often", 0, "ok");
+    task.schedule = Schedule::Every {
+        interval_ms: 1_000,
+        anchor_ms: None,
+    };
+    create(&node.router, "often", task).await;
+    for (free_bytes, capture) in [
+        (50 * GIB, Capture::Failures),
+        (GIB / 4, Capture::Never),
+        (50 * GIB, Capture::Failures),
+    ] {
+        disk.0.store(free_bytes, Ordering::SeqCst);
+        let seen = tokio::time::timeout(Duration::from_mins(1), asked.wait_for(|asked| *asked == Some(capture)));
+        assert!(matches!(seen.await, Ok(Ok(_))), "{capture} with {free_bytes} bytes");
+    }
 }
