@@ -312,13 +312,15 @@ find_before() {
 }
 
 upgrade() {
-    local number now=$XCRON
+    local number now=$XCRON serve=("${SERVE[@]}")
     find_before
     XCRON=$BEFORE
     start_nodes 3
     XCRON=$now
     start_load 80
     for XCRON in "$now" "$BEFORE"; do
+        SERVE=("${serve[@]}")
+        [ "$XCRON" = "$BEFORE" ] || SERVE+=(--allow-downgrade)
         for number in 1 2 3; do
             stop_node "$number"
             start_node "$number"
