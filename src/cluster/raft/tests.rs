@@ -9,6 +9,7 @@ use super::wire::{self, Body, Election, Message, RaftAnswer, RaftRequest};
 use super::{Groups, Standing, TransferMode};
 use xcron_types::id::NodeId;
 
+mod bars;
 mod catching_up;
 mod damaged;
 mod removed;
