@@ -251,7 +251,9 @@ async fn a_deleted_task_is_not_fired_and_its_id_stays_taken() {
         "a repeated delete is a success"
     );
     let again = write(&router, "t", Intent::Create(fixture.task("t", 300, "ok"))).await;
-    assert_eq!(again, Err(Failed::Rejected(Rejection::Taken)));
+    let Err(Failed::Rejected(Rejection::Reserved { is_create: true, .. })) = again else {
+        panic!("{again:?}");
+    };
     create(&router, "later", fixture.task("later", 400, "ok")).await;
     fixture.wait_for_attempts(1).await;
     assert_eq!(fixture.targets.attempts.lock()[0].0.task_id.as_str(), "later");
