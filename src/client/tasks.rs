@@ -45,7 +45,7 @@ impl Client {
 
     /// Deletes a task. No attempt starts after the response, and its `fired` says whether one was sent before.
     pub fn delete_task(&self, id: &str) -> Request<TaskDeleted> {
-        self.task(Method::DELETE, id, "")
+        self.task(Method::DELETE, id, "").repeat(Repeat::Always)
     }
 
     /// Pauses a task.

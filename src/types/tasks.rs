@@ -177,9 +177,10 @@ pub struct ReplaceQuery {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = true)]
     pub restart: Option<bool>,
-    /// With `restart`: the task is due at most this long after the first restart since its last run.
+    /// With `restart`: the task is due at most this long after the first restart since its last run, such as `1h`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(example = &"1h")]
+    // It has no example, because it is invalid without `restart`.
+    #[schemars(extend("examples" = []))]
     pub max_wait: Option<Duration>,
 }
 

@@ -104,7 +104,7 @@ static REPLACE: Operation = Operation {
     description: "After the response, no attempt starts with the old definition. A request that changes nothing succeeds and \
                   keeps the revision. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer.",
     problems: &[WRITES, DEFINITIONS, CONDITIONS, &[Code::Deleted, Code::Finished]],
-    examples: &[r#"{"schedule":{"every":"1h"},"callback":{"url":"http://127.0.0.1:9000/clear","body":{"day":"new"}}}"#],
+    examples: &[r#"{"schedule":{"after":"1h"},"callback":{"url":"http://127.0.0.1:9000/clear","body":{"day":"new"}}}"#],
     ..Operation::put("/v1/tasks/{id}")
 };
 
