@@ -275,7 +275,17 @@ fn the_bytes_of_rows_and_operations_are_frozen() {
         row::<HourCounts>(&group),
         row::<RunUsage>(&group),
     ];
-    assert_eq!([rows, ops].concat(), ["GOLDEN"]);
+    let expected = [
+        "64656661756c740001fffffffffffffc17fffff7d086326ffffffffffffffffffe \
+         0180a0b6cef7850200000101010100f40301e807016101e3078ae81572b06eab5d323b9f6509e2df2e010d687474703a2f2f612e746573740000",
+        "64656661756c74000000000000000000 0100010000010000",
+        "64656661756c7400 01000000000000016be80701e80700000000000000000000000000000100",
+        "1800",
+        "18010764656661756c74010001022164656661756c740001fffffffffffffc17fffff7d086326ffffffffffffffffffe\
+         ca978112ca1bbdcafac231b39a23dc4dd00f",
+        "1802016e01030a6e0000000000000000010000000000000000000000000000000002",
+    ];
+    assert_eq!([rows, ops].concat(), expected);
 }
 
 #[test]

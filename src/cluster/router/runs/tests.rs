@@ -316,5 +316,13 @@ async fn the_bytes_of_calls_and_replies_are_frozen() {
         .concat()
         .into_iter()
         .map(|bytes| (bytes.len(), crc32fast::hash(&bytes)));
-    assert_eq!(Vec::from_iter(sums), [(0, 0)]);
+    assert_eq!(
+        Vec::from_iter(sums),
+        [
+            (33, 1_819_695_356),
+            (9, 1_786_595_096),
+            (212, 346_931_497),
+            (8, 1_166_698_767)
+        ]
+    );
 }
