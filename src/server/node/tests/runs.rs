@@ -19,9 +19,8 @@ async fn add(node: &Node, name: &str, ends: impl IntoIterator<Item = u64>) {
         ended.of.generation = generation;
         Op::Attempted(ended, None)
     });
-    let ops = Vec::from_iter([create_op(&task)].into_iter().chain(runs));
-    for reply in futures_util::future::join_all(ops.iter().map(|op| group.propose_waiting(op))).await {
-        assert_eq!(reply.ok(), Some(Reply::Done));
+    for op in [create_op(&task)].into_iter().chain(runs) {
+        assert_eq!(group.propose_waiting(&op).await.ok(), Some(Reply::Done));
     }
 }
 
@@ -66,7 +65,7 @@ async fn pages_have_every_run_once_and_in_order_although_one_group_has_most() {
     let ((node, _), start_ms) = (fixture.start().await, fixture.now_ms());
     let mut all = Vec::from_iter(start_ms..start_ms + 300);
     add(&node, "busy", all.clone()).await;
-    add(&node, "other/busy", all.clone()).await;
+    add(&node, "other/busy", [start_ms]).await;
     for number in 0..30 {
         // Some of them end in the same millisecond.
         let own = [start_ms + number / 3, start_ms + number * 11];
