@@ -1,11 +1,12 @@
 //! Operations that give tasks outcomes, for tests of the list of runs.
 
+use crate::op::job::JobOp;
 use crate::op::{AttemptResult, Create, FireRef, Op, Settle, Skipped};
 use crate::reason::Reason;
 use crate::stored::encode_task;
 use crate::target::target_in;
 use crate::task::testing::{cron, once, task};
-use crate::task::{FireKey, Task};
+use crate::task::{FireKey, JobTerms, Task};
 use xcron_types::id::Namespace;
 
 /// The due time of a task's first run. No test lasts until then.
@@ -62,3 +63,20 @@ pub fn settle(task: &Task, run: u64, result: AttemptResult, at_ms: u64) -> Settl
 pub fn attempt(task: &Task, run: u64, result: AttemptResult, at_ms: u64) -> Op<'static> {
     Op::Attempted(settle(task, run, result, at_ms), None)
 }
+
+/// The task's first run becomes a long job.
+pub fn accept(task: &Task, at_ms: u64) -> Op<'static> {
+    Op::Job(
+        JobOp::Accept {
+            settle: settle(task, 0, AttemptResult::Delivered, at_ms),
+            captured: None,
+            terms: TERMS,
+        }
+        .into(),
+    )
+}
+
+pub const TERMS: JobTerms = JobTerms {
+    timeout_ms: 60_000,
+    heartbeat_ms: None,
+};

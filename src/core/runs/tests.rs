@@ -4,16 +4,16 @@ use std::fmt::Write;
 
 use proptest::prelude::*;
 
-use super::testing::{FIRST_DUE_MS, attempt, create, one_shot, recurring, settle};
+use super::testing::{FIRST_DUE_MS, TERMS, accept, attempt, create, one_shot, recurring, settle};
 use super::*;
 use crate::apply::testing::MemoryGroup;
 use crate::op::AttemptResult::{self, Delivered, DeliveredLast, Failed, Skipped, Stop};
+use crate::op::job::{Ending, JobOp, JobTicket};
 use crate::op::runs::{RemoveCounts, RemoveRuns, RunsOp};
 use crate::op::{Delete, Op, Pause, Reply, Settle, Stamp};
 use crate::secondary_index::{Facet, facets_of, label};
 use crate::stored::{decode_state, encode_state};
-use crate::task::job::{JobTerms, LongJob};
-use crate::task::{Captured, OnResult, Trigger};
+use crate::task::{Captured, OnResult, StoredReport, Trigger};
 use xcron_types::limits::OUTCOMES_KEPT;
 use xcron_types::tasks::Health;
 
@@ -323,21 +323,54 @@ fn a_pending_task_has_the_first_health_that_applies() {
         group.apply(op);
         assert_eq!(group.state_of(task.id.key()).health(), health);
     }
-    let mut state = group.state_of(task.id.key());
-    state.jobs.begin(LongJob {
-        fire: state.live[0].fire,
+    let mut accepted = settle(&task, 0, Delivered, 4);
+    accepted.attempt = 2;
+    let (settle, captured, terms) = (accepted, None, TERMS);
+    group.apply(Op::Job(
+        JobOp::Accept {
+            settle,
+            captured,
+            terms,
+        }
+        .into(),
+    ));
+    assert_eq!(group.state_of(task.id.key()).health(), Health::Running);
+}
+
+#[test]
+fn a_one_shot_that_was_a_long_job_is_listed_with_its_output() {
+    let task = one_shot("a");
+    let ticket = JobTicket {
+        key: task.id.key(),
         revision: 1,
-        terms: JobTerms {
-            timeout_ms: 1,
-            heartbeat_ms: None,
-        },
-        accepted_ms: 4,
-        heard_ms: None,
+        fire: FireKey::scheduled(FIRST_DUE_MS),
+        attempt: 1,
+        expected_ms: FIRST_DUE_MS,
+        skipped: crate::op::Skipped::default(),
+        next_due_ms: None,
+        terms: TERMS,
+        expire_ms: 9_000,
+    };
+    let report = StoredReport {
+        at_ms: 5_000,
+        has_succeeded: Some(true),
         progress: None,
         message: String::new(),
-    });
-    assert_eq!(state.health(), Health::Running);
-    assert!(facets_of(&state).any(|facet| facet == Facet::Running));
+        output: "cleared".to_owned(),
+    };
+    let ending = Ending {
+        attempts: 1,
+        retry_ms: None,
+        expire_ms: 9_000,
+    };
+    let group = group_of(&[
+        create(&task),
+        accept(&task, 1_000),
+        Op::Job(JobOp::Finish { ticket, report, ending }.into()),
+    ]);
+    assert_eq!(listed(&group), ["a delivered 5000"]);
+    let summary = group.rows::<RunRow>().remove(0).1.summary;
+    assert_eq!((summary.started_ms, &*summary.excerpt), (Some(995), "cleared"));
 }
 
 #[test]

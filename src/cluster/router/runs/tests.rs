@@ -13,7 +13,7 @@ use xcron_core::auxiliary::AuxRow;
 use xcron_core::op::AttemptResult::{self, Delivered, Failed};
 use xcron_core::op::runs::RunsOp;
 use xcron_core::op::{Op, Reply};
-use xcron_core::runs::testing::{attempt, create, one_shot, recurring};
+use xcron_core::runs::testing::{accept, attempt, create, one_shot, recurring};
 use xcron_core::runs::{HOUR_MS, HourCounts, MINUTE_MS, RunRow, RunUsage};
 use xcron_storage::store::fjall_kv::FjallKv;
 use xcron_storage::store::testing::Failing;
@@ -179,6 +179,16 @@ async fn each_retrying_run_of_the_namespace_is_on_one_page() {
     assert!(runs.is_sorted_by(|one, next| one.position < next.position));
     assert_eq!(runs.len(), 60);
     assert_eq!(group.walk(of_kind(RunKind::Running)).await.0, []);
+}
+
+#[tokio::test]
+async fn a_running_job_is_listed_with_its_start() {
+    let (group, task) = (OneGroup::new(), one_shot("job"));
+    assert!(group.apply([create(&task), accept(&task, 1_000)]));
+    let (runs, _) = group.walk(of_kind(RunKind::Running)).await;
+    let found = runs.iter().map(|run| (run.summary.task.id(), run.summary.started_ms));
+    assert_eq!(Vec::from_iter(found), [("job", Some(995))]);
+    assert_eq!(group.walk(of_kind(RunKind::Retrying)).await.0, []);
 }
 
 #[tokio::test]
