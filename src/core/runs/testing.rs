@@ -68,7 +68,10 @@ pub fn attempt(task: &Task, run: u64, result: AttemptResult, at_ms: u64) -> Op<'
 pub fn accept(task: &Task, at_ms: u64) -> Op<'static> {
     Op::Job(
         JobOp::Accept {
-            settle: settle(task, 0, AttemptResult::Delivered, at_ms),
+            settle: Settle {
+                reason: Reason::Http(202),
+                ..settle(task, 0, AttemptResult::Delivered, at_ms)
+            },
             captured: None,
             terms: TERMS,
         }

@@ -324,7 +324,7 @@ fn a_pending_task_has_the_first_health_that_applies() {
         assert_eq!(group.state_of(task.id.key()).health(), health);
     }
     let mut accepted = settle(&task, 0, Delivered, 4);
-    accepted.attempt = 2;
+    (accepted.attempt, accepted.reason) = (2, crate::reason::Reason::Http(202));
     let (settle, captured, terms) = (accepted, None, TERMS);
     group.apply(Op::Job(
         JobOp::Accept {
