@@ -540,4 +540,8 @@ impl LeaderHints for Nodes {
         let read = view.members.values().map(|member| member.facts.commands);
         read.min().unwrap_or(RELEASE)
     }
+
+    fn knows(&self, node: NodeId) -> bool {
+        self.0.borrow().members.contains_key(&node)
+    }
 }

@@ -29,8 +29,10 @@ mod wire;
 mod tests;
 
 use crate::peer::BoxFuture;
+use crate::raft::Group;
 use xcron_core::intent::{Rejection, Request, Written};
 use xcron_core::quota::Exceeded;
+use xcron_core::release::SECOND;
 use xcron_core::secondary_index::{Facet, FoundBy};
 use xcron_core::task::TaskView;
 use xcron_types::id::{GroupId, Namespace, NodeId, TaskId};
@@ -195,4 +197,16 @@ pub trait LeaderHints: Send + Sync + 'static {
 
     /// The newest release (`core/op.rs`) that all known nodes can read, including nodes that have just disappeared.
     fn release(&self) -> u16;
+
+    /// Whether [`Self::release`] accounts for this node. After a restart, gossip knows nothing of a node that is down.
+    fn knows(&self, _node: NodeId) -> bool {
+        true
+    }
+
+    /// Whether attempts and deletes may enter the group's log in the form that release 0.1.0 cannot read. No client has asked for that
+    /// form, so a replica of an unknown release prevents the first such operation.
+    fn may_record(&self, group: &Group) -> bool {
+        let knows_all = || group.members().members.keys().all(|node| self.knows(*node));
+        self.release() >= SECOND && (group.store().is_recording() || knows_all())
+    }
 }

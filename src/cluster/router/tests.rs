@@ -27,13 +27,14 @@ mod batch;
 mod directory;
 mod lists;
 mod secrets;
+mod upgrade;
 
-/// What gossip shows: the leader, and the release of the oldest node.
-struct Hints(Mutex<Option<NodeId>>, Mutex<u16>);
+/// What gossip shows: the leader, the release of the oldest node, and a node that it has not heard of.
+struct Hints(Mutex<Option<NodeId>>, Mutex<u16>, Mutex<Option<NodeId>>);
 
 impl Default for Hints {
     fn default() -> Self {
-        Self(Mutex::default(), Mutex::new(RELEASE))
+        Self(Mutex::default(), Mutex::new(RELEASE), Mutex::default())
     }
 }
 
@@ -48,6 +49,10 @@ impl LeaderHints for Arc<Hints> {
 
     fn release(&self) -> u16 {
         *self.1.lock()
+    }
+
+    fn knows(&self, node: NodeId) -> bool {
+        *self.2.lock() != Some(node)
     }
 }
 

@@ -178,7 +178,10 @@ impl Dispatcher {
     /// fire that is still open is repeated with the same id.
     pub(super) async fn report(&self, group: &Group, fire: Queued, settled: Option<&Settled>) -> bool {
         let Some(settled) = settled else { return true };
-        let is_recorded = self.record(group, fire, &self.attempted(settled)).await.is_some();
+        let is_recorded = self
+            .record(group, fire, &self.attempted(group, settled))
+            .await
+            .is_some();
         if is_recorded && self.0.events.is_heard() {
             let Settle { of, at_ms, reason, .. } = settled.settle;
             self.tell(group, (of.key, of.fire), of.expected_ms, (at_ms, Some(reason)));

@@ -3,10 +3,10 @@
 use crate::deliver::{Extras, Reading};
 use crate::dispatch::Dispatcher;
 use crate::dispatch::fired::{Fired, Settled};
+use xcron_cluster::raft::Group;
 use xcron_core::op::job::JobOp;
 use xcron_core::op::{Op, Settle};
 use xcron_core::reason::Reason;
-use xcron_core::release::SECOND;
 use xcron_types::task::Capture;
 
 impl Dispatcher {
@@ -24,7 +24,7 @@ impl Dispatcher {
     }
 
     /// The operation that records an attempt, in a form that every node can read.
-    pub(super) fn attempted(&self, Settled { settle, captured, job }: &Settled) -> Op<'static> {
+    pub(super) fn attempted(&self, group: &Group, Settled { settle, captured, job }: &Settled) -> Op<'static> {
         // A task with `completion` exists only if every node can read this.
         if let Some(terms) = *job {
             let (settle, captured) = (settle.clone(), captured.clone());
@@ -34,7 +34,7 @@ impl Dispatcher {
                 terms,
             }));
         }
-        if self.0.parts.nodes.release() >= SECOND {
+        if self.0.parts.nodes.may_record(group) {
             return Op::Attempted(settle.clone(), captured.clone());
         }
         let reason = match settle.reason {

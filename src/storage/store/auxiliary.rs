@@ -1,5 +1,7 @@
 //! Reads the auxiliary rows of a group. They share the table of the indexes, so that they need no new files.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 
 use crate::store::error::StoreError;
@@ -7,9 +9,17 @@ use crate::store::group::GroupStore;
 use crate::store::key::{self, Table};
 use crate::store::kv::{Row, Scanned};
 use xcron_core::apply::View;
-use xcron_core::auxiliary::{AuxKey, AuxRow};
+use xcron_core::auxiliary::{AuxKey, AuxRow, Recording};
 
 impl GroupStore {
+    /// Whether the group is known to have applied an operation that release 0.1.0 cannot read.
+    pub fn is_recording(&self) -> bool {
+        self.was_recording.load(Ordering::Relaxed) || {
+            let is_found = matches!(self.auxiliary(&Recording::key([], self.home())), Ok(Some(_)));
+            self.was_recording.fetch_or(is_found, Ordering::Relaxed) || is_found
+        }
+    }
+
     pub fn row<R: AuxRow>(&self, key: &AuxKey) -> Result<Option<R>, StoreError> {
         let row = self.auxiliary(key)?.map(|bytes| R::decode(&bytes));
         self.decoded(row.transpose())

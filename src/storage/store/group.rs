@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -43,6 +43,8 @@ pub struct GroupStore {
     mark: Mutex<Mark>,
     /// A copy of the mark's instant for readers. Changed under the lock.
     low_water_ms: AtomicU64,
+    /// Set once the row of `Recording` was found. It is never removed.
+    pub(super) was_recording: AtomicBool,
 }
 
 /// The low-water mark, whether it may change, and what the writer knows about the stored rows.
@@ -90,6 +92,7 @@ impl GroupStore {
             group,
             header_keys: HeaderKeys::default(),
             low_water_ms: AtomicU64::new(at_ms),
+            was_recording: AtomicBool::new(false),
             mark: Mutex::new(Mark {
                 at_ms,
                 rows: Rows::Whole,

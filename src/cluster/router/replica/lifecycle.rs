@@ -51,7 +51,12 @@ impl Replicas {
                 .and_then(|_| group.leads())
                 .map_or(0, |lead| lead.generation)
         };
-        let generation = (self.0.hints.release() >= SECOND).then(generation);
+        let is_upgraded = if open.is_empty() {
+            self.0.hints.release() >= SECOND
+        } else {
+            self.0.hints.may_record(group)
+        };
+        let generation = is_upgraded.then(generation);
         let (mut bars, mut is_last) = (Vec::new(), false);
         while let Some(generation) = generation.filter(|_| !open.is_empty()) {
             bars.resize_with(writes.len(), || None);
