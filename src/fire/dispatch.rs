@@ -279,6 +279,11 @@ impl Dispatcher {
         targets.map(|target| queues.load(target)).collect()
     }
 
+    /// This node has begun to lead a group, whose jobs now count for their flows here.
+    pub(crate) fn note_leading(&self) {
+        self.0.wanted.notify_one();
+    }
+
     /// An empty count of this node's running jobs.
     pub(crate) fn job_counts(&self) -> JobCounts {
         let parts = &self.0.parts;

@@ -71,6 +71,9 @@ struct Flow {
     ask_at_us: u64,
     /// What it had when it asked last. If it has less now, others can have that.
     told: usize,
+    /// Its running jobs, and how many it had when it asked last. If a new leadership has brought more, the ledger must know at once.
+    jobs: usize,
+    told_jobs: usize,
     is_asking: bool,
     /// Since when there was no answer.
     silent_since_us: Option<u64>,
@@ -221,8 +224,8 @@ impl Keeper {
             flow.waiting.set(load.wanting);
             flow.in_flight.set(load.held);
             let Some(pace) = flow.pace else { continue };
-            let jobs = self.jobs.of(*target);
-            load.held += jobs;
+            flow.jobs = self.jobs.of(*target);
+            load.held += flow.jobs;
             let begin = flow.take_turns(now_us);
             if begin > 0 {
                 permits.push((*target, begin));
@@ -234,10 +237,10 @@ impl Keeper {
             if let Some(ask) = flow.ask(load, begin, now_us) {
                 flow.is_asking = true;
                 flow.open_since_us.get_or_insert(now_us);
-                flow.told = load.held + begin as usize;
+                (flow.told, flow.told_jobs) = (load.held + begin as usize, flow.jobs);
                 let (target, asked) = (*target, self.parts.ledgers.ask(*target, ask, pace));
                 asking.push(Box::pin(async move { (target, asked.await) }));
-            } else if flow.is_alone(now_us) && load.wanting > 0 && flow.turns.is_empty() && jobs == 0 {
+            } else if flow.is_alone(now_us) && load.wanting > 0 && flow.turns.is_empty() && flow.jobs == 0 {
                 flow.bridge.left = 0;
                 flow.turns.extend(own_part(pace, led, now_us));
             }
@@ -290,6 +293,8 @@ impl Flow {
             turns: VecDeque::new(),
             ask_at_us: 0,
             told: 0,
+            jobs: 0,
+            told_jobs: 0,
             is_asking: false,
             silent_since_us: None,
             open_since_us: None,
@@ -331,7 +336,7 @@ impl Flow {
         let is_counted = self.pace.is_some_and(|pace| pace.concurrency.is_some());
         let has_ended = is_counted && held < self.told && wanted > 0;
         let is_due = now_us >= self.ask_at_us && (wanted > 0 || held > 0 || self.told > 0);
-        (!self.is_asking && (is_due || has_ended)).then(|| Ask {
+        (!self.is_asking && (is_due || has_ended || self.jobs > self.told_jobs)).then(|| Ask {
             wanted: u32::try_from(wanted).unwrap_or(u32::MAX),
             held: u32::try_from(held).unwrap_or(u32::MAX),
             last_ago_us: self.last_us.map(|last_us| now_us.saturating_sub(last_us)),

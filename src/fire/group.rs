@@ -94,6 +94,7 @@ impl GroupFiring {
 
     /// Fires the tasks of the group under one leadership, and drops expired records. Ends only after a fault of the store.
     async fn lead(&self, lead: Leadership) -> StoreError {
+        self.dispatcher.note_leading();
         tokio::select! {
             biased;
             fault = self.fire(lead) => fault,
