@@ -1,7 +1,7 @@
 //! The stored form of the list of runs and of their counts: auxiliary rows that do not depend on their task.
 //!
 //! A group has one list for each namespace and verdict, so that frequent successes never push out a failure. `apply/runs.rs` writes
-//! the rows. All types in here are stored: frozen. See doc/decisions/053-runs.md.
+//! the rows. All types in here are stored: frozen. See doc/decisions/055-runs.md.
 
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
