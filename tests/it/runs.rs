@@ -150,7 +150,7 @@ async fn the_command_line_shows_health_runs_and_counts() {
         "lost finished refused",
     ];
     assert_eq!(
-        Vec::from_iter(run("runs --since 12h -o json").lines().map(brief)),
+        run("runs --since 12h -o json").lines().map(brief).collect::<Vec<_>>(),
         expected
     );
     assert!(run("runs --verdict failed --task lost").contains("refused"));

@@ -60,10 +60,9 @@ fn listed(group: &MemoryGroup) -> Vec<String> {
 
 fn counted(group: &MemoryGroup) -> Vec<(String, u64, ByVerdict)> {
     let minutes = |(key, row): (AuxKey, HourCounts)| {
-        Vec::from_iter(
-            row.by_minute()
-                .map(|(at_ms, counts)| (namespace_of(&key), at_ms, counts)),
-        )
+        row.by_minute()
+            .map(|(at_ms, counts)| (namespace_of(&key), at_ms, counts))
+            .collect::<Vec<_>>()
     };
     group.rows().into_iter().flat_map(minutes).collect()
 }
@@ -126,8 +125,8 @@ fn the_runs_of_a_recurring_task_are_listed_by_verdict_and_newest_first() {
 fn a_burst_writes_one_row_for_each_namespace() {
     let names = (0..100).map(|number| format!("{}/t{number}", ["shop", "billing"][number % 2]));
     let mut ops = names.flat_map(|name| runs_of(&one_shot(&name), &[Delivered]));
-    let mut group = group_of(&Vec::from_iter(ops.by_ref().take(4)));
-    let (_, changes) = group.apply_all(&Vec::from_iter(ops));
+    let mut group = group_of(&ops.by_ref().take(4).collect::<Vec<_>>());
+    let (_, changes) = group.apply_all(&ops.collect::<Vec<_>>());
     assert_eq!(changes.auxiliary.len(), 2);
     let expected = ["billing", "shop"].map(|name| (name.to_owned(), 0, [50, 0, 0, 0]));
     assert_eq!(counted(&group), expected);
@@ -148,7 +147,7 @@ fn outcomes_are_counted_in_their_minute_and_skipped_ones_for_each_due_time() {
         .into_iter()
         .map(|(_, at_ms, counts)| (at_ms / MINUTE_MS, counts));
     assert_eq!(
-        Vec::from_iter(counts),
+        counts.collect::<Vec<_>>(),
         [(1, [0, 1, 0, 0]), (59, [0, 1, 0, 0]), (60, [1, 0, 2, 0])]
     );
 }
@@ -416,7 +415,7 @@ proptest! {
         batch_ops in 2..70_usize,
     ) {
         let tasks = [recurring("a"), recurring("n/b"), one_shot("c"), one_shot("n/d")];
-        let (mut ops, mut runs) = (Vec::from_iter(tasks.iter().map(create)), [0; 4]);
+        let (mut ops, mut runs) = (tasks.iter().map(create).collect::<Vec<_>>(), [0; 4]);
         for (number, kind, at_ms) in steps {
             let task = &tasks[number];
             ops.push(match kind {

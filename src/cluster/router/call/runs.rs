@@ -74,7 +74,7 @@ impl Router {
 
     async fn count_runs(&self, period: &Period) -> CallResult<RunCounts> {
         self.require_runs()?;
-        let (mut all, groups) = (RunCounts::default(), Vec::from_iter(self.groups().count().iter()));
+        let (mut all, groups) = (RunCounts::default(), self.groups().count().iter().collect::<Vec<_>>());
         // A response may have 10,080 buckets, so only a few are kept at a time.
         for groups in groups.chunks(GROUPS_AT_ONCE) {
             let call = |group: &GroupId| (*group, GroupCall::Runs(RunsCall::Count(*group, period.clone())));

@@ -20,7 +20,7 @@ use xcron_types::limits::{RUNS_KEPT_BYTES_MAX, RUNS_KEPT_MAX, RUNS_KEPT_MS, RUNS
 /// How soon a group that this node has begun to lead is looked at. It costs no read.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often it is looked at after that.
-const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
+const PRUNE_INTERVAL: Duration = Duration::from_mins(1);
 /// A group that has lost its majority holds up the others for no longer.
 const PROPOSAL_DEADLINE: Duration = Duration::from_secs(5);
 /// Namespaces whose usage is read at a time.

@@ -153,9 +153,9 @@ async fn pages_merge_the_verdicts_newest_first_and_keep_to_their_period() {
     group.add("b", Delivered, (11..100).step_by(2));
     group.add("other/a", Failed, 10..100);
     let mut all = of_kind(RunKind::Finished(None));
-    assert_eq!(group.ends(all.clone()).await, Vec::from_iter((10..100).rev()));
+    assert_eq!(group.ends(all.clone()).await, (10..100).rev().collect::<Vec<_>>());
     (all.since_ms, all.until_ms) = (20, 50);
-    assert_eq!(group.ends(all).await, Vec::from_iter((20..50).rev()));
+    assert_eq!(group.ends(all).await, (20..50).rev().collect::<Vec<_>>());
 }
 
 #[tokio::test]
@@ -187,7 +187,7 @@ async fn a_running_job_is_listed_with_its_start() {
     assert!(group.apply([create(&task), accept(&task, 1_000)]));
     let (runs, _) = group.walk(of_kind(RunKind::Running)).await;
     let found = runs.iter().map(|run| (run.summary.task.id(), run.summary.started_ms));
-    assert_eq!(Vec::from_iter(found), [("job", Some(995))]);
+    assert_eq!(found.collect::<Vec<_>>(), [("job", Some(995))]);
     assert_eq!(group.walk(of_kind(RunKind::Retrying)).await.0, []);
 }
 
@@ -211,7 +211,9 @@ async fn a_list_over_its_count_loses_its_oldest_runs_in_bounded_entries() {
     let group = OneGroup::new();
     // A trickle, a burst within one millisecond, and a burst a day later.
     let ends = (0..300).map(|number| number * MINUTE_MS).chain([6 * HOUR_MS; 1_200]);
-    let ends = Vec::from_iter(ends.chain((0..6_000).map(|number| 30 * HOUR_MS + number / 2)));
+    let ends = ends
+        .chain((0..6_000).map(|number| 30 * HOUR_MS + number / 2))
+        .collect::<Vec<_>>();
     group.add("a", Failed, ends.clone());
     group.add("b", Delivered, [1]);
     let entries = group.prune(Bound { runs: 100, ..NO_BOUND }).await;
@@ -221,7 +223,7 @@ async fn a_list_over_its_count_loses_its_oldest_runs_in_bounded_entries() {
     );
     assert_eq!(
         group.ends(failed()).await,
-        Vec::from_iter(ends.iter().rev().take(100).copied())
+        ends.iter().rev().take(100).copied().collect::<Vec<_>>()
     );
     assert_eq!(group.walk(failed()).await.1, ends[ends.len() - 101] + 1);
     let (others, truncated_ms) = group.walk(of_kind(RunKind::Finished(Some(Verdict::Delivered)))).await;
@@ -253,7 +255,7 @@ async fn a_list_over_its_bytes_loses_its_oldest_runs() {
         .remove(0);
     let bytes = 10 * row.bytes(&key);
     group.prune(Bound { bytes, ..NO_BOUND }).await;
-    assert_eq!(group.ends(failed()).await, Vec::from_iter((1_090..1_100).rev()));
+    assert_eq!(group.ends(failed()).await, (1_090..1_100).rev().collect::<Vec<_>>());
 }
 
 #[tokio::test]
@@ -327,7 +329,7 @@ async fn the_bytes_of_calls_and_replies_are_frozen() {
         .into_iter()
         .map(|bytes| (bytes.len(), crc32fast::hash(&bytes)));
     assert_eq!(
-        Vec::from_iter(sums),
+        sums.collect::<Vec<_>>(),
         [
             (33, 1_819_695_356),
             (9, 1_786_595_096),

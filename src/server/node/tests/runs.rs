@@ -63,7 +63,7 @@ async fn eventually(mut is_true: impl AsyncFnMut() -> bool) {
 async fn pages_have_every_run_once_and_in_order_although_one_group_has_most() {
     let fixture = Fixture::new();
     let ((node, _), start_ms) = (fixture.start().await, fixture.now_ms());
-    let mut all = Vec::from_iter(start_ms..start_ms + 300);
+    let mut all = (start_ms..start_ms + 300).collect::<Vec<_>>();
     add(&node, "busy", all.clone()).await;
     add(&node, "other/busy", [start_ms]).await;
     for number in 0..30 {
@@ -82,7 +82,7 @@ async fn pages_have_every_run_once_and_in_order_although_one_group_has_most() {
 async fn every_group_starts_recording_without_a_run() {
     let fixture = Fixture::new();
     let (node, _) = fixture.start().await;
-    for group in Vec::from_iter(node.groups.with_tasks()) {
+    for group in node.groups.with_tasks().collect::<Vec<_>>() {
         let row = Recording::key([], group.store().home());
         eventually(async || group.store().row(&row) == Ok(Some(Recording))).await;
     }

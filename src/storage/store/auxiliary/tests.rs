@@ -41,7 +41,9 @@ impl Rows {
         let mut batch = Batch::new(&rows.store, rows.meta.state);
         for (at_ms, task) in (10..).zip(names.iter().map(|name| one_shot(name))) {
             let ops: [Op<'_>; 2] = [create(&task), attempt(&task, 0, result, at_ms)];
-            ops.iter().for_each(|op| _ = batch.apply(op).expect("readable"));
+            for op in &ops {
+                batch.apply(op).expect("readable");
+            }
         }
         let (state, mut changes) = batch.finish();
         rows.meta.state = state;
@@ -96,7 +98,7 @@ fn a_scan_keeps_to_its_kind_its_prefix_and_its_limit() {
             .rows_bounded::<RunRow>(prefix, from, limit)
             .expect("readable")
             .found;
-        String::from_iter(found.iter().map(|(_, row)| row.summary.task.id()))
+        found.iter().map(|(_, row)| row.summary.task.id()).collect::<String>()
     };
     let second = key::auxiliary_position(&rows.all::<RunRow>()[2].0);
     assert_eq!(scan(b"", b"", 9), "ecbad");
@@ -143,8 +145,13 @@ fn verification_expects_the_index_of_retries() {
 
 #[test]
 fn after_a_restore_into_more_groups_each_counts_the_runs_that_it_holds() {
-    let names = Vec::from_iter((0..40).map(|number| format!("{}/t{number}", ["m", "n"][number % 2])));
-    let old = Rows::of(&Vec::from_iter(names.iter().map(String::as_str)), AttemptResult::Failed);
+    let names = (0..40)
+        .map(|number| format!("{}/t{number}", ["m", "n"][number % 2]))
+        .collect::<Vec<_>>();
+    let old = Rows::of(
+        &names.iter().map(String::as_str).collect::<Vec<_>>(),
+        AttemptResult::Failed,
+    );
     let backup = old.store.backup_view(0, old.meta.state).part(&[]).expect("readable");
     let (mut runs, mut hours) = (0, 0);
     for group in 0..2 {
