@@ -75,13 +75,11 @@ async fn events(sink: &Sink, path: &str, count: usize) -> Vec<String> {
     .await
 }
 
-/// Waits until the messages at a path count at least so many failures, and returns how many they count.
-async fn failures(sink: &Sink, path: &str, count: u64) -> u64 {
-    eventually(&format!("{count} failures at {path}"), async || {
+/// Waits until the messages at a path count at least so many events of a kind, and returns how many they count.
+async fn total(sink: &Sink, path: &str, kind: &str, count: u64) -> u64 {
+    eventually(&format!("{count} {kind} at {path}"), async || {
         let messages = messages(sink, path);
-        let totals = messages
-            .iter()
-            .filter_map(|message| message["totals"]["failed"].as_u64());
+        let totals = messages.iter().filter_map(|message| message["totals"][kind].as_u64());
         Some(totals.sum()).filter(|sum| *sum >= count)
     })
     .await
@@ -122,7 +120,7 @@ async fn a_failure_is_sent_at_once_and_later_events_wait_for_the_digest() {
     assert_eq!(messages(&sink, "/ok/chat").len(), 1);
     put(client, "/v1/alerts/all", json!({"channels": ["chat"], "digest": "1s"})).await;
     assert_eq!(
-        failures(&sink, "/ok/chat", 101).await,
+        total(&sink, "/ok/chat", "failed", 101).await,
         101,
         "a change of the rule keeps its events"
     );
@@ -231,6 +229,36 @@ async fn a_restore_into_other_groups_keeps_unsent_messages_and_holds_them_with_t
     assert_eq!(events(&sink, "/ok/chat", 2).await, ["failed old", "failed new"]);
 }
 
+/// A group checks 64 tasks in a step here, and reads 64 mailboxes at once.
+#[tokio::test(flavor = "multi_thread")]
+async fn every_stuck_run_is_counted_once_for_every_rule_and_channel_beyond_one_step() {
+    let (sink, place) = (Sink::start().await, Place::new());
+    let node = place.node().set("groups", 64).start().await;
+    let client = &mut node.client();
+    let names: Vec<String> = (0..24).map(|number| format!("c{number}")).collect();
+    for name in &names {
+        channel(client, name, &sink.url(&format!("/ok/{name}"))).await;
+    }
+    for (number, channels) in names.chunks(8).cycle().take(9).enumerate() {
+        let rule = json!({"match": {"tasks": ["t0"]}, "channels": channels, "when": {"late": "1s"}});
+        put(client, &format!("/v1/alerts/r{number}"), rule).await;
+    }
+    channel(client, "all", &sink.url("/ok/all")).await;
+    put(
+        client,
+        "/v1/alerts/all",
+        json!({"channels": ["all"], "when": {"late": "1s"}, "digest": "1s"}),
+    )
+    .await;
+    call(client, Method::POST, "/v1/flows/held/pause", json!({})).await;
+    let task = |number| json!({"id": format!("t{number}"), "schedule": {"after": "1s"}, "flow": "held", "callback": {"url": sink.url("/ok/t")}});
+    call(client, Method::POST, "/v1/tasks:batch", (0..5_000).map(task).collect()).await;
+    assert_eq!(total(&sink, "/ok/all", "late", 5_000).await, 5_000);
+    for name in &names {
+        assert_eq!(events(&sink, &format!("/ok/{name}"), 3).await, ["late t0"; 3]);
+    }
+}
+
 /// Accepts connections until it is dropped, and responds to each request with the status of the moment.
 async fn receiver(status: Arc<AtomicU16>) -> (String, tokio::task::JoinSet<()>) {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -315,8 +343,8 @@ async fn no_failure_is_lost_or_counted_twice_while_each_node_is_killed() {
             .await;
         }
         cluster.kill(index);
-        failures(&sink, "/ok/chat", 40 * (index as u64 + 1)).await;
+        total(&sink, "/ok/chat", "failed", 40 * (index as u64 + 1)).await;
         cluster.restart(index).await;
     }
-    assert_eq!(failures(&sink, "/ok/chat", 120).await, 120);
+    assert_eq!(total(&sink, "/ok/chat", "failed", 120).await, 120);
 }

@@ -96,8 +96,6 @@ pub struct EventDigest {
     pub last_ms: u64,
 }
 
-pub use EventDigest as Digest;
-
 impl From<AlertEvent> for EventDigest {
     fn from(event: AlertEvent) -> Self {
         Self {
