@@ -6,7 +6,7 @@ mod relay;
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::alert::message::EventDigest;
+use crate::alert::message::{AlertMessage, EventDigest};
 use crate::alert::rows::{BatchNumber, Collected, EventBatch, Mailbox, MailboxId, SendFailure};
 use crate::apply::testing::MemoryGroup;
 use crate::auxiliary::AuxRow;
@@ -157,8 +157,7 @@ fn hex(bytes: &[u8]) -> String {
         .collect()
 }
 
-#[test]
-fn the_stored_bytes_are_frozen() {
+fn full_rules() -> RuleSet {
     let when = Conditions {
         skipped: true,
         late_ms: Some(2),
@@ -171,9 +170,10 @@ fn the_stored_bytes_are_frozen() {
         tasks: vec!["t".to_owned()],
         ..rule(when)
     };
-    let rules = rule_set(5, &[("n/r", rule)]);
-    let (rule, fire) = (rules.rules[0].id, FireKey::scheduled(6));
-    let message = FireId::parse(&"77".repeat(16)).expect("valid");
+    rule_set(5, &[("n/r", rule)])
+}
+
+fn full_message(message: FireId, fire: FireKey) -> AlertMessage {
     let events = EventDigest::from(AlertEvent {
         kind: EventKind::Recovered,
         at_ms: 8,
@@ -191,6 +191,62 @@ fn the_stored_bytes_are_frozen() {
         elapsed_ms: Some(13),
         excerpt: "e".to_owned(),
     });
+    AlertMessage {
+        id: message,
+        namespace: "n".to_owned(),
+        rule: "r".to_owned(),
+        created_ms: 1,
+        events,
+    }
+}
+
+fn every_op(batch: EventBatch, mailbox: &MailboxId, message: FireId, failure: SendFailure) -> [AlertOp; 9] {
+    let number = batch.number;
+    let outbox = OutboxId {
+        rule: RuleId([1; 8]),
+        source: TaskKey([2; 16]),
+    };
+    [
+        AlertOp::SetRules {
+            rules: RuleSet::default(),
+            replaces: Some(1),
+        },
+        AlertOp::Inspect(
+            TaskKey([3; 16]),
+            Look {
+                at_ms: 1,
+                is_sending: true,
+            },
+        ),
+        AlertOp::Seal(outbox),
+        AlertOp::Collect(outbox, batch),
+        AlertOp::Acknowledge(outbox, number),
+        AlertOp::Compose {
+            mailbox: mailbox.clone(),
+            at_ms: 1,
+        },
+        AlertOp::Sent {
+            mailbox: mailbox.clone(),
+            message,
+            at_ms: 1,
+        },
+        AlertOp::NotSent {
+            mailbox: mailbox.clone(),
+            message,
+            failure,
+        },
+        AlertOp::Discard {
+            row: mailbox.row(),
+            version: 1,
+        },
+    ]
+}
+
+#[test]
+fn the_stored_bytes_are_frozen() {
+    let rules = full_rules();
+    let (rule, fire) = (rules.rules[0].id, FireKey::scheduled(6));
+    let message = FireId::parse(&"77".repeat(16)).expect("valid");
     let number = BatchNumber {
         generation: 14,
         log_index: 15,
@@ -198,10 +254,6 @@ fn the_stored_bytes_are_frozen() {
     let batch = EventBatch {
         number,
         events: EventDigest::default(),
-    };
-    let outbox = OutboxId {
-        rule: RuleId([1; 8]),
-        source: TaskKey([2; 16]),
     };
     let mailbox = MailboxId {
         namespace: "n".to_owned(),
@@ -225,54 +277,14 @@ fn the_stored_bytes_are_frozen() {
         )]
         .into();
     });
-    let content = crate::alert::message::AlertMessage {
-        id: message,
-        namespace: "n".to_owned(),
-        rule: "r".to_owned(),
-        created_ms: 1,
-        events,
-    };
     let full = Mailbox {
-        message: Some(content),
+        message: Some(full_message(message, fire)),
         composed: 2,
         sent_ms: Some(3),
         failure: Some(failure.clone()),
         ..Mailbox::new(mailbox.clone())
     };
-    let ops = [
-        AlertOp::SetRules {
-            rules: RuleSet::default(),
-            replaces: Some(1),
-        },
-        AlertOp::Inspect(
-            TaskKey([3; 16]),
-            Look {
-                at_ms: 1,
-                is_sending: true,
-            },
-        ),
-        AlertOp::Seal(outbox),
-        AlertOp::Collect(outbox, batch.clone()),
-        AlertOp::Acknowledge(outbox, number),
-        AlertOp::Compose {
-            mailbox: mailbox.clone(),
-            at_ms: 1,
-        },
-        AlertOp::Sent {
-            mailbox: mailbox.clone(),
-            message,
-            at_ms: 1,
-        },
-        AlertOp::NotSent {
-            mailbox: mailbox.clone(),
-            message,
-            failure,
-        },
-        AlertOp::Discard {
-            row: mailbox.row(),
-            version: 1,
-        },
-    ];
+    let ops = every_op(batch.clone(), &mailbox, message, failure);
     let rows = [
         rules.encode(),
         Outbox {

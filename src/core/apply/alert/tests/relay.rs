@@ -5,7 +5,6 @@ use proptest::sample::Index;
 use proptest::test_runner::RngSeed;
 
 use super::*;
-use crate::alert::message::AlertMessage;
 use xcron_types::limits::{ALERT_COUNTS_MAX, ALERT_SAMPLES_MAX};
 
 fn outbox_of(group: &MemoryGroup) -> Option<(OutboxId, Outbox)> {
