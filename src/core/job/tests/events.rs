@@ -192,6 +192,19 @@ fn a_failed_request_does_not_retry_a_job_that_has_reported() {
 }
 
 #[test]
+fn a_failed_retry_does_not_undo_a_report_of_the_attempt_before() {
+    let mut leader = one_shot(false);
+    let first = leader.send();
+    leader.settle(first, 504);
+    leader.now_ms += 1_000;
+    let second = leader.send();
+    leader.report(first, RUNNING);
+    leader.settle(second, 500);
+    leader.now_ms += MINUTE;
+    assert_eq!((leader.due(), leader.state().live[0].attempts), (vec![], 2));
+}
+
+#[test]
 fn another_success_delivers_at_once_also_after_a_heartbeat() {
     let mut leader = one_shot(false);
     let sent = leader.send();

@@ -18,7 +18,7 @@ fn race(rerun: bool, steps: &[(u8, usize)]) -> (Leader, Vec<Op<'static>>) {
                 assert!(!is_accepted, "an accepted job is sent again");
                 sent.push(leader.send());
             }
-            1 | 2 => decided.push(leader.settling(ticket, [202, 202, 500, 500, 200][pick % 5])),
+            1 | 2 => decided.push(leader.settling(ticket, [202, 500, 500, 500, 202, 500, 200][pick % 7])),
             3 | 4 => {
                 let report = leader.said([RUNNING, RUNNING, FAILED, FAILED, SUCCEEDED][pick % 5]);
                 decided.extend(leader.decide(ticket, report).map(job));
@@ -32,7 +32,9 @@ fn race(rerun: bool, steps: &[(u8, usize)]) -> (Leader, Vec<Op<'static>>) {
                 log.push(Op::Lead { node: 2 });
             }
             _ if !decided.is_empty() => {
-                let (op, before) = (decided[pick % decided.len()].clone(), leader.outcomes());
+                // Mostly one of the newest, or few races would get beyond the first attempt.
+                let age = if kind == 8 { pick } else { pick % 2 } % decided.len();
+                let (op, before) = (decided[decided.len() - 1 - age].clone(), leader.outcomes());
                 leader.apply(op.clone());
                 log.push(op);
                 let state = leader.state();
@@ -58,7 +60,7 @@ fn steps() -> impl Strategy<Value = Vec<(u8, usize)>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(37), cases: 1_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(37), cases: 2_000, ..ProptestConfig::default() })]
 
     #[test]
     fn a_job_has_exactly_one_outcome(rerun: bool, steps in steps()) {
