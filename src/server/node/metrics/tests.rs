@@ -217,6 +217,8 @@ fn names_types_and_help_are_stable() {
     metrics.fire.failures.inc("dns");
     metrics.fire.not_tried.inc("files");
     metrics.api.refusals.inc("401");
+    metrics.fire.job_failures.inc("job_failed");
+    metrics.api.job_reports.inc("ok");
     metrics.net.refusals.inc("secret");
     metrics.membership.dropped.inc("magic");
     metrics.trusted_clock.accepted.inc("time");
