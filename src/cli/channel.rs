@@ -26,6 +26,7 @@ Examples:
 
 Other users of this machine can read a command's arguments, so pass secrets in a file or a variable.";
 const NAME: &str = "The channel's name";
+const URL: &str = "The webhook URL, or for email smtp://HOST:PORT or smtps://HOST:PORT [default: the stored URL]";
 /// Reading a secret's file stops here. It leaves room for the longest URL in UTF-16.
 const FILE_BYTES_MAX: u64 = 16 << 10;
 
@@ -73,8 +74,7 @@ struct Fields {
     /// The service: slack, dingtalk, feishu, wecom, webhook or email
     #[arg(long)]
     kind: ChannelKind,
-    /// The webhook URL, or for email smtp://HOST:PORT or smtps://HOST:PORT [default: the stored URL]
-    #[arg(long, group = "url_source")]
+    #[arg(long, group = "url_source", help = URL)]
     url: Option<String>,
     /// Read the URL from this file, or from standard input with '-'
     #[arg(long, value_name = "FILE", group = "url_source")]

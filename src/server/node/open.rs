@@ -34,6 +34,7 @@ use xcron_runtime::disk::{DISK_BYTES_MIN, Disk, DiskOf};
 use xcron_runtime::metrics::Counter;
 use xcron_runtime::secret::ClusterSecret;
 use xcron_runtime::trust::certificates_in;
+use xcron_storage::header_keys::HeaderKeys;
 use xcron_storage::identity::{DataDirectory, IdentityError};
 use xcron_storage::store::fjall_kv::FjallKv;
 use xcron_storage::wal;
@@ -81,13 +82,7 @@ impl World<TcpListener> {
         audit.write_to(sinks, config.audit_writes);
         let options = deliver_options(config)?;
         let deliver = HttpDeliver::new(&options, secret.clone(), clock.clone(), entropy.clone())?;
-        let messenger = Arc::new(NetworkMessenger {
-            deliver: deliver.clone(),
-            header_keys: header_keys.clone(),
-            secret: secret.clone(),
-            clock: clock.clone(),
-            dashboard: dashboard_origin(config, api),
-        });
+        let messenger = messenger(config, api, &deliver, &header_keys, &secret, &clock);
         let peer_access = listener.map(|listener| PeerAccess {
             listener,
             secret,
@@ -134,6 +129,23 @@ impl World<TcpListener> {
             loops,
         })
     }
+}
+
+fn messenger(
+    config: &Config,
+    api: SocketAddr,
+    deliver: &HttpDeliver,
+    header_keys: &HeaderKeys,
+    secret: &ClusterSecret,
+    clock: &Arc<dyn Clock>,
+) -> Arc<NetworkMessenger> {
+    Arc::new(NetworkMessenger {
+        deliver: deliver.clone(),
+        header_keys: header_keys.clone(),
+        secret: secret.clone(),
+        clock: clock.clone(),
+        dashboard: dashboard_origin(config, api),
+    })
 }
 
 /// Where the links in alerts lead. A node's own address is of use only to somebody on its machine.
