@@ -15,6 +15,7 @@ use crate::cli::task::ids::checked;
 use crate::cli::{complain, print};
 use xcron_client::Client;
 use xcron_types::fires::{Attempt, Fire};
+use xcron_types::problem::Code;
 use xcron_types::task::{Outcome, Trigger, Verdict};
 use xcron_types::tasks::{RunTaskRequest, RunTaskResponse, StartedRun, Task};
 use xcron_types::text::escaped;
@@ -85,7 +86,12 @@ async fn look_patiently(client: &Client, id: &str, started: &StartedRun) -> anyh
 }
 
 async fn look(client: &Client, id: &str, started: &StartedRun) -> anyhow::Result<Look> {
-    let task = client.get_task(id).await?;
+    let task = match client.get_task(id).await {
+        Err(error) if error.code() == Some(&Code::TaskNotFound) => {
+            return Err(CliError::new(Exit::NotFound, "the task was deleted, which cancels its open runs").into());
+        }
+        task => task?,
+    };
     let state = state(&task, started);
     let is_own =
         |outcome: &Outcome| outcome.trigger == Trigger::Manual && outcome.fire_id.as_ref() == Some(&started.fire_id);
@@ -148,7 +154,9 @@ fn conclude(show: Show, run: &Fire) -> anyhow::Result<()> {
     let Outcome {
         verdict, reason, cause, ..
     } = &run.outcome;
-    let explanation = last.and_then(explanation).or(cause.as_deref());
+    // The last attempt is not why a run was cancelled.
+    let decisive = last.filter(|_| *verdict != Verdict::Cancelled);
+    let explanation = decisive.and_then(explanation).or(cause.as_deref());
     let explanation = explanation.map_or(String::new(), |text| format!(" ({})", escaped(text)));
     let summary = format!("{verdict}: {reason}{explanation}");
     if *verdict != Verdict::Delivered {
