@@ -14,7 +14,7 @@ use crate::cli::output::Show;
 use crate::cli::task::ids::checked;
 use crate::cli::{complain, print};
 use xcron_client::Client;
-use xcron_types::fires::{Attempt, Fire};
+use xcron_types::fires::{Attempt, Fire, ReportedStatus};
 use xcron_types::problem::Code;
 use xcron_types::task::{Outcome, Trigger, Verdict};
 use xcron_types::tasks::{RunTaskRequest, RunTaskResponse, StartedRun, Task};
@@ -176,7 +176,8 @@ fn output(attempt: &Attempt) -> Option<&str> {
 
 fn explanation(attempt: &Attempt) -> Option<&str> {
     if let Some(report) = &attempt.report {
-        return report.message.as_deref();
+        // A heartbeat's message is not why the job ended.
+        return (report.message.as_deref()).filter(|_| report.status != ReportedStatus::Running);
     }
     match &attempt.response {
         Some(response) if response.body_base64.is_some() => Some("the response is not text; -o json shows it"),

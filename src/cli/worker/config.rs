@@ -67,7 +67,7 @@ type Variables = BTreeMap<Spanned<String>, Spanned<String>>;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct File {
+struct Document {
     listen: Option<SocketAddr>,
     origins: Option<Spanned<Vec<Spanned<String>>>>,
     ca_file: Option<Spanned<PathBuf>>,
@@ -119,7 +119,7 @@ impl Config {
         // A carriage return in a multi-line string would become part of a command.
         let text = &text.strip_prefix('\u{feff}').unwrap_or(text).replace("\r\n", "\n");
         let source = Source { path, text, variable };
-        let file: File = toml::from_str(text).map_err(|error| source.syntax_error(&error))?;
+        let file: Document = toml::from_str(text).map_err(|error| source.syntax_error(&error))?;
         let concurrency = match &file.concurrency {
             Some(count) if (1..=WORKER_RUNS_MAX).contains(count.get_ref()) => *count.get_ref(),
             Some(count) => {
@@ -224,7 +224,7 @@ impl Source<'_> {
         }
     }
 
-    fn secrets(&self, file: &File) -> anyhow::Result<Vec<SigningSecret>> {
+    fn secrets(&self, file: &Document) -> anyhow::Result<Vec<SigningSecret>> {
         const FORM: &str = "must hold what 'xcron secret NAME' prints, which starts with whsec_";
         let parsed = |text: &str| {
             let secrets = text.trim_start_matches('\u{feff}').split_whitespace();
@@ -245,7 +245,7 @@ impl Source<'_> {
         }
     }
 
-    fn reporter(&self, file: &File) -> anyhow::Result<Reporter> {
+    fn reporter(&self, file: &Document) -> anyhow::Result<Reporter> {
         let listed = file.origins.as_ref().ok_or_else(|| {
             self.lacks(r#"`origins` is required: the nodes to report to, such as ["http://127.0.0.1:8000"]"#)
         })?;

@@ -174,7 +174,7 @@ impl Ledger {
 
     pub(super) fn end(&mut self, id: &str, ending: Ending, report: ReportRequest) {
         self.update(id, |record| {
-            (record.ended, record.unreported) = (Some(ending), Some(report))
+            (record.ended, record.unreported) = (Some(ending), Some(report));
         });
         for extension in ["guard", "progress"] {
             // Most commands write no progress.
