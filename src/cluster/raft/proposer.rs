@@ -78,7 +78,7 @@ impl Group {
                 places,
                 bars,
                 reply,
-            })
+            });
         });
         answer.await.unwrap_or(Err(ProposeError::Unknown))
     }

@@ -114,10 +114,7 @@ impl Replicas {
     pub(super) async fn execute(&self, call: &GroupCall) -> Result<GroupReply, Refusal> {
         match call {
             GroupCall::Write(request) => self.write(request).await.map(GroupReply::Written),
-            GroupCall::Batch(requests) => {
-                let results = self.write_all(&requests.iter().collect::<Vec<_>>()).await;
-                Ok(GroupReply::Batch(results))
-            }
+            GroupCall::Batch(all) => Ok(GroupReply::Batch(self.write_all(&all.iter().collect::<Vec<_>>()).await)),
             GroupCall::Read(id) => self.read(id).await.map(boxed),
             GroupCall::ReadStale(id) => self.read_stale(id).await.map(boxed),
             GroupCall::Fires { id, before, limit } => {

@@ -148,7 +148,9 @@ impl Leader {
 
 fn after_attempts(reasons: &[Reason]) -> Fired {
     let mut leader = Leader::with_order();
-    reasons.iter().for_each(|reason| leader.attempt(*reason));
+    for reason in reasons {
+        leader.attempt(*reason);
+    }
     leader.delete()
 }
 
