@@ -78,7 +78,7 @@ async fn until<T>(mut look: impl AsyncFnMut() -> Option<T>) -> T {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(120), found)
+    tokio::time::timeout(Duration::from_mins(2), found)
         .await
         .expect("it happens")
 }
