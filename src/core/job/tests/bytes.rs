@@ -15,7 +15,7 @@ fn check<T: serde::Serialize>(value: &T, parts: &[&[u8]]) {
 }
 
 #[test]
-fn the_operations_are_frozen() {
+fn the_operations_of_receivers_are_frozen() {
     let (fire, skipped) = (FireKey::scheduled(3), Skipped::default());
     let ticket = JobTicket {
         key: KEY,
@@ -45,13 +45,6 @@ fn the_operations_are_frozen() {
         },
         &[40, 1, 41, 42],
     );
-    let job = OverdueJob {
-        key: KEY,
-        generation: 50,
-        fire,
-        expected_ms: 51,
-    };
-    let of_job = &[&KEY.0[..], &[50, 3, 0, 0, 51]].concat();
 
     let Op::Attempted(settle, _) = one_shot(false).settling(ticket, 200) else {
         unreachable!()
@@ -89,6 +82,27 @@ fn the_operations_are_frozen() {
         },
         &[&[3], &KEY.0, &[3, 0, 0, 4], of_report],
     );
+}
+
+#[test]
+fn the_operations_without_a_report_are_frozen() {
+    let fire = FireKey::scheduled(3);
+    let (ending, of_ending) = (
+        Ending {
+            attempts: 40,
+            retry_ms: Some(41),
+            expire_ms: 42,
+        },
+        &[40, 1, 41, 42],
+    );
+    let job = OverdueJob {
+        key: KEY,
+        generation: 50,
+        fire,
+        expected_ms: 51,
+    };
+    let of_job = &[&KEY.0[..], &[50, 3, 0, 0, 51]].concat();
+
     check(&JobOp::Extend { job, until_ms: 52 }, &[&[4], of_job, &[52]]);
     let reason = Reason::JobTimeout;
     check(
