@@ -229,6 +229,7 @@ async fn make(client: &mut Client, number: u64, id: &str, call: Call, histories:
         Call::Delete => client.delete(id).await,
         Call::Query => client.query(id).await,
         Call::Show => client.show(id).await,
+        Call::Revive(_) => unreachable!("only the simulation draws it"),
     };
     let outcome = match (call, &result) {
         (_, CallResult::Unknown(_)) => Outcome::Unknown,

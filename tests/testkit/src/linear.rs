@@ -89,6 +89,8 @@ pub enum Call {
     Update(Content, Option<Revision>),
     /// `PATCH /v1/tasks/{id}`, likewise.
     Patch(Content, Option<Revision>),
+    /// `PUT /v1/tasks/{id}?revive=true` of this content.
+    Revive(Content),
     /// `POST /v1/tasks/{id}/pause`.
     Pause,
     /// `POST /v1/tasks/{id}/resume`.

@@ -1,28 +1,36 @@
 //! A task as the API promises it: what each call is answered, and what it leaves.
 
-use super::{Call, DELETED, NOT_FOUND, OUTDATED, Outcome, PAST, TAKEN, Task};
+use super::{Call, DELETED, NOT_FOUND, OUTDATED, Outcome, PAST, Revision, TAKEN, Task};
 
 /// A task as the API promises it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum State {
     Absent,
     Present(Task),
-    /// Within its retention, which is longer than any test: the id stays taken.
-    Deleted,
+    /// Within its retention, which is longer than any test: the id stays taken. With its last revision.
+    Deleted(Revision),
 }
 
 impl State {
     /// What a call is answered, and what it leaves.
     pub(super) fn apply(self, call: Call) -> (Outcome, Self) {
         match (call, self) {
+            (Call::Revive(content), Self::Deleted(last)) => {
+                let task = Task {
+                    revision: last + 1,
+                    ..Task::new(content)
+                };
+                (Outcome::Done, Self::Present(task))
+            }
+            (Call::Revive(content), _) => self.apply(Call::Update(content, None)),
             (Call::Create(content) | Call::Update(content, None), Self::Absent) => {
                 (Outcome::Done, Self::Present(Task::new(content)))
             }
-            (Call::Create(_), Self::Deleted) => (Outcome::Refused(TAKEN), self),
-            (Call::Update(..), Self::Deleted) => (Outcome::Refused(DELETED), self),
-            (Call::Delete, Self::Deleted) => (Outcome::Done, self),
-            (_, Self::Absent | Self::Deleted) => (Outcome::Refused(NOT_FOUND), self),
-            (Call::Delete, Self::Present(_)) => (Outcome::Done, Self::Deleted),
+            (Call::Create(_), Self::Deleted(_)) => (Outcome::Refused(TAKEN), self),
+            (Call::Update(..), Self::Deleted(_)) => (Outcome::Refused(DELETED), self),
+            (Call::Delete, Self::Deleted(_)) => (Outcome::Done, self),
+            (_, Self::Absent | Self::Deleted(_)) => (Outcome::Refused(NOT_FOUND), self),
+            (Call::Delete, Self::Present(task)) => (Outcome::Done, Self::Deleted(task.revision)),
             (_, Self::Present(task)) => {
                 let (outcome, task) = on_task(task, call);
                 (outcome, Self::Present(task))
@@ -34,6 +42,8 @@ impl State {
     pub(super) fn apply_late(self, call: Call) -> Option<(Outcome, Self)> {
         let is_past = Some((Outcome::Refused(PAST), self));
         match (call, self) {
+            (Call::Revive(_), Self::Deleted(_)) => is_past,
+            (Call::Revive(wanted), _) => self.apply_late(Call::Update(wanted, None)),
             // What is asked for again begins a task anew that is over.
             (Call::Update(wanted, None), Self::Present(task)) if wanted == task.content => {
                 Some((Outcome::Done, Self::Present(task.updated(wanted))))
@@ -78,6 +88,6 @@ fn on_task(task: Task, call: Call) -> (Outcome, Task) {
         Call::Run => done(task),
         Call::Query => (Outcome::Shown(content), task),
         Call::Show => (Outcome::Seen(task), task),
-        Call::Delete => unreachable!("it leaves no task"),
+        Call::Delete | Call::Revive(_) => unreachable!("the state answers it"),
     }
 }

@@ -62,7 +62,7 @@ fn shown(from: u64, to: u64, content: Content) -> Operation {
 
 #[test]
 fn the_model_is_the_api_s() {
-    let (absent, present, deleted) = (State::Absent, State::Present(task(1, 4)), State::Deleted);
+    let (absent, present, deleted) = (State::Absent, State::Present(task(1, 4)), State::Deleted(4));
     let paused = State::Present(Task {
         is_paused: true,
         ..task(1, 4)
@@ -103,6 +103,9 @@ fn the_model_is_the_api_s() {
         (deleted, Call::Touch(3), ABSENT, deleted),
         (deleted, Call::Update(1, None), Outcome::Refused(DELETED), deleted),
         (deleted, Call::Show, ABSENT, deleted),
+        (deleted, Call::Revive(2), DONE, State::Present(task(2, 5))),
+        (present, Call::Revive(1), DONE, present),
+        (absent, Call::Revive(1), DONE, State::Present(task(1, 1))),
         (absent, Call::Delete, ABSENT, absent),
         (absent, Call::Query, ABSENT, absent),
         (present, Call::Create(1), DONE, present),
@@ -120,7 +123,7 @@ fn the_model_is_the_api_s() {
 
 #[test]
 fn where_dues_pass_more_answers_are_right() {
-    let (absent, present, deleted) = (State::Absent, State::Present(task(1, 4)), State::Deleted);
+    let (absent, present, deleted) = (State::Absent, State::Present(task(1, 4)), State::Deleted(4));
     let past = |state| Some((Outcome::Refused(PAST), state));
     for (state, call, late) in [
         (absent, Call::Create(1), past(absent)),
@@ -137,6 +140,7 @@ fn where_dues_pass_more_answers_are_right() {
         (present, Call::Delete, None),
         (deleted, Call::Create(1), past(deleted)),
         (deleted, Call::Update(1, None), None),
+        (deleted, Call::Revive(1), past(deleted)),
     ] {
         assert_eq!(state.apply_late(call), late, "{call:?} on {state:?}");
     }
