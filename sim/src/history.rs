@@ -3,6 +3,9 @@
 //! Written by the clients, the targets and the nemesis; read by the invariants. Times are true time in microseconds since the
 //! start of the run, whatever the clocks of the nodes show. Wall times are in milliseconds since the Unix epoch.
 
+pub mod reached;
+pub mod runs;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -11,6 +14,7 @@ use xcron::core::task::{MisfirePolicy, Overlap};
 use xcron::id::{Namespace, TaskId};
 use xcron_testkit::schedule::{Exclusion, Schedule};
 
+use crate::history::runs::{Completion, Runs};
 use crate::position::Voters;
 
 /// The wall time of a correct clock at the start of the run, in milliseconds since the Unix epoch.
@@ -26,6 +30,13 @@ pub fn true_us(wall_ms: u64) -> u64 {
 pub enum When {
     /// Once, at this Unix second.
     Once(u64),
+    /// Once, some time after the latest restart.
+    After {
+        /// That time, in seconds.
+        secs: u64,
+        /// `max_wait` of each restart, in seconds.
+        max_wait_secs: Option<u64>,
+    },
     /// By a crontab line in a time zone.
     Cron {
         /// The line.
@@ -53,10 +64,11 @@ pub enum When {
 
 impl When {
     /// Its due times, computed without code of the product. `None` for a line or a time zone that the testkit does not
-    /// support.
+    /// support, and if they depend on the time of a call.
     pub fn schedule(&self) -> Option<Schedule> {
         match self {
             Self::Once(second) => Some(Schedule::Once(second * 1_000)),
+            Self::After { .. } => None,
             Self::Cron { line, zone } => Schedule::cron(line, zone),
             Self::Every { secs } => Some(Schedule::Every(secs * 1_000, START_WALL_MS)),
             Self::Mixed { line, secs, from, to } => {
@@ -70,7 +82,7 @@ impl When {
     }
 }
 
-/// What happens to due times that cannot be fired in time, and when fires start.
+/// What happens to due times that cannot be fired in time, when fires start, and how they end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
     /// `overlap`.
@@ -79,6 +91,12 @@ pub struct Rules {
     pub misfire: MisfirePolicy,
     /// `schedule.jitter`, in seconds.
     pub jitter_secs: u64,
+    /// `callback.completion`.
+    pub completion: Option<Completion>,
+    /// `callback.success_if` wants the code 0, and `callback.capture` is `always`.
+    pub checks_body: bool,
+    /// It has the label that the alert rules match.
+    pub is_watched: bool,
 }
 
 /// A task as a client wants it.
@@ -129,6 +147,15 @@ pub enum Call {
         /// The revision in `If-Match`, if any.
         replaces: Option<u32>,
     },
+    /// `PUT /v1/tasks/{id}` with `revive`, `restart` or both. It restarts if the task is due [`When::After`].
+    Rearm {
+        /// The new task.
+        task: Task,
+        /// `revive`.
+        revives: bool,
+    },
+    /// `POST /v1/tasks/{id}/cancel-run`.
+    CancelRun(String),
     /// `POST /v1/tasks/{id}/pause`.
     Pause(String),
     /// `POST /v1/tasks/{id}/resume`.
@@ -174,8 +201,11 @@ impl Call {
     /// The id of the task.
     pub fn task(&self) -> &str {
         match self {
-            Self::Create(task) | Self::Update { task, .. } | Self::Patch { task, .. } => &task.id,
+            Self::Create(task) | Self::Update { task, .. } | Self::Patch { task, .. } | Self::Rearm { task, .. } => {
+                &task.id
+            }
             Self::Pause(id)
+            | Self::CancelRun(id)
             | Self::Resume(id)
             | Self::Run(id)
             | Self::Touch { id, .. }
@@ -243,12 +273,23 @@ pub struct Op {
 pub enum Answered {
     /// This status was sent and received.
     Status(u16),
+    /// The task's runs are long jobs, and 202 was sent and received.
+    Accepted,
+    /// 200 was sent and received, with a body that the task's `success_if` does not accept.
+    Rejected,
     /// This status was sent, but the node did not receive it: reset, timeout or partition.
     Unheard(u16),
     /// The request did not reach the target.
     Lost,
     /// The target did nothing, or the node crashed before the answer.
     Nothing,
+}
+
+impl Answered {
+    /// Whether the node has received a response.
+    pub fn is_heard(self) -> bool {
+        matches!(self, Self::Status(_) | Self::Accepted | Self::Rejected)
+    }
 }
 
 /// One attempt, as the target saw it.
@@ -296,6 +337,11 @@ impl Attempt {
     /// Whether the schedule has started its fire, and not a client.
     pub fn is_scheduled(&self) -> bool {
         self.trigger == "schedule"
+    }
+
+    /// Whether a client has sent its failed fire again.
+    pub fn is_redrive(&self) -> bool {
+        self.trigger == "redrive"
     }
 }
 
@@ -379,6 +425,8 @@ pub struct History {
     pub ops: Vec<Op>,
     /// Attempts, in the order of their starts.
     pub attempts: Vec<Attempt>,
+    /// What was seen of their runs.
+    pub runs: Runs,
     /// Task and time of the attempts that were withdrawn after they had connected.
     pub withdrawn: Vec<(String, u64)>,
     /// Client and beginning of the bulk actions that had a certain answer for every task. They tell only how many they have changed,

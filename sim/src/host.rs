@@ -15,13 +15,14 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, advance, sleep_until};
 use xcron::clock::Clock;
-use xcron::config::{Config, OptionalAddress, Seeds};
+use xcron::config::{Config, OptionalAddress, PublicOrigins, Seeds};
 use xcron::entropy::Entropy;
 use xcron::node::{self, Basics, Bootstrap, LogWorld, NodeError, PeerAccess, World, bootstrap};
 use xcron::raft::LogSteps;
 use xcron::secret::ClusterSecret;
 use xcron::store::kv::{ReadKv, Write};
 
+use crate::channels::Channels;
 use crate::clock::{NodeClock, Skew, Timeline};
 use crate::dice::{Dice, SeededEntropy};
 use crate::disk::{Disk, DiskTime, Faults, Mount, SimKv};
@@ -57,6 +58,8 @@ pub struct Common {
     pub net: Net,
     /// The targets.
     pub targets: Targets,
+    /// The alert channels.
+    pub channels: Arc<Channels>,
     /// The settings, without addresses.
     pub config: Config,
     /// How many entries of a group's log are snapshotted and sent at once.
@@ -195,6 +198,7 @@ impl Host {
         config.listen = net::address(self.index, API_PORT);
         // Its clients need no token, and may have one.
         config.allow_remote = true;
+        config.public_url = PublicOrigins(vec![format!("http://{}", config.listen)]);
         config.peer_listen = OptionalAddress(Some(net::address(self.index, PEER_PORT)));
         let seeds = join.iter().map(|other| net::address(*other, PEER_PORT).to_string());
         config.join = Seeds(seeds.collect());
@@ -203,6 +207,7 @@ impl Host {
         let index = self.index;
         Parts {
             deliver: common.targets.reached_from(index, self.runs, clock.clone()),
+            channels: common.channels.clone(),
             kv: SimKv::new(
                 mount.clone(),
                 Arc::new(move |writes: &[Write], rows: &dyn ReadKv| on_commit(index, writes, rows)),
@@ -313,6 +318,7 @@ fn own_us(true_us: u64, rate_ppm: u64) -> u64 {
 /// What one run of a process needs.
 struct Parts {
     deliver: Arc<dyn xcron::fire::deliver::Deliver>,
+    channels: Arc<Channels>,
     kv: SimKv,
     net: Net,
     secret: ClusterSecret,
@@ -338,6 +344,7 @@ fn basics(clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>) -> Basics {
 async fn life(parts: Parts, is_ready: Arc<AtomicBool>, stopped: oneshot::Receiver<()>) -> Result<(), NodeError> {
     let Parts {
         deliver,
+        channels,
         kv,
         net,
         secret,
@@ -376,6 +383,7 @@ async fn life(parts: Parts, is_ready: Arc<AtomicBool>, stopped: oneshot::Receive
             entropy: from.entropy,
             metrics: from.metrics,
             deliver,
+            messenger: channels,
             identity: bootstrapped.identity,
             log: LogWorld {
                 files: Arc::new(mount.clone()),

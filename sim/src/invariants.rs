@@ -3,6 +3,7 @@
 //! Every invariant reads a [`Run`] (`facts.rs`): what clients and targets saw, and the state of each node at the end
 //! (`view.rs`). [`Commits`] and [`low_water`] check each commit during the run. [`story`] shows the history of one task.
 
+mod accepted_once;
 mod at_most_once;
 mod bounded_repeats;
 mod commits;
@@ -13,11 +14,15 @@ mod exact_schedule;
 mod explained;
 mod facets_match_tasks;
 mod facts;
+mod failures_alerted;
 mod fencing;
+mod fired_is_true;
 mod full_accounting;
 mod healed;
 mod idempotent_create;
+mod job_flow;
 mod linearizable;
+mod listed_runs;
 mod loads;
 pub mod low_water;
 mod never_early;
@@ -25,11 +30,14 @@ mod never_fewer_voters;
 mod no_loss;
 mod once_without_faults;
 mod one_after_the_other;
+mod one_outcome;
 mod one_owner;
 mod only_created_tasks;
 mod replays;
 mod replicas_agree;
+mod restarts;
 mod restored_data_refused;
+mod revivals;
 mod run_count;
 mod story;
 #[cfg(test)]
@@ -75,6 +83,14 @@ pub const ALL: &[(&str, Check)] = &[
     (never_fewer_voters::NAME, never_fewer_voters::check),
     (restored_data_refused::NAME, restored_data_refused::check),
     (one_after_the_other::NAME, one_after_the_other::check),
+    (one_outcome::NAME, one_outcome::check),
+    (accepted_once::NAME, accepted_once::check),
+    (fired_is_true::NAME, fired_is_true::check),
+    (failures_alerted::NAME, failures_alerted::check),
+    (revivals::NAME, revivals::check),
+    (restarts::NAME, restarts::check),
+    (job_flow::NAME, job_flow::check),
+    (listed_runs::NAME, listed_runs::check),
 ];
 
 /// All violations of a run. `nodes` has the final states; if it is empty, only the history is checked.

@@ -97,6 +97,9 @@ scenarios! {
     power_cuts_during_changes_of_members(five): "nodes lose their power just after a change of members was committed";
     tokens_on_a_node_that_is_cut_off(three): "a node that is cut off does not accept a revoked token for ever";
     creates_during_a_one_way_partition(three): "a leader that receives nothing takes creates, and the next leader commits them";
+    runs_without_faults(three): "long jobs, alerts, racing deletes, revivals and restarts, no fault";
+    jobs_through_crashes(three): "long jobs run and failures are alerted while every node crashes";
+    deletes_race_through_failovers(three): "the next leader deletes tasks that the old one may have fired";
 }
 
 fn three(seed: u64) -> Options {

@@ -5,6 +5,7 @@
 mod bulk;
 mod client;
 mod look;
+mod runs;
 mod verify;
 
 use std::sync::Arc;
@@ -430,6 +431,7 @@ impl Stage {
         note("a due time while a clock was wrong", attempts.iter().any(off));
         let unknown = |op: &crate::history::Op| op.result == crate::history::CallResult::Unknown;
         note("a call of unknown outcome", history.ops.iter().any(unknown));
+        reached.extend(crate::history::reached::reached(history));
         reached
     }
 }

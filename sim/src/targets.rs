@@ -2,7 +2,10 @@
 //! behaves. Connections are kept alive for a while, as by the product's client, unless an attempt needs a new one.
 //!
 //! URLs are `http://NAME.test/...`. NAME begins with the name of a [`Behaviour`]; otherwise the target is `ok`. The path `/hang`
-//! hangs on every host.
+//! hangs on every host. The requests of long jobs go to `jobs.rs`.
+
+mod jobs;
+mod plan;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,15 +17,15 @@ use tokio::time::sleep;
 use xcron::clock::Clock;
 use xcron::core::reason::NoAnswer;
 use xcron::core::retry::{TargetAnswer, Wish};
-use xcron::fire::deliver::{Attempt, Deliver, Delivered, Delivering, MaySend};
+use xcron::fire::deliver::{Attempt, Deliver, Delivered, Delivering, Exchanging, Extras, MaySend};
 use xcron::id::GroupCount;
 
 use crate::clock::NodeClock;
 use crate::dice::Dice;
 use crate::history::{self, Answered, Recorder};
+use jobs::Jobs;
+use plan::{Plan, TIMEOUT, none, status};
 
-/// Longest time of an attempt: `fire.timeout_ms` of the product.
-const TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest time to connect: `fire.connect_timeout_ms` of the product.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the product's client keeps an idle connection, in microseconds.
@@ -64,11 +67,13 @@ pub enum Behaviour {
     Closes,
     /// Resets the second request on a connection.
     Single,
+    /// 200 always, but the body often says that it has failed. Its tasks must check the body.
+    Coded,
 }
 
 impl Behaviour {
-    /// Every behaviour with its name in URLs. Loads draw from all except the last two.
-    const NAMES: [(&'static str, Self); 13] = [
+    /// Every behaviour with its name in URLs. Loads draw from all except the last three.
+    const NAMES: [(&'static str, Self); 14] = [
         ("ok", Self::Ok),
         ("slow", Self::Slow),
         ("hang", Self::Hang),
@@ -82,6 +87,7 @@ impl Behaviour {
         ("single", Self::Single),
         ("late", Self::Late),
         ("long", Self::Long),
+        ("coded", Self::Coded),
     ];
     /// The behaviours that loads draw from.
     pub const ALL: &'static [(&'static str, Self)] = Self::NAMES.split_at(11).0;
@@ -95,16 +101,6 @@ impl Behaviour {
         let found = Self::NAMES.iter().find(|(name, _)| host.starts_with(name));
         found.map_or(Self::Ok, |(_, behaviour)| *behaviour)
     }
-}
-
-/// The planned reaction of a target to one attempt.
-#[derive(Clone, Copy)]
-struct Plan {
-    after: Duration,
-    /// The reaction of the target.
-    answered: Answered,
-    /// The answer that the node receives.
-    answer: TargetAnswer,
 }
 
 /// How an attempt connects.
@@ -151,13 +147,15 @@ struct Inner {
     /// Nodes that must crash because of such an attempt.
     crashed: Vec<usize>,
     groups: GroupCount,
+    jobs: Jobs,
 }
 
 impl Targets {
     /// Targets that write into `recorder`.
-    pub fn new(dice: Dice, recorder: Recorder, groups: GroupCount) -> Self {
+    pub fn new(seed: u64, recorder: Recorder, groups: GroupCount) -> Self {
         let inner = Inner {
-            dice,
+            dice: Dice::new(seed, "targets"),
+            jobs: Jobs::new(Dice::new(seed, "receiver of jobs")),
             recorder,
             outages: BTreeSet::new(),
             traps: BTreeMap::new(),
@@ -187,6 +185,21 @@ impl Targets {
     /// Nodes that must crash since the last call.
     pub(crate) fn take_crashed(&self) -> Vec<usize> {
         std::mem::take(&mut self.inner.lock().crashed)
+    }
+
+    /// The indexes of the attempts that have started a long job since the last call.
+    pub(crate) fn take_started(&self) -> Vec<usize> {
+        std::mem::take(&mut self.inner.lock().jobs.started)
+    }
+
+    /// The report URLs of a running job, each with the index of its attempt.
+    pub fn report_urls(&self, fire_id: &str) -> Vec<(usize, String)> {
+        self.inner.lock().jobs.urls(fire_id)
+    }
+
+    /// A job has ended. Unless it has succeeded, the next request with its id starts it again.
+    pub fn end_job(&self, fire_id: &str, has_succeeded: bool) {
+        self.inner.lock().jobs.end(fire_id, has_succeeded);
     }
 
     /// The targets as the process `run` of node `node` reaches them.
@@ -219,6 +232,11 @@ impl fmt::Debug for Way {
 
 impl Deliver for Way {
     fn deliver(&self, attempt: Attempt, may_send: MaySend) -> Delivering {
+        let exchanging = self.exchange(attempt, Extras::default(), may_send);
+        Box::pin(async move { exchanging.await.0 })
+    }
+
+    fn exchange(&self, attempt: Attempt, extras: Extras, may_send: MaySend) -> Exchanging {
         let trap = self.targets.inner.lock().spring(self.node, &attempt.url);
         if trap == Some(Trap::BeforeRequest) {
             return Box::pin(std::future::pending());
@@ -234,28 +252,29 @@ impl Deliver for Way {
                 sleep(connecting.after).await;
             }
             if let Some(kind) = connecting.failed {
-                way.begin(&attempt, decided_us, none(Duration::ZERO, Answered::Lost, kind));
-                return Delivered::Ended {
-                    answer: TargetAnswer::None { kind },
-                    is_sent: false,
-                };
+                let mut plan = none(Duration::ZERO, Answered::Lost, kind);
+                way.begin(&attempt, decided_us, plan);
+                let (answer, is_sent) = (plan.answer, false);
+                return (Delivered::Ended { answer, is_sent }, plan.read(&extras.reading));
             }
             if !may_send() {
                 let withdrawn = (attempt.task_id.to_string(), way.clock.true_us());
                 way.targets.inner.lock().recorder.lock().withdrawn.push(withdrawn);
-                return Delivered::Withdrawn;
+                return (Delivered::Withdrawn, None);
             }
-            let mut plan = way.targets.inner.lock().plan(&attempt, kept, way.clock.true_us());
+            let mut plan = match &extras.report_to {
+                Some(report_to) => way.targets.inner.lock().plan_job(&attempt, &report_to.url),
+                None => way.targets.inner.lock().plan(&attempt, kept, way.clock.true_us()),
+            };
             if trap.is_some() {
                 plan.after = TIMEOUT;
             }
             let place = way.begin(&attempt, decided_us, plan);
             sleep(plan.after).await;
             way.end(&attempt, place, plan);
-            Delivered::Ended {
-                answer: plan.answer,
-                is_sent: true,
-            }
+            let captured = plan.read(&extras.reading);
+            let (answer, is_sent) = (plan.answer, true);
+            (Delivered::Ended { answer, is_sent }, captured)
         })
     }
 }
@@ -276,6 +295,8 @@ impl Way {
         // If the node crashes before the answer, it has not received it.
         let unheard = match plan.answered {
             Answered::Status(code) | Answered::Unheard(code) => Answered::Unheard(code),
+            Answered::Accepted => Answered::Unheard(202),
+            Answered::Rejected => Answered::Unheard(200),
             Answered::Lost | Answered::Nothing => plan.answered,
         };
         let group = inner.groups.group_of(attempt.task_id.key().shard());
@@ -317,7 +338,7 @@ impl Way {
             history.attempts[place].answered = plan.answered;
             history.attempts[place].ended_us = Some(now_us);
         }
-        if matches!(plan.answered, Answered::Status(_)) && !attempt.needs_own_connection {
+        if plan.answered.is_heard() && !attempt.needs_own_connection {
             let kept = Kept {
                 since_us: now_us,
                 closes_us: now_us + inner.dice.within(CLOSES_US.0..CLOSES_US.1),
@@ -362,6 +383,13 @@ impl Inner {
         Connecting { after, failed }
     }
 
+    /// The attempt must be recorded next.
+    fn plan_job(&mut self, attempt: &Attempt, report_url: &str) -> Plan {
+        let index = self.recorder.lock().attempts.len();
+        self.jobs
+            .plan(index, attempt.fire_id.to_string(), report_url.to_owned())
+    }
+
     fn plan(&mut self, attempt: &Attempt, kept: Option<Kept>, now_us: u64) -> Plan {
         let ms = Duration::from_millis;
         let quick = ms(self.dice.within(1..20));
@@ -385,6 +413,11 @@ impl Inner {
                 },
                 ..status(quick, LAST_STATUS)
             },
+            Behaviour::Coded if self.dice.chance(600) => Plan {
+                answered: Answered::Rejected,
+                body: self.dice.pick(&[r#"{"code":500}"#, "{}", "<html>"]),
+                ..status(quick, 200)
+            },
             Behaviour::Broken => status(quick, 500),
             Behaviour::Busy if attempt.attempt == 1 => Plan {
                 answer: TargetAnswer::Status {
@@ -396,6 +429,7 @@ impl Inner {
             },
             Behaviour::Busy
             | Behaviour::Ok
+            | Behaviour::Coded
             | Behaviour::Accept
             | Behaviour::Refuse
             | Behaviour::Closes
@@ -407,25 +441,5 @@ impl Inner {
                 _ => none(TIMEOUT, Answered::Unheard(200), NoAnswer::Timeout),
             },
         }
-    }
-}
-
-fn status(after: Duration, code: u16) -> Plan {
-    Plan {
-        after,
-        answered: Answered::Status(code),
-        answer: TargetAnswer::Status {
-            code,
-            retry_after_ms: None,
-            wish: Wish::Nothing,
-        },
-    }
-}
-
-fn none(after: Duration, answered: Answered, kind: NoAnswer) -> Plan {
-    Plan {
-        after,
-        answered,
-        answer: TargetAnswer::None { kind },
     }
 }

@@ -3,6 +3,9 @@
 //!
 //! Most tasks belong to one client. A few ids are shared by all clients, so that their calls compete.
 
+pub mod alerts;
+pub mod runs;
+
 use futures_util::future::join_all;
 use xcron::core::task::{MisfirePolicy, Overlap};
 
@@ -163,6 +166,7 @@ impl Worker {
             } else {
                 0
             },
+            ..Rules::default()
         };
         let mut task = Task {
             id: format!("{}-ruled-{call}-{number}", self.prefix),

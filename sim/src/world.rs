@@ -18,6 +18,7 @@ use xcron::id::GroupCount;
 use xcron::secret::ClusterSecret;
 use xcron::store::key::{self, Fact, Table};
 
+use crate::channels::Channels;
 use crate::dice::{Dice, SeededEntropy};
 use crate::disk::Faults;
 use crate::history::{History, Recorder, Violation};
@@ -28,14 +29,28 @@ use crate::options::{Options, STEP_US, seconds};
 use crate::os;
 use crate::position::Voters;
 use crate::restored_nodes::RestoredNodes;
-use crate::stage::{Act, Shown, Stage};
+use crate::stage::{Act, Client, Shown, Stage};
 use crate::targets::Targets;
+use crate::worker;
 
 /// A run that takes longer, in true time, is a violation.
 const RUN_US_MAX: u64 = 1_800_000_000;
 
 /// Time until all nodes know that a restarted node is not draining, in microseconds.
 const HEARD_US: u64 = 30_000_000;
+
+/// Reasons of outcomes that are worth testing.
+const REASONS: [(Reason, &str); 9] = [
+    (Reason::Misfire, "a misfire was skipped"),
+    (Reason::Overlap, "a due time was skipped because of an overlap"),
+    (Reason::Unknown, "an at-most-once fire of unknown outcome"),
+    (Reason::Rejected(200), "a run that failed by its body"),
+    (Reason::JobSucceeded, "a job that succeeded"),
+    (Reason::JobFailed, "a job that failed"),
+    (Reason::JobTimeout, "a job that timed out"),
+    (Reason::HeartbeatLost, "a job that went silent"),
+    (Reason::Cancelled, "a run that was cancelled"),
+];
 
 /// The result of a run.
 pub struct Outcome {
@@ -78,6 +93,8 @@ pub struct World {
     /// The number of replicas that each node was last started with.
     wants: Vec<u8>,
     restored_nodes: RestoredNodes,
+    /// The machine of the long jobs, from the first one on.
+    reporter: Option<Client>,
 }
 
 impl World {
@@ -92,7 +109,7 @@ impl World {
             let mut history = recorder.lock();
             history.attempts_max = options.config.retry.attempts_max;
         }
-        let targets = Targets::new(Dice::new(options.seed, "targets"), recorder.clone(), groups);
+        let targets = Targets::new(options.seed, recorder.clone(), groups);
         let secrets = secrets(options.seed);
         let commits: Arc<Mutex<(Commits, Vec<Violation>)>> = Arc::default();
         let config = Config {
@@ -104,6 +121,7 @@ impl World {
             seed: options.seed,
             net: net.clone(),
             targets: targets.clone(),
+            channels: Channels::new(Dice::new(options.seed, "channels"), recorder.clone()),
             config,
             log_steps: options.log_steps,
             secrets,
@@ -135,6 +153,7 @@ impl World {
             standstills: Vec::new(),
             wants: vec![0; options.nodes],
             restored_nodes: RestoredNodes::default(),
+            reporter: None,
         }
     }
 
@@ -186,6 +205,13 @@ impl World {
         self.restored_nodes.look(&self.hosts, &self.recorder, self.now_us);
         for node in self.stage.targets.take_crashed() {
             self.act(Act::Kill(node));
+        }
+        for attempt in self.stage.targets.take_started() {
+            let reporter = self
+                .reporter
+                .get_or_insert_with(|| self.stage.client(worker::CLIENT, 0));
+            self.outside
+                .spawn(worker::run(self.stage.clone(), reporter.sibling(), attempt));
         }
         let until = self.began + Duration::from_micros(until_us);
         self.outside.block_on(async move { sleep_until(until).await });
@@ -311,14 +337,8 @@ impl World {
             .flat_map(|group| group.tasks.values());
         let reasons = tasks.flat_map(|(_, task)| task.outcomes.iter().map(|outcome| outcome.reason));
         let reasons: Vec<Reason> = reasons.collect();
-        if reasons.contains(&Reason::Misfire) {
-            self.stage.reach("a misfire was skipped");
-        }
-        if reasons.contains(&Reason::Overlap) {
-            self.stage.reach("a due time was skipped because of an overlap");
-        }
-        if reasons.contains(&Reason::Unknown) {
-            self.stage.reach("an at-most-once fire of unknown outcome");
+        for (_, what) in REASONS.iter().filter(|(reason, _)| reasons.contains(reason)) {
+            self.stage.reach(what);
         }
         Outcome {
             violations,

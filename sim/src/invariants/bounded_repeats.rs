@@ -101,6 +101,10 @@ fn under_one_owner(run: &Run<'_>, facts: &Facts<'_>) -> Option<String> {
         if !have_one_schedule(facts, before, attempt) || is_rescheduled(facts, before, attempt) {
             continue;
         }
+        // A revival may give the task the same due time again. `revivals.rs` checks that it then has a new id.
+        if before.fire_id != attempt.fire_id && facts.revivals().any(|op| op.from_us < attempt.at_us) {
+            continue;
+        }
         // A leader that loses its group while it records an outcome cannot know whether the entry will be committed.
         if !run.is_fault_free(before.at_us, attempt.at_us) {
             continue;

@@ -15,6 +15,7 @@ pub const NAME: &str = "I18 due index matches tasks";
 const FIRE: u8 = 1;
 const RETRY: u8 = 2;
 const EXPIRE: u8 = 3;
+const JOB: u8 = 5;
 
 /// Checks every replica of every group.
 pub fn check(run: &Run<'_>) -> Vec<Violation> {
@@ -70,18 +71,26 @@ fn wakes(state: &TaskState) -> BTreeMap<u64, u8> {
     let must_wait =
         |live: &&LiveFire| live.fire.trigger == Trigger::Schedule && first.is_some_and(|first| first != live.fire);
     let live = state.live.iter().filter(|live| !is_held(live) && !must_wait(live));
-    let live = live.map(|live| match live.phase {
-        Phase::Queued { at_ms } | Phase::Retrying { at_ms, .. } | Phase::Claimed { at_ms, .. } => (at_ms, RETRY),
+    let live = live.filter_map(|live| match live.phase {
+        Phase::Queued { at_ms } | Phase::Retrying { at_ms, .. } | Phase::Claimed { at_ms, .. } => Some((at_ms, RETRY)),
+        Phase::Running { .. } => None,
     });
     let resume = state.pause.iter().filter_map(|pause| pause.until_ms);
     // Lower kinds are inserted last, so that they replace the others.
     let mut wakes: BTreeMap<u64, u8> = state.expire_ms.map(|at_ms| (at_ms, EXPIRE)).into_iter().collect();
     wakes.extend(live.chain(resume.map(|at_ms| (at_ms, RETRY))));
+    let waits_for_job = state.extract.is_queued && state.live.iter().any(LiveFire::is_running);
     let next_ms = state.next_due_ms.map(|due_ms| due_ms + state.delay_ms);
     wakes.extend(
         next_ms
-            .filter(|_| !is_paused && first.is_none())
+            .filter(|_| !is_paused && first.is_none() && !waits_for_job)
             .map(|at_ms| (at_ms, FIRE)),
     );
+    // One entry stands for all running jobs. It gives way to the others.
+    let running = state.live.iter().filter(|live| live.is_running()).map(LiveFire::at_ms);
+    let free_ms = running
+        .min()
+        .and_then(|at_ms| (at_ms..).find(|at_ms| !wakes.contains_key(at_ms)));
+    wakes.extend(free_ms.map(|at_ms| (at_ms, JOB)));
     wakes
 }

@@ -3,7 +3,8 @@
 
 use xcron::core::task::{Delivery, Life, Schedule, Task as StoredTask};
 
-use crate::history::{CallResult, Rules, Task, Violation, When};
+use crate::history::runs::Completion;
+use crate::history::{Call, CallResult, Op, Rules, Task, Violation, When};
 use crate::invariants::facts::{Facts, Run, broken, ms};
 
 /// The invariant.
@@ -22,7 +23,9 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
 }
 
 fn lost(facts: &Facts<'_>) -> Option<String> {
-    let delete = facts.deletes().find(|op| op.result == CallResult::Done);
+    let delete = facts
+        .deletes()
+        .find(|op| op.result == CallResult::Done && !facts.may_be_revived(op, u64::MAX));
     let life = facts.stored.map(|(_, state)| state.life);
     if let Some(delete) = delete.filter(|_| life != Some(Life::Deleted)) {
         return Some(format!(
@@ -30,11 +33,12 @@ fn lost(facts: &Facts<'_>) -> Option<String> {
             ms(delete.to_us)
         ));
     }
-    let (create, task) = facts.acked()?;
+    let rearmed = |(op, _): &(&Op, &Task)| op.result == CallResult::Done && matches!(op.call, Call::Rearm { .. });
+    let (create, task) = facts.acked().or_else(|| facts.updates().find(rearmed))?;
     let what = match facts.stored {
         None => "nothing is stored of it".to_owned(),
         Some((_, state)) if state.life == Life::Deleted => {
-            if facts.deletes().next().is_some() {
+            if facts.is_deleted_by(u64::MAX) {
                 return None;
             }
             "it is stored as deleted, without a delete".to_owned()
@@ -65,6 +69,7 @@ pub fn is_of(spec: &StoredTask, task: &Task) -> bool {
     let definition = &spec.definition;
     let when = match (&definition.schedule, &task.when) {
         (Schedule::Once { at_ms }, When::Once(second)) => *at_ms == second * 1_000,
+        (Schedule::After { after_ms }, When::After { secs, .. }) => *after_ms == secs * 1_000,
         (Schedule::Cron { expression, timezone }, When::Cron { line, zone }) => expression == line && timezone == zone,
         (Schedule::Every { interval_ms, .. }, When::Every { secs }) => *interval_ms == secs * 1_000,
         (Schedule::Any(parts), When::Mixed { .. }) => parts.len() == 2 && definition.bounds.exclude.len() == 1,
@@ -74,6 +79,13 @@ pub fn is_of(spec: &StoredTask, task: &Task) -> bool {
         overlap: definition.overlap,
         misfire: definition.misfire.policy,
         jitter_secs: definition.bounds.jitter_ms / 1_000,
+        completion: definition.callback.completion().map(|completion| Completion {
+            timeout_secs: completion.timeout_ms / 1_000,
+            heartbeat_secs: completion.heartbeat_ms.map(|ms| ms / 1_000),
+            may_rerun: completion.rerun,
+        }),
+        checks_body: definition.callback.success_if().is_some(),
+        is_watched: !definition.labels.is_empty(),
     };
     let is_once = definition.delivery == Delivery::AtMostOnce;
     when && rules == task.rules

@@ -1,10 +1,10 @@
-//! I29: the indexes of every replica have exactly the ids, labels, targets, pauses and failed fires of its tasks. Targets that have had
-//! many tasks have no rows, and are not counted.
+//! I29: the indexes of every replica have exactly the ids, labels, targets, pauses, running jobs, retries and failed fires of its tasks.
+//! Targets that have had many tasks have no rows, and are not counted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use xcron::core::facet::{flow, id_text, label, periodic};
-use xcron::core::task::{Life, Task as StoredTask, TaskState};
+use xcron::core::task::{Life, LiveFire, Phase, Task as StoredTask, TaskState, Trigger};
 
 use crate::history::Violation;
 use crate::invariants::facts::Run;
@@ -21,6 +21,10 @@ const FAILED_AT: u8 = 4;
 const PAUSED: u8 = 5;
 /// It is counted, and has no rows.
 const PENDING: u8 = 7;
+const RUNNING: u8 = 8;
+const RETRYING: u8 = 9;
+/// Like [`PENDING`].
+const JOBS: u8 = 10;
 
 /// Checks every replica of every group.
 pub fn check(run: &Run<'_>) -> Vec<Violation> {
@@ -55,7 +59,7 @@ fn wrong(view: &GroupView) -> Option<String> {
     let mut counts: BTreeMap<(u8, u64), u64> = BTreeMap::new();
     for (kind, value, _) in wanted
         .iter()
-        .filter(|(kind, ..)| [TARGET, FAILED, PENDING].contains(kind))
+        .filter(|(kind, ..)| [TARGET, FAILED, PENDING, JOBS].contains(kind))
     {
         *counts.entry((*kind, *value)).or_default() += 1;
     }
@@ -68,7 +72,7 @@ fn wrong(view: &GroupView) -> Option<String> {
             "there are {counts:?} tasks with these facets, and {stored:?} are counted"
         ));
     }
-    wanted.retain(|(kind, value, _)| *kind != PENDING && !common.contains_key(&(*kind, *value)));
+    wanted.retain(|(kind, value, _)| ![PENDING, JOBS].contains(kind) && !common.contains_key(&(*kind, *value)));
     let differ = wanted.symmetric_difference(&view.facets).next();
     differ.map(|(kind, value, key)| {
         let side = if view.facets.contains(&(*kind, *value, *key)) {
@@ -99,5 +103,19 @@ fn facets(spec: Option<&StoredTask>, state: &TaskState) -> BTreeSet<(u8, u64)> {
     let namespace = spec.map_or("default", |spec| spec.id.namespace());
     facets.extend((state.life == Life::Pending).then(|| (PENDING, label("", namespace))));
     facets.extend(state.failed.first().map(|_| (FAILED, 0)));
+    facets.extend(state.live.iter().any(LiveFire::is_running).then_some((RUNNING, 0)));
+    // Each running job counts for its flow and for all flows. The last byte tells the jobs of one task apart.
+    let flow = u64::from_be_bytes(
+        *state
+            .lane(Trigger::Schedule)
+            .0
+            .first_chunk()
+            .expect("a target has 16 bytes"),
+    );
+    for (place, _) in (0..).zip(state.live.iter().filter(|live| live.is_running())) {
+        facets.extend([(JOBS, flow & !0xff | place), (JOBS, place)]);
+    }
+    let is_retrying = |live: &LiveFire| matches!(live.phase, Phase::Retrying { .. });
+    facets.extend(state.live.iter().any(is_retrying).then_some((RETRYING, 0)));
     facets
 }

@@ -2,13 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use xcron::core::task::{Task as StoredTask, TaskState};
+use xcron::core::task::{Outcome, Task as StoredTask, TaskState, Trigger};
 
+use crate::history::runs::{Completion, Report, ShownRun, Status};
 use crate::history::{
     Answered, Attempt, Call, CallResult, Fault, History, Op, START_WALL_MS, Task, Violation, task_id, true_us,
 };
 use crate::invariants::view::{GroupView, NodeState};
 use crate::targets::LAST_STATUS;
+
+/// The error of a duration of some seconds on the worst monotonic clock.
+const DRIFT_US: u64 = 300_000;
 
 /// A task's row in the most advanced replica of its group.
 pub type Stored<'a> = &'a (Option<StoredTask>, TaskState);
@@ -25,6 +29,10 @@ pub struct Facts<'a> {
     pub replays: Vec<&'a Attempt>,
     /// Its stored state at the end of the run.
     pub stored: Option<Stored<'a>>,
+    /// All its stored outcomes, oldest first.
+    pub outcomes: Vec<&'a Outcome>,
+    /// The reports of its jobs, each with the attempt whose URL it has used.
+    pub reports: Vec<(&'a Report, &'a Attempt)>,
 }
 
 impl<'a> Facts<'a> {
@@ -38,14 +46,19 @@ impl<'a> Facts<'a> {
 
     /// Calls that may have created the task: creates, and updates without a revision.
     pub fn births(&self) -> impl Iterator<Item = &'a Op> {
-        let makes = |op: &&Op| matches!(op.call, Call::Create(_) | Call::Update { replaces: None, .. });
+        let makes = |op: &&Op| {
+            matches!(
+                op.call,
+                Call::Create(_) | Call::Update { replaces: None, .. } | Call::Rearm { .. }
+            )
+        };
         self.possible().filter(makes)
     }
 
     /// Updates that succeeded, or that have an unknown result.
     pub fn updates(&self) -> impl Iterator<Item = (&'a Op, &'a Task)> {
         self.possible().filter_map(|op| match &op.call {
-            Call::Update { task, .. } | Call::Patch { task, .. } => Some((op, task)),
+            Call::Update { task, .. } | Call::Patch { task, .. } | Call::Rearm { task, .. } => Some((op, task)),
             _ => None,
         })
     }
@@ -68,9 +81,8 @@ impl<'a> Facts<'a> {
         }
         let done = self.updates().filter(|(op, _)| op.result == CallResult::Done);
         let (last, task) = done.max_by_key(|(op, _)| op.from_us)?;
-        let is_before = |op: &Op| op.result == CallResult::Done && op.to_us <= last.from_us;
         let mut others = self.updates().filter(|(op, _)| !std::ptr::eq(*op, last));
-        others.all(|(op, _)| is_before(op)).then_some((last, task))
+        others.all(|(op, _)| is_before(op, last)).then_some((last, task))
     }
 
     /// The contents that fit the URL and the body of an attempt.
@@ -118,9 +130,72 @@ impl<'a> Facts<'a> {
         all
     }
 
-    /// Whether a delete may have been applied by this time.
+    /// Whether a delete may have been applied by this time, and has not been undone by an acknowledged revival.
     pub fn is_deleted_by(&self, us: u64) -> bool {
-        self.deletes().any(|op| op.from_us <= us)
+        let is_undone = |delete: &Op| {
+            self.revivals()
+                .any(|op| op.result == CallResult::Done && is_before(delete, op) && op.to_us <= us)
+        };
+        self.deletes().any(|op| op.from_us <= us && !is_undone(op))
+    }
+
+    /// Revivals that succeeded, or that have an unknown result.
+    pub fn revivals(&self) -> impl Iterator<Item = &'a Op> {
+        self.asked(|call| matches!(call, Call::Rearm { revives: true, .. }))
+    }
+
+    /// Whether a revival that was sent by `us` may have been applied after this acknowledged delete.
+    pub fn may_be_revived(&self, delete: &Op, us: u64) -> bool {
+        self.revivals().any(|op| op.from_us <= us && !is_before(op, delete))
+    }
+
+    /// `callback.completion` of its first content that has one. Loads never change it.
+    pub fn completion(&self) -> Option<Completion> {
+        let mut writes = self.creates().chain(self.updates());
+        writes.find_map(|(_, task)| task.rules.completion)
+    }
+
+    /// The reports for the run of this attempt. A redrive is another run, although it has the same id.
+    pub fn reports_of(&self, attempt: &Attempt) -> impl Iterator<Item = (&'a Report, &'a Attempt)> {
+        let is_its = |(_, of): &(&Report, &Attempt)| (&of.fire_id, of.trigger) == (&attempt.fire_id, attempt.trigger);
+        self.reports.iter().copied().filter(is_its)
+    }
+
+    /// Whether such a report for the run of this attempt was sent by this time.
+    pub fn has_reported(&self, attempt: &Attempt, status: Status, us: u64) -> bool {
+        self.reports_of(attempt)
+            .any(|(report, _)| report.status == status && report.from_us <= us)
+    }
+
+    /// How often a client may have redriven the fire with this id.
+    pub fn redrives_of(&self, id: &str) -> usize {
+        self.asked(|call| matches!(call, Call::Redrive { fire_id, .. } if fire_id == id))
+            .count()
+    }
+
+    /// A stored outcome, as a client would read it. The id is right unless an update has kept the schedule.
+    pub fn shown(&self, outcome: &Outcome) -> ShownRun {
+        let key = task_id(self.id).expect("a task with outcomes has a good id").key();
+        ShownRun {
+            task: self.id.to_owned(),
+            fire_id: outcome.fire.id(key, outcome.revision).to_string(),
+            is_redrive: matches!(outcome.fire.trigger, Trigger::Redrive(_)),
+            verdict: outcome.verdict.name().to_owned(),
+            reason: outcome.reason.name().into_owned(),
+            at_ms: outcome.at_ms,
+        }
+    }
+
+    /// All its outcomes in that form.
+    pub fn runs(&self) -> Vec<ShownRun> {
+        self.outcomes.iter().map(|outcome| self.shown(outcome)).collect()
+    }
+
+    /// Whether a client may have cancelled a running job between these times.
+    pub fn is_cancelled_between(&self, from_us: u64, to_us: u64) -> bool {
+        let cancels = |call: &Call| matches!(call, Call::CancelRun(_) | Call::Delete(_) | Call::Update { .. });
+        let is_over = |op: &Op| op.result == CallResult::Done && op.to_us < from_us;
+        self.asked(cancels).any(|op| op.from_us <= to_us && !is_over(op))
     }
 
     /// Whether a target may have ended the task by this time, with status 410 or by a header.
@@ -177,6 +252,10 @@ impl<'a> Run<'a> {
         for op in &history.ops {
             run.task(op.call.task()).ops.push(op);
         }
+        for report in &history.runs.reports {
+            let attempt = &history.attempts[report.attempt];
+            run.task(&attempt.task).reports.push((report, attempt));
+        }
         for attempt in &history.attempts {
             let facts = run.task(&attempt.task);
             let own = if attempt.is_scheduled() {
@@ -185,6 +264,17 @@ impl<'a> Run<'a> {
                 &mut facts.replays
             };
             own.push(attempt);
+        }
+        for facts in run.tasks.values_mut() {
+            let (Some(id), Some((_, state))) = (task_id(facts.id), facts.stored) else {
+                continue;
+            };
+            let pages = (id.key().0, 0)..=(id.key().0, u32::MAX);
+            let pages = newest.values().flat_map(|view| view.pages.range(pages.clone()));
+            facts.outcomes = pages
+                .flat_map(|(_, page)| &page.outcomes)
+                .chain(&state.outcomes)
+                .collect();
         }
         run
     }
@@ -198,6 +288,8 @@ impl<'a> Run<'a> {
                 attempts: Vec::new(),
                 replays: Vec::new(),
                 stored: key.and_then(|key| self.stored.get(&key).copied()),
+                outcomes: Vec::new(),
+                reports: Vec::new(),
             }
         })
     }
@@ -219,6 +311,11 @@ impl<'a> Run<'a> {
         self.faults(from_us, to_us).next().is_none()
     }
 
+    /// By how much two clocks may differ, in microseconds. A node also measures durations by a clock that drifts.
+    pub fn clock_error_us(&self) -> u64 {
+        2 * self.history.skew_ms_max * 1_000 + DRIFT_US
+    }
+
     /// The end of an attempt, or of the run if it has not ended.
     pub fn end_of(&self, attempt: &Attempt) -> u64 {
         attempt.ended_us.unwrap_or(self.history.ended_us)
@@ -234,7 +331,12 @@ pub fn broken(invariant: &'static str, task: &str, what: String) -> Violation {
     }
 }
 
-/// Whether the target answered 2xx, and the node received the answer.
+/// Whether one call was acknowledged before the other was sent.
+pub fn is_before(one: &Op, other: &Op) -> bool {
+    one.result == CallResult::Done && one.to_us <= other.from_us
+}
+
+/// Whether the target answered 2xx, and the node received the answer. Not if it only accepts a job, or its body is rejected.
 pub fn is_heard_2xx(attempt: &Attempt) -> bool {
     matches!(attempt.answered, Answered::Status(200..=299))
 }
@@ -272,5 +374,20 @@ pub fn describe_attempt(attempt: &Attempt) -> String {
          {generation}: {answered:?}",
         due(attempt.due_ms),
         ms(attempt.at_us),
+    )
+}
+
+/// A report as text, with the attempt whose URL it has used.
+pub fn describe_report(report: &Report, of: &Attempt) -> String {
+    format!(
+        "the report {:?} for attempt {} of {} ({}) to node {} at {}..{}: {:?}",
+        report.status,
+        of.attempt,
+        due(of.due_ms),
+        of.trigger,
+        report.node,
+        ms(report.from_us),
+        ms(report.to_us),
+        report.receipt
     )
 }

@@ -6,6 +6,7 @@
 use std::convert::Infallible;
 
 use xcron::core::apply::{Batch, GroupState, View};
+use xcron::core::op::job::{JobOp, OverdueJob};
 use xcron::core::op::{AttemptResult, Claim, FireRef, Op, Reply, Settle, Skipped};
 use xcron::core::reason::Reason;
 use xcron::core::task::{FireKey, Life, Task, TaskState};
@@ -17,6 +18,9 @@ use crate::invariants::view::GroupView;
 
 /// The invariant.
 pub const NAME: &str = "I14 fencing";
+
+/// The operations that report an attempt.
+const REPORTS: [fn(Settle) -> Op<'static>; 2] = [Op::Settle, |settle| Op::Attempted(settle, None)];
 
 /// A store with one task only.
 struct One<'a>(&'a TaskState);
@@ -40,8 +44,12 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
         let pending = view.tasks.iter().filter(|(_, (_, state))| state.life == Life::Pending);
         let wrong = pending.filter_map(|(key, (_, state))| {
             let key = TaskKey(*key);
-            let reported = replies(view, key, state).and_then(|replies| wrong(replies, Reply::Repeat));
-            reported.or_else(|| wrong(claims(view, key, state)?, Reply::Existed))
+            let mut reported = REPORTS
+                .into_iter()
+                .filter_map(|report| replies(view, key, state, report));
+            (reported.find_map(|replies| wrong(replies, Reply::Repeat)))
+                .or_else(|| wrong(claims(view, key, state)?, Reply::Existed))
+                .or_else(|| wrong(extensions(view, key, state)?, Reply::Changed))
         });
         found.extend(wrong.map(|what| Violation {
             invariant: NAME,
@@ -53,14 +61,14 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
 }
 
 /// The replies to the reports of an earlier and a later leadership, and to two equal reports of the current one.
-fn replies(view: &GroupView, key: TaskKey, state: &TaskState) -> Option<[Reply; 4]> {
+fn replies(view: &GroupView, key: TaskKey, state: &TaskState, op: fn(Settle) -> Op<'static>) -> Option<[Reply; 4]> {
     let live = state.live.first().map(|live| (live.fire, live.attempts + 1));
     let next = state.next_due_ms.map(|due_ms| (FireKey::scheduled(due_ms), 1));
     let (fire, attempt) = live.or(next)?;
     let due_ms = fire.due_ms;
     let report = |generation| {
-        Op::Settle(Settle {
-            took_ms: None,
+        op(Settle {
+            took_ms: Some(1),
             of: fire_ref(key, generation, state, fire),
             attempt,
             result: AttemptResult::Retry { at_ms: due_ms + 1_000 },
@@ -93,6 +101,25 @@ fn claims(view: &GroupView, key: TaskKey, state: &TaskState) -> Option<[Reply; 4
     let mut batch = Batch::new(&one, group(view));
     let generations = generations(view)?;
     Some(generations.map(|generation| batch.apply(&claim(generation)).unwrap_or_else(|never| match never {})))
+}
+
+/// The same for the operations that give an overdue job more time. `None` if no job is running.
+fn extensions(view: &GroupView, key: TaskKey, state: &TaskState) -> Option<[Reply; 4]> {
+    let live = state.live.iter().find(|live| live.is_running())?;
+    let extend = |generation| {
+        let job = OverdueJob {
+            key,
+            generation,
+            fire: live.fire,
+            expected_ms: live.at_ms(),
+        };
+        let until_ms = live.at_ms() + 1;
+        Op::Job(Box::new(JobOp::Extend { job, until_ms }))
+    };
+    let one = One(state);
+    let mut batch = Batch::new(&one, group(view));
+    let generations = generations(view)?;
+    Some(generations.map(|generation| batch.apply(&extend(generation)).unwrap_or_else(|never| match never {})))
 }
 
 /// The fire, as a leader of this generation names it when it sees this state.
@@ -160,6 +187,7 @@ mod tests {
             &view,
             TaskKey([1; 16]),
             &TaskState::new(5_000, xcron::core::target::Target([7; 16])),
+            REPORTS[1],
         );
         assert_eq!(wrong(said.expect("a task that waits"), Reply::Repeat), None);
         let said = claims(

@@ -9,6 +9,7 @@ use xcron::core::task::{
 use crate::history::{Attempt, Task, Violation, When, true_us};
 use crate::invariants::durable_creates::is_of;
 use crate::invariants::facts::{Facts, Run, broken, due, ms};
+use crate::invariants::job_flow::has_room_from;
 use crate::invariants::loads::Loads;
 use crate::invariants::no_loss::{LATE_US, RECOVERY_US};
 
@@ -69,7 +70,7 @@ fn life(state: &TaskState) -> Option<String> {
 }
 
 /// A fire fails only after its last attempt, or if the target asks for it. An at-most-once fire fails after the first attempt
-/// that was sent.
+/// that was sent, and a long job after the first that was accepted, unless its task says `rerun`.
 fn given_up(run: &Run<'_>, facts: &Facts<'_>, state: &TaskState) -> Option<String> {
     let most = run.history.attempts_max;
     // The next fire waits for this one, and not for long.
@@ -81,6 +82,8 @@ fn given_up(run: &Run<'_>, facts: &Facts<'_>, state: &TaskState) -> Option<Strin
     let is_wrong = |outcome: &&Outcome| {
         let is_begun = may_be_once && outcome.is_sent;
         let is_failed = outcome.verdict == Verdict::Failed && outcome.reason != Reason::Gone;
+        let is_job = ["job_failed", "job_timeout", "heartbeat_lost"].contains(&&*outcome.reason.name());
+        let is_begun = is_begun || is_job && facts.completion().is_some_and(|completion| !completion.may_rerun);
         let is_early = is_failed && outcome.attempts < most && !is_begun && !may_be_awaited;
         is_early || outcome.attempts > most
     };
@@ -102,6 +105,7 @@ fn overdue(run: &Run<'_>, loads: &Loads<'_>, url: &str, facts: &Facts<'_>, is_bu
                 .saturating_sub(attempt.decided_us.max(true_us(at_ms)))
         };
         let promised_us = promised_us + facts.all_attempts().iter().map(attempted_us).sum::<u64>();
+        let promised_us = has_room_from(run, facts, promised_us, RECOVERY_US);
         let is_late = promised_us + run.history.skew_ms_max * 1_000 < ended_us;
         is_late && !loads.keep_waiting(url, true_us(at_ms), promised_us, ended_us)
     };

@@ -47,7 +47,8 @@ impl<'a> Contents<'a> {
     fn of(ops: &[&'a Op]) -> Self {
         let mut contents: Vec<&Task> = Vec::new();
         for op in ops {
-            if let Call::Create(task) | Call::Update { task, .. } | Call::Patch { task, .. } = &op.call
+            if let Call::Create(task) | Call::Update { task, .. } | Call::Patch { task, .. } | Call::Rearm { task, .. } =
+                &op.call
                 && !contents.contains(&task)
             {
                 contents.push(task);
@@ -66,12 +67,15 @@ impl<'a> Contents<'a> {
             Call::Patch { task, replaces } => {
                 linear::Call::Patch(self.number(|content| content == task), replaces.map(u64::from))
             }
+            Call::Rearm { task, revives: true } => linear::Call::Revive(self.number(|content| content == task)),
+            // It also raises the revision of an unchanged task, but no client reads that of a restarted one.
+            Call::Rearm { task, revives: false } => linear::Call::Update(self.number(|content| content == task), None),
             Call::Pause(_) => linear::Call::Pause,
             Call::Resume(_) => linear::Call::Resume,
             Call::Run(_) => linear::Call::Run,
             Call::Touch { later, .. } => linear::Call::Touch(*later),
             // They change nothing that a query shows.
-            Call::Backfill { .. } | Call::Redrive { .. } | Call::SkipNext(_) => return None,
+            Call::Backfill { .. } | Call::Redrive { .. } | Call::SkipNext(_) | Call::CancelRun(_) => return None,
             Call::Delete(_) => linear::Call::Delete,
             Call::Query(_) => linear::Call::Query,
             Call::Show(_) => linear::Call::Show,
@@ -131,6 +135,8 @@ fn shows(shown: &ShownTask, content: &Task) -> bool {
     let json = |text: &str| serde_json::from_str::<serde_json::Value>(text).ok();
     let format = match &content.when {
         When::Once(second) => second.to_string(),
+        // `restarts.rs` checks its due times.
+        When::After { .. } => shown.format.clone(),
         When::Cron { line, .. } => line.clone(),
         When::Every { secs } => format!("@every {secs}s"),
         // No shared task has such a schedule.

@@ -40,7 +40,7 @@ impl<'a> Loads<'a> {
             load.begins.push(attempt.decided_us);
             load.ends.push(end);
             match attempt.answered {
-                Answered::Status(_) => load.answers.push(end),
+                Answered::Status(_) | Answered::Accepted | Answered::Rejected => load.answers.push(end),
                 Answered::Unheard(_) | Answered::Lost | Answered::Nothing => load.silences.push(end),
             }
         }

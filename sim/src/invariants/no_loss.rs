@@ -2,11 +2,12 @@
 //! fire at several due times, it fires for the latest of them.
 
 use xcron::core::reason::Reason;
-use xcron::core::task::{MisfirePolicy, Outcome, Overlap};
+use xcron::core::task::{FireKey, MisfirePolicy, Outcome, Overlap};
 use xcron::limits::{CLOCK_OFFSET_MS_MAX, LIVE_FIRES_MAX};
 
 use crate::history::{Attempt, Call, Rules, Task, Violation, When, true_us};
 use crate::invariants::facts::{Facts, Run, broken, due, is_heard_2xx, ms, wall_ms};
+use crate::invariants::job_flow::has_room_from;
 use crate::invariants::loads::Loads;
 
 /// The invariant.
@@ -130,11 +131,23 @@ fn may_be_passed_over(run: &Run<'_>, facts: &Facts<'_>, task: &Task, due_ms: u64
     let is_open = |attempts: &[&Attempt]| {
         let has_ended = |attempt: &&&Attempt| is_heard_2xx(attempt) || attempt.attempt >= run.history.attempts_max;
         let ended = attempts.iter().find(has_ended);
-        let until_us = ended.map_or(u64::MAX, |last| run.end_of(last).saturating_add(LATE_US));
+        let until_us = match facts.completion() {
+            // I34 checks that it comes in time.
+            Some(_) => job_end_us(run, facts, attempts[0].due_ms),
+            None => ended.map(|last| run.end_of(last)),
+        };
+        let until_us = until_us.map_or(u64::MAX, |end_us| end_us.saturating_add(LATE_US));
         attempts[0].at_us <= promised_us && until_us >= due_us
     };
     let open = earlier.filter(|(_, attempts)| is_open(attempts)).count();
     open >= if overlap == Overlap::Allow { LIVE_FIRES_MAX } else { 1 }
+}
+
+/// The latest time at which the job of this due time has got its outcome.
+fn job_end_us(run: &Run<'_>, facts: &Facts<'_>, due_ms: u64) -> Option<u64> {
+    let mut outcomes = facts.outcomes.iter();
+    let outcome = outcomes.find(|outcome| outcome.fire == FireKey::scheduled(due_ms))?;
+    Some(true_us(outcome.at_ms) + run.clock_error_us())
 }
 
 /// With a fault nearby, an at-most-once fire may be skipped although no target has received it.
@@ -161,5 +174,5 @@ fn promise(run: &Run<'_>, facts: &Facts<'_>, acked_us: u64, due_us: u64) -> u64 
             promised_us = promised_us.max(at_us + CONNECTS_US + LATE_US);
         }
     }
-    promised_us
+    has_room_from(run, facts, promised_us, RECOVERY_US)
 }

@@ -1,8 +1,9 @@
 //! I17: replicas of a group at the same log position are equal, and the rows of each match its stored digest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use xcron::core::apply::digest_of_row;
+use xcron::core::auxiliary::AuxKind;
 use xcron::core::stored;
 use xcron::id::TaskKey;
 
@@ -34,6 +35,12 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
                 "node {node}, group {group}: the pages of the histories are not those that the tasks name"
             )));
         }
+        if !has_named_details(view) {
+            let group = view.group;
+            found.push(violation(format!(
+                "node {node}, group {group}: the details of attempts are not those that the tasks name"
+            )));
+        }
     }
     let mut firsts: BTreeMap<(u16, &[u8]), (usize, &GroupView)> = BTreeMap::new();
     for (node, view) in run.replicas() {
@@ -47,6 +54,13 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
         }
     }
     found
+}
+
+fn has_named_details(view: &GroupView) -> bool {
+    let tasks = view.tasks.iter();
+    let named = tasks.flat_map(|(key, (_, state))| state.details.iter().map(|attempt| attempt.row(TaskKey(*key))));
+    let stored = view.auxiliary.keys().filter(|key| key.kind == AuxKind::AttemptDetail);
+    named.collect::<BTreeSet<_>>().iter().eq(stored)
 }
 
 fn violation(what: String) -> Violation {
@@ -63,7 +77,8 @@ fn digest(view: &GroupView) -> u64 {
         let row = stored::encode_state(state);
         digest_of_row(TaskKey(*key), &row)
     });
-    parts.fold(0, u64::wrapping_add)
+    let auxiliary = view.auxiliary.iter().map(|(key, value)| key.digest(value));
+    parts.chain(auxiliary).fold(0, u64::wrapping_add)
 }
 
 fn difference(one: &GroupView, other: &GroupView) -> Option<String> {
@@ -82,6 +97,10 @@ fn difference(one: &GroupView, other: &GroupView) -> Option<String> {
     }
     if one.pages != other.pages {
         return Some("the pages of the histories".to_owned());
+    }
+    let mut keys = one.auxiliary.keys().chain(other.auxiliary.keys());
+    if let Some(key) = keys.find(|key| one.auxiliary.get(*key) != other.auxiliary.get(*key)) {
+        return Some(format!("the auxiliary row {key:?}"));
     }
     let is_in = |view: &GroupView, entry| view.dues.binary_search(entry).is_ok();
     let entry = one.dues.iter().find(|entry| !is_in(other, entry));

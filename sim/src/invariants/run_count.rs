@@ -1,13 +1,16 @@
-//! I9: `run_count` never decreases. It counts no fire without a 2xx answer, and it counts every 2xx answer without a fault
+//! I9: `run_count` never decreases, except by a revival. It counts no fire without a 2xx answer, and it counts every 2xx answer without a fault
 //! nearby.
 //!
 //! If a leader crashes before it has recorded a 2xx, the fire may be repeated, or skipped for a periodic task. So only fires
 //! without a fault nearby must be counted.
+//!
+//! A long job counts once it has reported its success. `one_outcome.rs` checks that it then does.
 
 use std::collections::BTreeSet;
 
 use xcron::core::task::{Outcome, TaskState, Trigger, Verdict};
 
+use crate::history::runs::Status;
 use crate::history::{CallResult, Op, Violation};
 use crate::invariants::facts::{Facts, Run, broken, is_heard_2xx, ms};
 
@@ -23,7 +26,7 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
     for facts in run.tasks.values() {
         let queries = queries(facts);
         let shown = queries.iter().find_map(|(op, count)| {
-            let what = falls(op, *count, &queries).or_else(|| bounds(run, facts, *count, op.from_us, op.to_us));
+            let what = falls(facts, op, *count, &queries).or_else(|| bounds(run, facts, *count, op.from_us, op.to_us));
             Some(format!(
                 "a query at {}..{} showed {count}: {}",
                 ms(op.from_us),
@@ -50,9 +53,16 @@ fn queries<'a>(facts: &Facts<'a>) -> Vec<(&'a Op, u64)> {
     shown.collect()
 }
 
+/// Whether a revival may have set the count to 0 between these times.
+fn may_start_anew(facts: &Facts<'_>, from_us: u64, to_us: u64) -> bool {
+    let is_between = |op: &Op| op.from_us <= to_us && (op.result == CallResult::Unknown || op.to_us >= from_us);
+    facts.deletes().any(|op| op.from_us <= to_us) && facts.revivals().any(is_between)
+}
+
 /// An earlier query has shown a larger count.
-fn falls(op: &Op, count: u64, queries: &[(&Op, u64)]) -> Option<String> {
-    let mut earlier = queries.iter().filter(|(earlier, _)| earlier.to_us <= op.from_us);
+fn falls(facts: &Facts<'_>, op: &Op, count: u64, queries: &[(&Op, u64)]) -> Option<String> {
+    let is_earlier = |earlier: &Op| earlier.to_us <= op.from_us && !may_start_anew(facts, earlier.from_us, op.to_us);
+    let mut earlier = queries.iter().filter(|(earlier, _)| is_earlier(earlier));
     let (earlier, more) = earlier.find(|(_, earlier)| *earlier > count)?;
     Some(format!(
         "one at {}..{} had shown {more}",
@@ -63,7 +73,9 @@ fn falls(op: &Op, count: u64, queries: &[(&Op, u64)]) -> Option<String> {
 
 /// Compares a count, seen between two times, with the 2xx answers of the targets.
 fn bounds(run: &Run<'_>, facts: &Facts<'_>, count: u64, from_us: u64, to_us: u64) -> Option<String> {
-    let mut taken = BTreeSet::new();
+    let reported = facts.attempts.iter();
+    let reported = reported.filter(|attempt| facts.has_reported(attempt, Status::Succeeded, to_us));
+    let mut taken: BTreeSet<_> = reported.map(|attempt| (attempt.due_ms, &attempt.body)).collect();
     let mut certain = BTreeSet::new();
     for attempt in facts.attempts.iter().filter(|attempt| is_heard_2xx(attempt)) {
         let end_us = run.end_of(attempt);
@@ -75,7 +87,9 @@ fn bounds(run: &Run<'_>, facts: &Facts<'_>, count: u64, from_us: u64, to_us: u64
             && run.is_fault_free(attempt.at_us.saturating_sub(SETTLE_US), settled_us)
             && !facts.is_deleted_by(settled_us)
             && !facts.is_stopped_by(settled_us)
-            && !facts.is_replaced(attempt.at_us, settled_us);
+            && !may_start_anew(facts, attempt.at_us, to_us)
+            && !facts.is_replaced(attempt.at_us, settled_us)
+            && (facts.completion().is_none() || !facts.is_cancelled_between(attempt.decided_us, settled_us));
         if is_certain {
             certain.insert((attempt.due_ms, &attempt.body));
         }

@@ -6,7 +6,7 @@ use xcron::id::TaskId;
 
 use crate::history::{History, Op};
 use crate::invariants::NodeState;
-use crate::invariants::facts::{describe_attempt, ms};
+use crate::invariants::facts::{describe_attempt, describe_report, ms};
 
 /// The calls, attempts and faults that concern a task, one line each, with true times; then its state on each node.
 pub fn story(history: &History, nodes: &[NodeState], task: &str) -> String {
@@ -46,6 +46,15 @@ pub fn story(history: &History, nodes: &[NodeState], task: &str) -> String {
             .iter()
             .map(|attempt| (attempt.at_us, describe_attempt(attempt))),
     );
+    for report in &history.runs.reports {
+        let attempt = &history.attempts[report.attempt];
+        if attempt.task == task {
+            lines.push((report.from_us, describe_report(report, attempt)));
+        }
+    }
+    for deletion in history.runs.deletions.iter().filter(|deletion| deletion.task == task) {
+        lines.push((deletion.to_us, format!("fired: {:?}", deletion.fired)));
+    }
     for fault in &history.faults {
         if fault.from_us <= to_us && fault.to_us >= from_us {
             let node = fault.node.map_or("all".to_owned(), |node| format!("node {node}"));

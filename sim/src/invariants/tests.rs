@@ -20,6 +20,7 @@ use crate::history::{
 use crate::position::Voters;
 
 mod outside;
+mod runs;
 mod state;
 mod updated;
 mod watching;
@@ -73,7 +74,7 @@ pub(super) fn query(from_ms: u64, task: &Task, run_count: u64) -> Op {
         When::Once(second) => second.to_string(),
         When::Cron { line, .. } => line.clone(),
         When::Every { secs } => format!("@every {secs}s"),
-        When::Mixed { .. } => String::new(),
+        When::Mixed { .. } | When::After { .. } => String::new(),
     };
     let shown = ShownTask {
         is_paused: false,
@@ -157,6 +158,7 @@ pub(super) fn key(id: &str) -> [u8; 16] {
 pub(super) fn spec(task: &Task, created_ms: u64) -> StoredTask {
     let schedule = match &task.when {
         When::Once(second) => Schedule::Once { at_ms: second * 1_000 },
+        When::After { secs, .. } => Schedule::After { after_ms: secs * 1_000 },
         When::Cron { line, zone } => Schedule::Cron {
             expression: line.clone(),
             timezone: zone.clone(),
@@ -251,6 +253,7 @@ pub(super) fn reindex(view: &mut GroupView) {
         let target = u64::from_be_bytes([state.target.0[0]; 8]);
         view.facets.insert((2, target, *key));
         view.facet_counts.entry((2, target)).or_default().0 += 1;
+        view.facets.extend(state.retrying().next().map(|_| (9, 0, *key)));
         if state.life == Life::Pending {
             let pending = (7, label("", spec.id.namespace()));
             view.facet_counts.entry(pending).or_default().0 += 1;

@@ -41,6 +41,10 @@ fn is_due(run: &Run<'_>, facts: &Facts<'_>, task: &Task, attempt: &Attempt) -> b
     if let When::Once(second) = task.when {
         return attempt.due_ms == second * 1_000;
     }
+    if let When::After { .. } = task.when {
+        // `restarts.rs` checks its due times.
+        return true;
+    }
     // If the schedule stays, open fires go on with the new content.
     let asked = writes(facts).filter(|(_, content)| content.has_schedule_of(task));
     let asked_us = asked.map(|(op, _)| op.from_us).min().unwrap_or(0);

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+use xcron::core::auxiliary::AuxKey;
 use xcron::core::stored;
 use xcron::core::task::{HistoryPage, Task as StoredTask, TaskState};
 use xcron::id::{GroupCount, GroupId};
@@ -52,6 +54,8 @@ pub struct GroupView {
     pub ids: BTreeSet<String>,
     /// How many tasks have a facet, and whether they have no rows.
     pub facet_counts: BTreeMap<(u8, u64), (u64, bool)>,
+    /// The auxiliary rows.
+    pub auxiliary: BTreeMap<AuxKey, Bytes>,
     /// The low-water mark: the index must be empty before this instant.
     pub low_water_ms: u64,
 }
@@ -119,13 +123,19 @@ fn read_group(kv: &dyn ReadKv, groups: GroupCount, group: GroupId) -> Option<Gro
     });
     let (from, to) = (key::shard(group.0), key::shard(group.0 + 1));
     let (mut facets, mut ids, mut facet_counts) = (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
+    let mut auxiliary = BTreeMap::new();
     for (row, value) in rows(kv, Table::Facet, &from, &to) {
         let number = |bytes: &[u8]| u64::from_be_bytes(bytes.try_into().expect("8 bytes"));
         match row[2] {
             0 => {
                 facet_counts.insert((row[3], number(&row[4..])), (number(&value[..8]), value[8] != 0));
             }
-            _ if key::is_auxiliary(&row) => {}
+            _ if key::is_auxiliary(&row) => {
+                auxiliary.insert(
+                    key::parse_auxiliary(&row).expect("auxiliary keys have one layout"),
+                    value,
+                );
+            }
             IDS => {
                 ids.insert(String::from_utf8_lossy(&row[3..]).into_owned());
             }
@@ -147,6 +157,7 @@ fn read_group(kv: &dyn ReadKv, groups: GroupCount, group: GroupId) -> Option<Gro
         facets,
         ids,
         facet_counts,
+        auxiliary,
         low_water_ms: low_water.unwrap_or(0),
     })
 }

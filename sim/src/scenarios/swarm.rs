@@ -2,7 +2,7 @@
 //!
 //! First there are faults under load (safety). Then all faults end, and the cluster must become stable and serve (liveness).
 
-use futures_util::future::{join3, join4};
+use futures_util::future::{join3, join5};
 
 use xcron::raft::LogSteps;
 
@@ -12,6 +12,7 @@ use crate::nemesis::{self, Plan};
 use crate::net::LinkConditions;
 use crate::operator::Operator;
 use crate::stage::Stage;
+use crate::workload::runs::RunsLoad;
 use crate::workload::{self, Load};
 use crate::options::{Options, STEP_US};
 
@@ -22,6 +23,11 @@ const REST_MS: u64 = 60_000;
 
 /// Part of the clusters that begin smaller and grow under load, in thousandths.
 const GROWS_PERMILLE: u64 = 250;
+
+/// Part of the runs that also have long jobs, alerts, revivals and restarts, in thousandths.
+const RUNS_LOAD_PERMILLE: u64 = 500;
+/// How much longer those take, so that jobs end and messages are sent, in milliseconds.
+const RUNS_SETTLE_MS: u64 = 20_000;
 
 /// Most changes of the directory.
 const CHANGES_MAX: u64 = 12;
@@ -63,6 +69,16 @@ pub(super) fn options(seed: u64) -> Options {
     options
 }
 
+/// The further load of a seed, if it has one.
+fn runs_load(stage: &Stage) -> Option<RunsLoad> {
+    let mut dice = stage.dice("load of runs");
+    dice.chance(RUNS_LOAD_PERMILLE).then(|| RunsLoad {
+        job_calls: 20 + dice.index(50),
+        races: 3 + dice.index(10),
+        debounces: 1 + dice.index(3),
+    })
+}
+
 pub(super) async fn play(stage: Stage) {
     let mut dice = stage.dice("swarm");
     let plan = Plan::draw(&mut dice);
@@ -78,11 +94,15 @@ pub(super) async fn play(stage: Stage) {
         replays_permille: stage.dice("replays").pick(&[0, 100, 250]),
         ruled_permille: stage.dice("rules").pick(&[0, 100, 250]),
     };
-    stage.describe(format!("{plan:?} {load:?}"));
+    let runs = runs_load(&stage);
+    stage.describe(format!("{plan:?} {load:?} {runs:?}"));
     let mut sizes = stage.dice("sizes");
     let nodes = stage.options.nodes;
     let first = if sizes.chance(GROWS_PERMILLE) { 1 + sizes.index(nodes) } else { nodes };
     stage.found(first).await;
+    if runs.is_some() {
+        workload::alerts::set_up(&stage).await;
+    }
     // Sometimes during the first moves.
     stage.sleep_ms(dice.pick(&[0, 500, 10_000])).await;
     if first < nodes {
@@ -98,7 +118,8 @@ pub(super) async fn play(stage: Stage) {
     };
     let mut operator = Operator::new(&stage, CHANGES_MAX);
     let faults = join3(nemesis::run(&stage, &plan), nemesis::store::stall(&stage), nemesis::store::lose_row(&stage, &plan));
-    join4(workload::run(&stage, load, "w", 0), faults, grow, operator.work()).await;
+    let further = workload::runs::run(&stage, runs.unwrap_or_default());
+    join5(workload::run(&stage, load, "w", 0), faults, grow, operator.work(), further).await;
     stage.heal().await;
     for node in 0..stage.options.nodes {
         stage.restart(node).await;
@@ -122,7 +143,10 @@ pub(super) async fn play(stage: Stage) {
     };
     workload::run(&stage, afterwards, "after", 50).await;
     operator.check().await;
-    stage.sleep_ms(load.delay_secs_max * 1_000 + SETTLE_MS).await;
+    stage.sleep_ms(load.delay_secs_max * 1_000 + SETTLE_MS + runs.map_or(0, |_| RUNS_SETTLE_MS)).await;
     stage.demand_intact().await;
     stage.look_at_all().await;
+    if runs.is_some() {
+        stage.read_runs().await;
+    }
 }

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use xcron::core::instant::{instant_ms, rfc3339_ms};
 use xcron_testkit::linear;
 
+use crate::history::runs::WATCHED;
 use crate::history::{Call, CallResult, Op, Rules, START_WALL_MS, ShownTask, Task, When};
 use crate::host::API_PORT;
 use crate::net::{self, Net};
@@ -34,6 +35,8 @@ pub struct Client {
     connection: Option<SendRequest<Full<Bytes>>>,
     /// The token of its requests.
     pub token: Option<String>,
+    /// The `Idempotency-Key` of its next request.
+    pub idempotency_key: Option<String>,
 }
 
 impl Stage {
@@ -46,11 +49,25 @@ impl Stage {
             node,
             connection: None,
             token: None,
+            idempotency_key: None,
         }
     }
 }
 
 impl Client {
+    /// Another client on the same machine.
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        Self {
+            stage: self.stage.clone(),
+            net: self.net.clone(),
+            connection: None,
+            token: None,
+            idempotency_key: None,
+            ..*self
+        }
+    }
+
     /// Switches to another node.
     pub fn turn_to(&mut self, node: usize) {
         if node != self.node {
@@ -71,9 +88,20 @@ impl Client {
             self.connection = None;
             None
         });
-        let result = answer.map_or(CallResult::Unknown, |answer| read(&call, &answer));
+        let result = answer
+            .as_ref()
+            .map_or(CallResult::Unknown, |answer| read(&call, answer));
+        if let (Call::Delete(task), CallResult::Done, Some(answer)) = (&call, &result, &answer) {
+            self.record_deletion(task, from_us, answer);
+        }
         self.record(call, from_us, result.clone());
         result
+    }
+
+    /// Sends a call again that must have no further effect. It is not recorded.
+    pub async fn repeat(&mut self, call: &Call) {
+        let (method, path, body) = request(call);
+        self.ask_for(method, &path, body).await;
     }
 
     /// Notes a call that ends now.
@@ -171,7 +199,7 @@ impl Client {
     }
 
     async fn exchange(&mut self, method: Method, path: &str, body: String, replaces: Option<u32>) -> Option<Value> {
-        let address = net::address(self.node, API_PORT);
+        let (address, key) = (net::address(self.node, API_PORT), self.idempotency_key.take());
         let mut sender = match self.connection.take() {
             Some(sender) if !sender.is_closed() => sender,
             _ => self.connect(address).await?,
@@ -182,6 +210,9 @@ impl Client {
             .header("host", address.to_string());
         if let Some(revision) = replaces {
             request = request.header("if-match", format!("\"{revision}\""));
+        }
+        if let Some(key) = key {
+            request = request.header("idempotency-key", key);
         }
         if let Some(token) = &self.token {
             request = request.header("authorization", format!("Bearer {token}"));
@@ -209,7 +240,9 @@ fn request(call: &Call) -> (Method, String, String) {
             let (kind, format, zone) = match &task.when {
                 When::Once(second) => (2, second.to_string(), "UTC"),
                 When::Cron { line, zone } => (1, line.clone(), zone.as_str()),
-                When::Every { .. } | When::Mixed { .. } => unreachable!("the original API has neither"),
+                When::After { .. } | When::Every { .. } | When::Mixed { .. } => {
+                    unreachable!("the original API has none")
+                }
             };
             // Written by hand, because the bytes of the callback body must not change.
             let body = format!(
@@ -224,6 +257,22 @@ fn request(call: &Call) -> (Method, String, String) {
             (Method::POST, "/xcron/createTask".into(), body)
         }
         Call::Update { task, .. } => (Method::PUT, format!("/v1/tasks/{}", task.id), whole(task, "")),
+        Call::Rearm { task, revives } => {
+            let restart = match task.when {
+                When::After {
+                    max_wait_secs: Some(secs),
+                    ..
+                } => format!("&restart=true&max_wait={secs}s"),
+                When::After { .. } => "&restart=true".to_owned(),
+                _ => String::new(),
+            };
+            (
+                Method::PUT,
+                format!("/v1/tasks/{}?revive={revives}{restart}", task.id),
+                whole(task, ""),
+            )
+        }
+        Call::CancelRun(id) => (Method::POST, format!("/v1/tasks/{id}/cancel-run"), String::new()),
         Call::Patch { task, .. } => {
             let body = format!(r#"{{"callback":{{"body":{}}}}}"#, task.body);
             (Method::PATCH, format!("/v1/tasks/{}", task.id), body)
@@ -254,16 +303,9 @@ fn request(call: &Call) -> (Method, String, String) {
     }
 }
 
-/// A new task with its id, as `/v1` reads it. A URL with `/flows/NAME` gives it that flow.
+/// A new task with its id, as `/v1` reads it.
 fn with_id(task: &Task) -> String {
-    let flow = task
-        .url
-        .split_once("/flows/")
-        .and_then(|(_, rest)| rest.split('/').next());
-    whole(
-        task,
-        &format!(r#""id":{},"flow":{},"#, json!(own_id(&task.id)), json!(flow)),
-    )
+    whole(task, &format!(r#""id":{},"#, json!(own_id(&task.id))))
 }
 
 /// The id without its namespace, which the client's token gives.
@@ -271,10 +313,11 @@ fn own_id(id: &str) -> &str {
     id.split_once('/').map_or(id, |(_, id)| id)
 }
 
-/// A task as `/v1` reads it. `first` has further members.
+/// A task as `/v1` reads it. `first` has further members. A URL with `/flows/NAME` gives it that flow.
 fn whole(task: &Task, first: &str) -> String {
     let mut schedule = match &task.when {
         When::Once(second) => json!({ "at": rfc3339_ms(second * 1_000) }),
+        When::After { secs, .. } => json!({ "after": format!("{secs}s") }),
         When::Cron { line, zone } => json!({ "cron": line, "timezone": zone }),
         When::Every { secs } => every(*secs),
         When::Mixed { line, secs, from, to } => {
@@ -286,23 +329,42 @@ fn whole(task: &Task, first: &str) -> String {
         overlap,
         misfire,
         jitter_secs,
+        is_watched,
+        ..
     } = task.rules;
     if jitter_secs > 0 {
         schedule["jitter"] = format!("{jitter_secs}s").into();
     }
-    let misfire = if matches!(task.when, When::Once(_)) {
+    let misfire = if matches!(task.when, When::Once(_) | When::After { .. }) {
         json!(null)
     } else {
         json!({ "policy": misfire.name() })
     };
+    let flow = task.url.split_once("/flows/");
+    let flow = json!(flow.and_then(|(_, rest)| rest.split('/').next()));
+    let labels = json!(is_watched.then(|| json!({ WATCHED.0: WATCHED.1 })));
+    let first = format!(r#"{first}"flow":{flow},"labels":{labels},"#);
     // Written by hand, because the bytes of the callback body must not change.
     format!(
-        r#"{{{first}"schedule":{schedule},"callback":{{"url":{},"body":{}}},"delivery":{},"overlap":{},"misfire":{misfire}}}"#,
+        r#"{{{first}"schedule":{schedule},"callback":{{"url":{},"body":{}{}}},"delivery":{},"overlap":{},"misfire":{misfire}}}"#,
         json!(task.url),
         task.body,
+        handling(task.rules),
         json!(delivery(task)),
         json!(overlap.name()),
     )
+}
+
+/// The members of a callback that say how its responses count, each after a comma.
+fn handling(rules: Rules) -> String {
+    let completion = rules.completion.map(|completion| {
+        let text = |secs: u64| format!("{secs}s");
+        let (timeout, heartbeat) = (text(completion.timeout_secs), completion.heartbeat_secs.map(text));
+        let completion = json!({ "timeout": timeout, "heartbeat": heartbeat, "rerun": completion.may_rerun });
+        format!(r#","completion":{completion}"#)
+    });
+    let condition = r#","capture":"always","success_if":{"pointer":"/code","in":[0]}"#;
+    completion.unwrap_or_default() + if rules.checks_body { condition } else { "" }
 }
 
 fn every(secs: u64) -> Value {
@@ -326,6 +388,9 @@ fn read_v1(call: &Call, answer: &Value) -> CallResult {
             0 => CallResult::Refused(0),
             _ => CallResult::Done,
         };
+    }
+    if matches!(call, Call::CancelRun(_)) && answer["code"].is_null() {
+        return CallResult::Done;
     }
     let Some(revision) = answer["revision"].as_u64() else {
         return match answer["code"].as_str() {

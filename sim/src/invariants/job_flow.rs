@@ -1,0 +1,93 @@
+//! I40: a running job counts for its flow's concurrency, also after a failover: no request begins while the flow is full of jobs.
+
+use xcron::core::task::{Outcome, Trigger};
+
+use crate::history::runs::{JOB_FLOW, JOB_FLOW_CONCURRENCY, Receipt, Status};
+use crate::history::{Answered, Attempt, Violation, true_us};
+use crate::invariants::facts::{Facts, Run, broken, describe_attempt};
+
+/// The invariant.
+pub const NAME: &str = "I40 jobs keep their flow's limit";
+
+/// Checks every request of the flow.
+pub fn check(run: &Run<'_>) -> Vec<Violation> {
+    let jobs: Vec<(&Attempt, u64, u64)> = of_flow(run)
+        .filter_map(|(facts, attempt)| running(run, facts, attempt))
+        .collect();
+    let wrong = of_flow(run).filter_map(|(facts, attempt)| {
+        let is_running = |job: &&(&Attempt, u64, u64)| job.1 < attempt.decided_us && attempt.at_us < job.2;
+        let mut running: Vec<_> = jobs.iter().filter(is_running).map(|(job, ..)| &job.task).collect();
+        running.dedup();
+        let what = format!(
+            "the jobs {running:?} were running, and then began {}",
+            describe_attempt(attempt)
+        );
+        (running.len() >= JOB_FLOW_CONCURRENCY).then(|| broken(NAME, facts.id, what))
+    });
+    wrong.collect()
+}
+
+fn of_flow<'r, 'a>(run: &'r Run<'a>) -> impl Iterator<Item = (&'r Facts<'a>, &'a Attempt)> {
+    let all = run.tasks.values();
+    let all = all.flat_map(|facts| facts.all_attempts().into_iter().map(move |attempt| (facts, attempt)));
+    all.filter(|(_, attempt)| attempt.is_sent && attempt.url.ends_with(&format!("/flows/{JOB_FLOW}")))
+}
+
+/// The time in which the job of this attempt was certainly running: from its first acknowledged heartbeat until anything could end it.
+fn running<'a>(run: &Run<'_>, facts: &Facts<'_>, attempt: &'a Attempt) -> Option<(&'a Attempt, u64, u64)> {
+    // If the 202 is lost, the place is free until a report comes.
+    let is_only = facts
+        .attempts
+        .iter()
+        .filter(|other| other.fire_id == attempt.fire_id)
+        .count()
+        == 1;
+    if attempt.answered != Answered::Accepted || !attempt.is_scheduled() || !is_only {
+        return None;
+    }
+    let reports = || facts.reports_of(attempt).map(|(report, _)| report);
+    let taken = reports().filter(|report| report.receipt == Receipt::Taken);
+    let from_us = taken.map(|report| report.to_us).min()?;
+    let is_its =
+        |outcome: &&&Outcome| (outcome.fire.trigger, outcome.fire.due_ms) == (Trigger::Schedule, attempt.due_ms);
+    let ended_us = true_us(facts.outcomes.iter().find(is_its)?.at_ms).saturating_sub(run.clock_error_us());
+    let finals = reports().filter(|report| report.status != Status::Running);
+    let until_us = finals.map(|report| report.from_us).fold(ended_us, u64::min);
+    (!facts.completion()?.may_rerun).then_some((attempt, from_us, until_us))
+}
+
+/// The time from which the flow certainly had room for a request that was due by `us`, if the task is one of the flow. All its
+/// jobs may have come first.
+pub fn has_room_from(run: &Run<'_>, facts: &Facts<'_>, us: u64, late_us: u64) -> u64 {
+    let contents = facts.contents();
+    if !contents
+        .iter()
+        .any(|task| task.url.ends_with(&format!("/flows/{JOB_FLOW}")))
+    {
+        return us;
+    }
+    let spans: Vec<(u64, u64)> = of_flow(run)
+        .map(|(facts, attempt)| {
+            let timeout_us = facts
+                .completion()
+                .map_or(0, |completion| completion.timeout_secs * 1_000_000);
+            let end_us = run.end_of(attempt) + timeout_us + run.clock_error_us();
+            (
+                attempt.decided_us,
+                end_us.max(run.history.healed_us + timeout_us) + late_us,
+            )
+        })
+        .collect();
+    let mut us = us;
+    loop {
+        let ends = spans
+            .iter()
+            .filter(|span| span.0 <= us && us < span.1)
+            .map(|span| span.1);
+        let ends: Vec<u64> = ends.collect();
+        match ends.iter().min() {
+            Some(first_us) if ends.len() >= JOB_FLOW_CONCURRENCY => us = *first_us,
+            _ => return us,
+        }
+    }
+}
