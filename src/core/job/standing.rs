@@ -60,7 +60,14 @@ pub(crate) fn job_of_attempt(state: &TaskState, revision: u32, fire: FireKey, at
     let ended = match (ended.clone().find(|ended| attempt <= ended.attempt), live) {
         (Some(ended), _) => ended,
         (None, Some(live)) => return live.is_running().then_some(JobStanding::Running),
-        (None, None) => ended.next_back()?,
+        (None, None) => {
+            // If the run went on after its last accepted job, later attempts were never accepted, and its outcome tells their end.
+            let is_final = |last: &&EndedJob| {
+                let mut outcomes = state.outcomes.iter();
+                !outcomes.any(|outcome| outcome.fire == fire && outcome.attempts > last.attempt)
+            };
+            ended.next_back().filter(is_final)?
+        }
     };
     Some(JobStanding::Ended {
         attempt: ended.attempt,
