@@ -9,7 +9,6 @@ use xcron_core::apply::View;
 use xcron_core::auxiliary::{AuxKey, AuxRow, Recording};
 use xcron_core::op::runs::{RemoveCounts, RemoveRuns, RunsOp};
 use xcron_core::op::{Op, Reply};
-use xcron_core::release::SECOND;
 use xcron_core::runs::{HOUR_MS, HourCounts, ListUsage, RunRow, RunUsage, namespace_of, namespace_prefix};
 use xcron_core::task::Verdict;
 use xcron_runtime::clock::Clock;
@@ -76,12 +75,12 @@ pub(in crate::router) async fn keep_runs(groups: &Groups, hints: &dyn LeaderHint
     let mut next_look = BTreeMap::new();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        if hints.release() < SECOND {
-            continue;
-        }
         let now = clock.monotonic();
         let is_due = |group: &Group| next_look.get(&group.id()).is_none_or(|at| *at <= now) && group.may_act();
-        for group in groups.with_tasks().filter(is_due).collect::<Vec<_>>() {
+        let due = groups
+            .with_tasks()
+            .filter(|group| is_due(group) && hints.may_record(group));
+        for group in due.collect::<Vec<_>>() {
             let bound = Bound::of_group(groups.count(), clock.wall_ms());
             match keep(&group, bound).await {
                 Ok(true) => _ = next_look.insert(group.id(), now + PRUNE_INTERVAL),
