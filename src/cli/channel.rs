@@ -112,7 +112,7 @@ struct Fields {
     /// Read the password from this environment variable
     #[arg(long, value_name = "VARIABLE", group = "password_source")]
     password_env: Option<String>,
-    /// For email with smtp://: send without encryption
+    /// For email: send without STARTTLS, unencrypted
     #[arg(long)]
     no_starttls: bool,
 }

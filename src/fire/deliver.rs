@@ -193,6 +193,11 @@ pub trait Deliver: Debug + Send + Sync {
         let delivering = self.deliver(attempt, may_send);
         Box::pin(async move { (delivering.await, None) })
     }
+
+    /// The secret headers that this node adds to the task's requests for this URL.
+    fn credentials_for(&self, _task: &TaskId, _url: &str) -> Vec<(String, String)> {
+        Vec::new()
+    }
 }
 
 /// Settings of [`HttpDeliver`].
@@ -350,6 +355,11 @@ impl HttpDeliver {
 }
 
 impl Deliver for HttpDeliver {
+    fn credentials_for(&self, task: &TaskId, url: &str) -> Vec<(String, String)> {
+        let credential = (url.parse().ok()).and_then(|url| self.0.credentials.find(&url, task.namespace()));
+        credential.map(|credential| credential.secrets()).unwrap_or_default()
+    }
+
     fn is_ready(&self, url: &Arc<str>) -> Ready {
         let (sender, url) = (Arc::clone(&self.0), Arc::clone(url));
         Box::pin(async move { sender.clients.is_ready(&url, xcron_types::id::DEFAULT).await })

@@ -33,7 +33,7 @@ impl Fixture {
     }
 
     fn task(&self, after: &str, path: &str) -> Definition {
-        definition(json!({"schedule": {"after": after}, "callback": {"url": self.sink.url(path), "timeout": "60s"}}))
+        definition(&json!({"schedule": {"after": after}, "callback": {"url": self.sink.url(path), "timeout": "60s"}}))
     }
 
     async fn delete(&self, id: &str) -> Option<Fired> {
@@ -51,7 +51,7 @@ impl Fixture {
     }
 }
 
-fn definition(json: Value) -> Definition {
+fn definition(json: &Value) -> Definition {
     serde_json::from_str(&json.to_string()).expect("a definition")
 }
 
@@ -62,7 +62,7 @@ async fn a_delete_tells_a_response_from_a_request_in_flight_and_from_a_refused_c
     for (id, task) in [
         ("failing", fixture.task("1ms", "/fail")),
         ("hanging", fixture.task("1ms", "/hang")),
-        ("refused", definition(closed)),
+        ("refused", definition(&closed)),
     ] {
         fixture.sdk.replace_task(id, &task).await.expect("created");
     }

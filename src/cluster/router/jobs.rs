@@ -8,7 +8,7 @@ use crate::raft::Group;
 use crate::router::CallResult;
 use xcron_core::job::JobDefaults;
 use xcron_core::op::job::{JobOp, JobTicket};
-use xcron_core::task::{Callback, StoredReport};
+use xcron_core::task::{StoredReport, Task};
 use xcron_types::id::{FireId, TaskId};
 use xcron_types::jobs::ReportResponse;
 
@@ -25,8 +25,8 @@ pub trait JobCalls: Send + Sync + 'static {
 pub trait JobHost: Send + Sync + 'static {
     fn defaults(&self, group: &Group) -> JobDefaults;
 
-    /// At most `bytes_max` of a report's text, without the secrets of this callback.
-    fn redact(&self, callback: &Callback, text: &str, bytes_max: usize) -> String;
+    /// At most `bytes_max` of a report's text, without the secrets of this task.
+    fn redact(&self, task: &Task, text: &str, bytes_max: usize) -> String;
 
     /// Counts, logs and announces an operation that has taken effect.
     fn recorded(&self, group: &Group, op: &JobOp);
@@ -39,7 +39,7 @@ impl JobHost for JobDefaults {
         *self
     }
 
-    fn redact(&self, _: &Callback, text: &str, _: usize) -> String {
+    fn redact(&self, _: &Task, text: &str, _: usize) -> String {
         text.to_owned()
     }
 

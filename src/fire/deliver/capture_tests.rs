@@ -233,3 +233,21 @@ async fn an_error_names_its_cause_and_address_but_not_the_path() {
     );
     assert_eq!(address, Some(target.address().to_string()));
 }
+
+#[tokio::test]
+async fn a_report_is_kept_without_the_credentials_of_its_target() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let credentials = "[[target]]\nurl = 'http://127.0.0.1:9'\nheaders = { x-tenant = 'hush1' }";
+    std::fs::write(file.path(), credentials).expect("writable");
+    let options = DeliverOptions {
+        credentials_file: Some(file.path().to_owned()),
+        ..DeliverOptions::default()
+    };
+    let task = xcron_types::id::TaskId::parse("t").expect("valid");
+    let credentials = (made(&options).expect("a client")).credentials_for(&task, "http://127.0.0.1:9/job");
+    let callback = xcron_core::task::Callback::default();
+    assert_eq!(
+        redact_report(&callback, &credentials, "tenant hush1", 100),
+        "tenant ***"
+    );
+}

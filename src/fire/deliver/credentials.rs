@@ -148,6 +148,16 @@ impl Credential {
             headers.entry(name).or_insert_with(|| value.clone());
         }
     }
+
+    /// Its headers, and that of the newest OAuth token.
+    pub(super) fn secrets(&self) -> Vec<(String, String)> {
+        let token = self.tokens.as_ref().and_then(|tokens| tokens.newest());
+        let bearer = token.as_ref().map(|token| ("authorization", &token.header));
+        let headers = self.headers.iter().map(|(name, value)| (name.as_str(), value));
+        (headers.chain(bearer))
+            .map(|(name, value)| (name.to_owned(), String::from_utf8_lossy(value.as_bytes()).into_owned()))
+            .collect()
+    }
 }
 
 /// Reads files, and hashes what was read.

@@ -11,8 +11,8 @@ use xcron_core::task::{Callback, HIDDEN, secret};
 /// A shorter part of a secret is left alone: it would match ordinary words, such as the `en` of a cookie `lang=en`.
 const PART_BYTES_MIN: usize = 4;
 
-/// At most `limit` bytes of a text in a job's report, without the secrets of its task.
-pub(crate) fn redact_report(callback: &Callback, text: &str, limit: usize) -> String {
+/// At most `limit` bytes of a text in a job's report, without the secrets of its task and the `credentials` of its target.
+pub(crate) fn redact_report(callback: &Callback, credentials: &[(String, String)], text: &str, limit: usize) -> String {
     if text.is_empty() {
         return String::new();
     }
@@ -21,6 +21,9 @@ pub(crate) fn redact_report(callback: &Callback, text: &str, limit: usize) -> St
         if secret::is_secret(name) || callback.secret_headers.contains(name) {
             secrets.add_header(name, value);
         }
+    }
+    for (name, value) in credentials {
+        secrets.add_header(name, value);
     }
     secrets.add_query(&callback.url);
     secrets.redact_text(text.as_bytes(), limit)

@@ -12,7 +12,7 @@ use xcron_core::job::{JobDefaults, JobWatch, decide_overdue, reason_of};
 use xcron_core::op::job::{JobOp, JobTicket};
 use xcron_core::op::{Op, Reply};
 use xcron_core::reason::Reason;
-use xcron_core::task::{Callback, FireKey, TaskView};
+use xcron_core::task::{FireKey, Task, TaskView};
 use xcron_storage::store::StoreError;
 use xcron_types::id::TaskKey;
 use xcron_types::instant::rfc3339_ms;
@@ -98,8 +98,10 @@ impl JobHost for Dispatcher {
         }
     }
 
-    fn redact(&self, callback: &Callback, text: &str, bytes_max: usize) -> String {
-        redact_report(callback, text, bytes_max)
+    fn redact(&self, task: &Task, text: &str, bytes_max: usize) -> String {
+        let callback = &task.definition.callback;
+        let credentials = self.0.parts.deliver.credentials_for(&task.id, &callback.url);
+        redact_report(callback, &credentials, text, bytes_max)
     }
 
     fn recorded(&self, group: &Group, op: &JobOp) {

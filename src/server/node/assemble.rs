@@ -62,21 +62,11 @@ impl Node {
         mark_settled(&world)?;
         let mut watches = std::mem::take(&mut world.loops);
         let space = watch_disk(&world, &failure, &mut watches);
-        let dispatcher = dispatcher(
-            &config,
-            &world,
-            &groups,
-            &windows,
-            (&space, secret),
-            &trusted_clock,
-            &failure,
-        );
+        let shared = (&space, secret);
+        let dispatcher = dispatcher(&config, &world, &groups, &windows, shared, &trusted_clock, &failure);
         let firing = firing_parts(&config, &world, &windows, &dispatcher, &trusted_clock, &failure);
         let firing = Firing::start(firing, hosted);
-        compact_logs(&groups, space.clone(), &mut watches);
-        watches.spawn(trim::trim_history(&groups, &space, &world.view, &failure));
-        let verify_interval = Duration::from_secs(config.store.verify_interval_secs);
-        watches.spawn(groups.clone().keep_verified(verify_interval));
+        maintain_store(&config, &world, &groups, &space, &failure, &mut watches);
         let replicas = replicas(&config, &world, &groups, &dispatcher, space.clone(), &trusted_clock);
         watches.spawn(replicas.clone().keep_runs(failure.clone()));
         let routes = Routes {
@@ -105,10 +95,7 @@ impl Node {
         watch_time(&mut loops, &groups, searches, &world, &trusted_clock, &failure);
         Ok(Self {
             config,
-            channels: crate::ChannelParts {
-                messenger: world.messenger,
-                header_keys: world.header_keys,
-            },
+            channels: channel_parts(&world),
             clock: world.clock,
             entropy: world.entropy,
             metrics: world.metrics,
@@ -186,6 +173,28 @@ fn follow_directory<P>(
         clock: world.clock.clone(),
     }));
     directory
+}
+
+/// Starts the loops that compact the logs, trim histories on a full disk, and verify the replicas.
+fn maintain_store<P>(
+    config: &Config,
+    world: &World<P>,
+    groups: &Groups,
+    space: &Space,
+    failure: &Failure,
+    watches: &mut JoinSet<()>,
+) {
+    compact_logs(groups, space.clone(), watches);
+    watches.spawn(trim::trim_history(groups, space, &world.view, failure));
+    let verify_interval = Duration::from_secs(config.store.verify_interval_secs);
+    watches.spawn(groups.clone().keep_verified(verify_interval));
+}
+
+fn channel_parts<P>(world: &World<P>) -> crate::ChannelParts {
+    crate::ChannelParts {
+        messenger: world.messenger.clone(),
+        header_keys: world.header_keys.clone(),
+    }
 }
 
 fn keep_alerts<P>(

@@ -64,14 +64,11 @@ impl Replicas {
             return Ok(None);
         };
         let has_room = given.output.is_empty() || self.0.space.takes_more();
-        let (callback, output) = (
-            &task.definition.callback,
-            if has_room { &given.output } else { NO_ROOM },
-        );
+        let output = if has_room { &given.output } else { NO_ROOM };
         let report = StoredReport {
             at_ms: self.0.clock.wall_ms(),
-            message: host.redact(callback, &given.message, JOB_MESSAGE_BYTES_MAX),
-            output: host.redact(callback, output, JOB_OUTPUT_BYTES_MAX),
+            message: host.redact(&task, &given.message, JOB_MESSAGE_BYTES_MAX),
+            output: host.redact(&task, output, JOB_OUTPUT_BYTES_MAX),
             ..*given
         };
         let kept = |attempt: AttemptKey| {

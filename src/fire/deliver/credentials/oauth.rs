@@ -163,6 +163,11 @@ impl Tokens {
         fetched.unwrap_or_else(|| Err(Failure::caused(Cause::TokenFailed, "the token request was cancelled")))
     }
 
+    /// The last token that was fetched, even if it has expired.
+    pub(super) fn newest(&self) -> Option<Arc<Token>> {
+        self.state.lock().token.clone()
+    }
+
     /// The target has refused this token. A newer one stays.
     pub(in crate::deliver) fn forget(&self, refused: &Arc<Token>) {
         self.state.lock().token.take_if(|token| Arc::ptr_eq(token, refused));
