@@ -354,13 +354,11 @@ async fn life(parts: Parts, is_ready: Arc<AtomicBool>, stopped: oneshot::Receive
         config,
         log_steps,
     } = parts;
-    let peer = config.peer_listen.0.expect("set by the host");
-    let listener = net.listen(peer);
+    let listener = net.listen(config.peer_listen.0.expect("set by the host"));
     let api = net.listen(config.listen);
     let basics = basics(clock, entropy);
     let (waiting, shown) = node::waiting();
-    let entrance_config = config.clone();
-    let from = basics.clone();
+    let (entrance_config, from) = (config.clone(), basics.clone());
     let open = async move {
         let bootstrapped = bootstrap(Bootstrap {
             config: &entrance_config,
@@ -412,5 +410,5 @@ async fn life(parts: Parts, is_ready: Arc<AtomicBool>, stopped: oneshot::Receive
         }
     };
     let listeners = node::Listeners { api, metrics: None };
-    node::run(config, basics, shown, open, listeners, ready, shutdown).await
+    Box::pin(node::run(config, basics, shown, open, listeners, ready, shutdown)).await
 }

@@ -90,7 +90,7 @@ fn wakes(state: &TaskState) -> BTreeMap<u64, u8> {
     let running = state.live.iter().filter(|live| live.is_running()).map(LiveFire::at_ms);
     let free_ms = running
         .min()
-        .and_then(|at_ms| (at_ms..).find(|at_ms| !wakes.contains_key(at_ms)));
+        .and_then(|at_ms| (at_ms..u64::MAX).find(|at_ms| !wakes.contains_key(at_ms)));
     wakes.extend(free_ms.map(|at_ms| (at_ms, JOB)));
     wakes
 }

@@ -8,7 +8,7 @@ use xcron::core::task::Verdict;
 
 use crate::history::runs::ShownRun;
 use crate::history::{Violation, true_us};
-use crate::invariants::facts::Run;
+use crate::invariants::facts::{Facts, Run};
 
 /// The invariant.
 pub const NAME: &str = "I37 failures are alerted";
@@ -52,7 +52,7 @@ fn messages<'a>(run: &Run<'a>, rule: &str, channel: &str) -> Result<Vec<&'a Aler
 fn missing(run: &Run<'_>, messages: &[&AlertMessage]) -> Option<(Option<String>, String)> {
     let watched = run.tasks.values();
     let watched = watched.filter(|facts| facts.contents().iter().any(|task| task.rules.is_watched));
-    let mut failures: Vec<ShownRun> = watched.flat_map(|facts| facts.runs()).collect();
+    let mut failures: Vec<ShownRun> = watched.flat_map(Facts::runs).collect();
     failures.retain(|failure| failure.verdict == Verdict::Failed.name());
     let total: u64 = messages
         .iter()

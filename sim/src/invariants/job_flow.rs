@@ -9,13 +9,18 @@ use crate::invariants::facts::{Facts, Run, broken, describe_attempt};
 /// The invariant.
 pub const NAME: &str = "I40 jobs keep their flow's limit";
 
+/// Time until a 202 is certainly committed, and until a fault has no more effect.
+const SETTLE_US: u64 = 5_000_000;
+
 /// Checks every request of the flow.
 pub fn check(run: &Run<'_>) -> Vec<Violation> {
     let jobs: Vec<(&Attempt, u64, u64)> = of_flow(run)
         .filter_map(|(facts, attempt)| running(run, facts, attempt))
         .collect();
     let wrong = of_flow(run).filter_map(|(facts, attempt)| {
-        let is_running = |job: &&(&Attempt, u64, u64)| job.1 < attempt.decided_us && attempt.at_us < job.2;
+        let is_running = |job: &&(&Attempt, u64, u64)| {
+            !std::ptr::eq(job.0, attempt) && job.1 <= attempt.decided_us && attempt.at_us < job.2
+        };
         let mut running: Vec<_> = jobs.iter().filter(is_running).map(|(job, ..)| &job.task).collect();
         running.dedup();
         let what = format!(
@@ -33,7 +38,8 @@ fn of_flow<'r, 'a>(run: &'r Run<'a>) -> impl Iterator<Item = (&'r Facts<'a>, &'a
     all.filter(|(_, attempt)| attempt.is_sent && attempt.url.ends_with(&format!("/flows/{JOB_FLOW}")))
 }
 
-/// The time in which the job of this attempt was certainly running: from its first acknowledged heartbeat until anything could end it.
+/// The time in which the job of this attempt has certainly held a place: until anything could end it, from its request, or with a fault
+/// nearby from its first acknowledged report.
 fn running<'a>(run: &Run<'_>, facts: &Facts<'_>, attempt: &'a Attempt) -> Option<(&'a Attempt, u64, u64)> {
     // If the 202 is lost, the place is free until a report comes.
     let is_only = facts
@@ -47,7 +53,15 @@ fn running<'a>(run: &Run<'_>, facts: &Facts<'_>, attempt: &'a Attempt) -> Option
     }
     let reports = || facts.reports_of(attempt).map(|(report, _)| report);
     let taken = reports().filter(|report| report.receipt == Receipt::Taken);
-    let from_us = taken.map(|report| report.to_us).min()?;
+    let is_safe = run.is_fault_free(
+        attempt.at_us.saturating_sub(SETTLE_US),
+        run.end_of(attempt).saturating_add(SETTLE_US),
+    );
+    let from_us = if is_safe {
+        attempt.at_us
+    } else {
+        taken.map(|report| report.to_us).min()?
+    };
     let is_its =
         |outcome: &&&Outcome| (outcome.fire.trigger, outcome.fire.due_ms) == (Trigger::Schedule, attempt.due_ms);
     let ended_us = true_us(facts.outcomes.iter().find(is_its)?.at_ms).saturating_sub(run.clock_error_us());

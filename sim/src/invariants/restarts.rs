@@ -1,5 +1,7 @@
 //! I39: a restarted task is due `after` from its latest restart, or `max_wait` from the first one of its series, and then it runs.
 
+use xcron::limits::TOUCH_BEFORE_MS;
+
 use crate::history::{Attempt, CallResult, Op, Violation, When, true_us};
 use crate::invariants::facts::{Facts, Run, broken, describe_attempt, ms};
 use crate::invariants::no_loss::{LATE_US, RECOVERY_US};
@@ -59,8 +61,13 @@ impl<'a> Series<'_, 'a> {
             return Some(format!("no restart has this due time: {}", describe_attempt(attempt)));
         }
         let latest_us = true_us(attempt.due_ms) + self.run.clock_error_us();
+        // With `max_wait`, a restart leaves a run alone that is about to begin.
+        let too_late_us = match self.max_wait_us {
+            Some(_) => true_us(attempt.due_ms).saturating_sub(TOUCH_BEFORE_MS * 1_000 + self.run.clock_error_us()),
+            None => attempt.at_us,
+        };
         let moved = self.restarts().find(|op| {
-            op.result == CallResult::Done && op.to_us < attempt.at_us && op.from_us + self.after_us > latest_us
+            op.result == CallResult::Done && op.to_us < too_late_us && op.from_us + self.after_us > latest_us
         })?;
         // One of unknown outcome may have been applied after it.
         let is_open = self.restarts().any(|op| op.result == CallResult::Unknown);

@@ -121,31 +121,7 @@ fn read_group(kv: &dyn ReadKv, groups: GroupCount, group: GroupId) -> Option<Gro
         let entry = key::parse_due_entry(&value).expect("entries of the due index decode");
         (at_ms, key.0, entry.kind as u8)
     });
-    let (from, to) = (key::shard(group.0), key::shard(group.0 + 1));
-    let (mut facets, mut ids, mut facet_counts) = (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
-    let mut auxiliary = BTreeMap::new();
-    for (row, value) in rows(kv, Table::Facet, &from, &to) {
-        let number = |bytes: &[u8]| u64::from_be_bytes(bytes.try_into().expect("8 bytes"));
-        match row[2] {
-            0 => {
-                facet_counts.insert((row[3], number(&row[4..])), (number(&value[..8]), value[8] != 0));
-            }
-            _ if key::is_auxiliary(&row) => {
-                auxiliary.insert(
-                    key::parse_auxiliary(&row).expect("auxiliary keys have one layout"),
-                    value,
-                );
-            }
-            IDS => {
-                ids.insert(String::from_utf8_lossy(&row[3..]).into_owned());
-            }
-            kind => {
-                let key = row[row.len() - 16..].try_into().expect("16 bytes");
-                facets.insert((kind, number(&row[3..11]), key));
-            }
-        }
-    }
-    Some(GroupView {
+    let mut view = GroupView {
         group: group.0,
         applied: meta.applied,
         generation: meta.state.generation,
@@ -154,12 +130,36 @@ fn read_group(kv: &dyn ReadKv, groups: GroupCount, group: GroupId) -> Option<Gro
         tasks,
         pages,
         dues: dues.collect(),
-        facets,
-        ids,
-        facet_counts,
-        auxiliary,
         low_water_ms: low_water.unwrap_or(0),
-    })
+        ..GroupView::default()
+    };
+    read_facets(kv, &mut view);
+    Some(view)
+}
+
+/// Reads the table of the indexes, which also has the auxiliary rows.
+fn read_facets(kv: &dyn ReadKv, view: &mut GroupView) {
+    let (from, to) = (key::shard(view.group), key::shard(view.group + 1));
+    for (row, value) in rows(kv, Table::Facet, &from, &to) {
+        let number = |bytes: &[u8]| u64::from_be_bytes(bytes.try_into().expect("8 bytes"));
+        match row[2] {
+            0 => {
+                let count = (number(&value[..8]), value[8] != 0);
+                view.facet_counts.insert((row[3], number(&row[4..])), count);
+            }
+            _ if key::is_auxiliary(&row) => {
+                let key = key::parse_auxiliary(&row).expect("auxiliary keys have one layout");
+                view.auxiliary.insert(key, value);
+            }
+            IDS => {
+                view.ids.insert(String::from_utf8_lossy(&row[3..]).into_owned());
+            }
+            kind => {
+                let key = row[row.len() - 16..].try_into().expect("16 bytes");
+                view.facets.insert((kind, number(&row[3..11]), key));
+            }
+        }
+    }
 }
 
 fn task_key(row: &[u8]) -> [u8; 16] {

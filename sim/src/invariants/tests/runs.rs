@@ -101,9 +101,12 @@ impl Sample {
     }
 }
 
+/// A fault, with its description.
+type Spoiler<'a> = (&'a str, &'a dyn Fn(&mut Sample));
+
 /// The invariant holds after `prepare`, and fails after each of `faults` on top of it.
 #[track_caller]
-fn finds(invariant: &str, prepare: impl Fn(&mut Sample), faults: &[(&str, &dyn Fn(&mut Sample))]) {
+fn finds(invariant: &str, prepare: impl Fn(&mut Sample), faults: &[Spoiler<'_>]) {
     let mut sample = super::good();
     prepare(&mut sample);
     assert!(!sample.breaks().contains(&invariant), "without a fault");
@@ -144,16 +147,16 @@ fn a_job_needs_one_outcome_that_its_reports_explain() {
         prepare,
         &[
             ("two outcomes", &|sample| {
-                sample.change("job", |(_, state)| state.outcomes.push(state.outcomes[0]))
+                sample.change("job", |(_, state)| state.outcomes.push(state.outcomes[0]));
             }),
             ("another one was read", &|sample| {
-                sample.history.runs.shown.push(shown("failed", "job_timeout"))
+                sample.history.runs.shown.push(shown("failed", "job_timeout"));
             }),
             ("both final reports count", &|sample| {
-                sample.history.runs.reports[2].receipt = Receipt::Taken
+                sample.history.runs.reports[2].receipt = Receipt::Taken;
             }),
             ("no report has failed", &|sample| {
-                drop(sample.history.runs.reports.remove(1))
+                sample.history.runs.reports.remove(1);
             }),
         ],
     );
@@ -169,10 +172,10 @@ fn a_job_needs_one_outcome_that_its_reports_explain() {
         &[
             ("an early timeout", &with_reason(Reason::JobTimeout)),
             ("a recent heartbeat", &|sample| {
-                sample.report(DUE_MS + 4_000, Status::Running, Receipt::Taken)
+                sample.report(DUE_MS + 4_000, Status::Running, Receipt::Taken);
             }),
             ("no outcome", &|sample| {
-                sample.change("job", |(_, state)| state.outcomes.clear())
+                sample.change("job", |(_, state)| state.outcomes.clear());
             }),
         ],
     );
@@ -219,20 +222,20 @@ fn a_delete_must_tell_the_truth() {
         prepare,
         &[
             ("no, after it was delivered", &|sample| {
-                sample.delete("flaky", 50_000, Fired::No)
+                sample.delete("flaky", 50_000, Fired::No);
             }),
             ("no, and a request leaves", &|sample| sample.add(lost.clone())),
             ("no, after the latest due time", &|sample| {
-                sample.delete("cron", 130_000, Fired::No)
+                sample.delete("cron", 130_000, Fired::No);
             }),
             ("yes, before it was sent", &|sample| {
-                sample.delete("flaky", 30_000, Fired::Yes)
+                sample.delete("flaky", 30_000, Fired::Yes);
             }),
             ("a repeat says something else", &|sample| {
-                sample.delete("gone", 7_000, Fired::Maybe)
+                sample.delete("gone", 7_000, Fired::Maybe);
             }),
             ("it says nothing", &|sample| {
-                sample.history.runs.deletions[0].fired = None
+                sample.history.runs.deletions[0].fired = None;
             }),
         ],
     );
@@ -284,10 +287,10 @@ fn each_failure_needs_one_message() {
             ("no message", &|sample| sample.history.runs.posted.clear()),
             ("two messages", &|sample| sample.history.runs.posted.push(posted(2))),
             ("one id for two contents", &|sample| {
-                sample.history.runs.posted[0].message.created_ms += 1
+                sample.history.runs.posted[0].message.created_ms += 1;
             }),
             ("another channel", &|sample| {
-                sample.history.runs.subscriptions.push(("rule".into(), "mail".into()))
+                sample.history.runs.subscriptions.push(("rule".into(), "mail".into()));
             }),
         ],
     );
@@ -313,7 +316,7 @@ fn a_revived_task_sends_only_its_new_content_under_new_ids() {
         revivals::NAME,
         prepare,
         &[("the old id", &|sample| {
-            sample.history.attempts[1].fire_id.clone_from(&old.fire_id)
+            sample.history.attempts[1].fire_id.clone_from(&old.fire_id);
         })],
     );
     finds(
