@@ -11,8 +11,10 @@ use crate::cli::online::{Api, Online, segment};
 use crate::cli::output::Show;
 use crate::cli::output::table::{Column, Table, optional, rows};
 use xcron_types::alerts::{Alert, AlertDefinition, AlertMatch, AlertWhen, Removed, WhenFailed};
-use xcron_types::common::Label;
+use xcron_types::common::{Label, Page};
 use xcron_types::json::{Duration, is_default};
+use xcron_types::problem::Code;
+use xcron_types::tasks::{Filter, TaskPage};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -171,7 +173,9 @@ async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
         Command::Show { name } => show.one(&client.get_alert(named(&name)?).raw().await?.body, "name"),
         Command::Set { name, fields } => {
             let response = client.put_alert(named(&name)?, &fields.definition()?).raw().await?;
-            warn_of(&serde_json::from_slice::<Alert>(&response.body)?.unconfirmed_groups);
+            let alert: Alert = serde_json::from_slice(&response.body)?;
+            warn_of(&alert.unconfirmed_groups);
+            warn_of_no_match(api, alert.definition.matches).await;
             show.one(&response.body, "name")
         }
         Command::Delete { name } => {
@@ -179,6 +183,28 @@ async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
             warn_of(&serde_json::from_slice::<Removed>(&response.body)?.unconfirmed_groups);
             show.done(&name, &response.body, &format!("deleted {name}"))
         }
+    }
+}
+
+/// A rule may come before its tasks, but a typo would keep it silent for ever.
+async fn warn_of_no_match(api: &Api, matches: AlertMatch) {
+    for id in matches.tasks.iter().flatten() {
+        let found = api.lookup().get_task(id).await;
+        if found.is_err_and(|error| error.code() == Some(&Code::TaskNotFound)) {
+            complain(&format!("warning: there is no task {id} yet"));
+        }
+    }
+    let filter = Filter {
+        label: matches
+            .labels
+            .into_iter()
+            .map(|(name, value)| Label { name, value })
+            .collect(),
+        ..Filter::default()
+    };
+    let is_empty = |page: TaskPage| page.next_page_token().is_none() && page.into_items().is_empty();
+    if !filter.label.is_empty() && api.lookup().list_tasks(&filter).page_size(1).await.is_ok_and(is_empty) {
+        complain("warning: no task has these labels yet");
     }
 }
 

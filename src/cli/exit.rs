@@ -147,9 +147,10 @@ fn problem_advice(code: &Code) -> Option<&'static str> {
         Code::TokenNotFound => "'xcron token list' lists the tokens",
         Code::TaskNotFound => "'xcron task list' lists the tasks",
         Code::IdTaken => {
-            "see that task with 'xcron task show ID', change it with 'xcron task update ID', or choose another --id"
+            "see that task with 'xcron task show ID', change it with 'xcron task update ID', or choose another --id; \
+             --revive takes the id of a deleted task"
         }
-        Code::Deleted => "choose another --id: this one is reserved until the deleted task's retention ends",
+        Code::Deleted => "choose another --id, or take this one back with --revive",
         Code::Finished => "'xcron task run ID' runs it once more; 'xcron task update ID' gives it a new schedule",
         Code::Firing => "try again when the run has finished; 'xcron task explain ID' shows its progress",
         Code::Past => "--after 5s is relative to now; a timestamp needs an offset, or Z for UTC",

@@ -117,6 +117,11 @@ impl Online {
         self.url.is_some() || self.profile.is_some() || self.token_file.is_some() || self.curl
     }
 
+    /// Whether the environment or the current profile names a node.
+    pub(super) fn has_default_node() -> bool {
+        variable_of(API_VARIABLE).is_some() || Profiles::read().is_ok_and(|profiles| profiles.in_use().is_some())
+    }
+
     fn profile(&self) -> anyhow::Result<Profile> {
         let of_url = |api| Profile {
             api,

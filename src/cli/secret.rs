@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 
+use crate::cli::complain;
 use crate::cli::exit::usage;
 use crate::cli::online::Online;
 use crate::cli::print;
@@ -23,7 +24,8 @@ Examples:
   xcron secret billing --api https://10.0.0.1:8000          # from a node, with an admin token
   xcron task create --sign-with billing --after 5s --to http://127.0.0.1:9000/
 
-The secret is requested from a node if you pass --api, --profile or --token-file, or have a token but no secret file.
+The secret is requested from a node if you pass --api, --profile or --token-file, or if there is no ./xcron-data and you have
+a token, XCRON_API or a current profile.
 While the cluster secret is being rotated, two secrets are printed: receivers should accept both.";
 
 #[derive(Debug, clap::Args)]
@@ -52,15 +54,22 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let name = TaskId::parse(&args.name).map_err(|error| usage(format!("the name {:?} {error}", args.name)))?;
     let (api, file) = (args.online.api()?, &args.file);
     let is_named = file.secret_file.is_some() || file.data != Path::new(DATA);
-    let has_only_token = api.has_token() && !file.data.join(SECRET_FILE).exists();
-    let secrets = if !is_named && (args.online.has_node_flag() || has_only_token) {
+    let has_file = file.data.join(SECRET_FILE).exists();
+    let has_node = api.has_token() || Online::has_default_node();
+    let secrets = if !is_named && (args.online.has_node_flag() || (has_node && !has_file)) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime
             .block_on(api.sdk().get_secret(name.as_str()).into_future())?
             .secrets
     } else {
+        if !is_named && has_node {
+            complain(&format!(
+                "warning: this is the secret of ./{DATA}; to ask your node instead, pass --api or --profile"
+            ));
+        }
         let namespace = api.told_namespace().unwrap_or(DEFAULT);
-        cluster_secret(file)?.signing_texts(namespace, name.as_str())
+        (cluster_secret(file).context("no secret found; to ask a node, pass --api")?)
+            .signing_texts(namespace, name.as_str())
     };
     for secret in secrets {
         print(&format!("{secret}\n"))?;

@@ -227,10 +227,12 @@ async fn act<T>(show: Show, ids: &[String], verb: &str, request: impl Fn(&str) -
 async fn details(api: &Api, show: Show, id: &str) -> anyhow::Result<()> {
     let response = api.sdk().get_task(id).send().await?;
     let zone = schedule::zone(&response.value.definition.schedule);
+    let mut hidden = Vec::from_iter((response.value.consecutive_failures == 0).then_some("consecutive_failures"));
     if !show.is_interactive() || response.value.outcomes.is_empty() {
-        return show.task(&response.body, zone, &[]);
+        return show.task(&response.body, zone, &hidden);
     }
-    show.task(&response.body, zone, &["outcomes"])?;
+    hidden.push("outcomes");
+    show.task(&response.body, zone, &hidden)?;
     print("\n")?;
     history::print_latest(show, &response.body, zone)
 }

@@ -76,6 +76,13 @@ pub(super) struct Args {
 pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode> {
     let config = Config::load(&args.config)?;
     if args.check {
+        for (name, job) in config.jobs.iter().filter(|(_, job)| !job.directory.is_dir()) {
+            let warning = format!(
+                "warning: the directory of job {name} does not exist: {}",
+                job.directory.display()
+            );
+            crate::cli::complain(&xcron_types::text::escaped(&warning));
+        }
         let jobs = counted(config.jobs.len() as u64, "job");
         print(&format!("{} is valid: {jobs}\n", args.config.display()))?;
         return Ok(ExitCode::SUCCESS);

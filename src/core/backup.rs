@@ -32,6 +32,14 @@ pub fn restored_generation(highest: u64, now_ms: u64) -> u64 {
     }
 }
 
+/// The time of the restore from which a group with this generation descends, a tick later for each election since; 0 without one.
+pub fn restored_ms(generation: u64) -> u64 {
+    if generation < GENERATIONS_SKIPPED {
+        return 0;
+    }
+    TICKS_FROM_MS.saturating_add(generation.saturating_mul(TICK_MS))
+}
+
 /// A stored record, as `core/stored/` encodes it. Append-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupRow {

@@ -3,6 +3,7 @@
 use crate::format::{TimestampExt, filter_of, short};
 use crate::list::List;
 use crate::visit::Visit;
+use xcron_types::alerts::Channel;
 use xcron_types::cluster::{ClusterStatus, NodeStatus};
 use xcron_types::fires::FailedFire;
 use xcron_types::flows::Flow;
@@ -106,6 +107,17 @@ pub(crate) fn of_unready(v: &Visit, reason: &str) -> Finding {
         advice: v.t("Refresh"),
         remedy: Remedy::Page(v.to("/")),
     }
+}
+
+pub(crate) fn of_channel(v: &Visit, channel: &Channel) -> Option<Finding> {
+    Some(Finding {
+        what: v
+            .t("Alerts are not reaching channel {}: {}.")
+            .with(&channel.name)
+            .with(&channel.failing.as_ref()?.error),
+        advice: v.t("To try it again:"),
+        remedy: Remedy::Command(format!("xcron channel test {} {}", channel.name, v.flags())),
+    })
 }
 
 pub(crate) fn of_overdue(v: &Visit, first: &Task) -> Option<Finding> {

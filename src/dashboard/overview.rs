@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use askama::Template;
-use futures_util::future::join4;
+use futures_util::future::join5;
 use tokio::time::timeout;
 
 use crate::findings::{self, Finding};
@@ -57,11 +57,12 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         v.sees_cluster().then_some(())?;
         v.api.cluster().param("cached", true).await.ok()
     };
-    let (cluster, flows, next, failed) = join4(
+    let (cluster, flows, next, failed, channels) = join5(
         cluster,
         flows::list(&v),
         timeout(LIST_TIMEOUT, list::tasks(next, None, ROWS)),
         timeout(LIST_TIMEOUT, list::read(failed, None, 1)),
+        timeout(LIST_TIMEOUT, v.scoped(v.api.list_channels()).into_future()),
     )
     .await;
     let next = match next {
@@ -77,6 +78,13 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
             not_ready_reason(&v)
                 .await
                 .map(|reason| findings::of_unready(&v, &reason)),
+        );
+    }
+    if let Ok(Ok(list)) = channels {
+        findings.extend(
+            list.channels
+                .iter()
+                .filter_map(|channel| findings::of_channel(&v, channel)),
         );
     }
     findings.extend(findings::of_flows(&v, &flows.unwrap_or_default()));

@@ -269,10 +269,15 @@ pub struct RefusedFire {
 }
 
 impl Attempt {
-    /// The text that says most about what happened: the job's message and output, else the response's body, else the error.
+    /// The text that says most about what happened: the job's message and last line of output, else the response's body, else the error.
     pub fn summary(&self) -> String {
-        let report = self.report.iter().flat_map(|report| [&report.message, &report.output]);
-        let reported: Vec<&str> = report.filter_map(Option::as_deref).collect();
+        let report = self.report.iter().flat_map(|report| {
+            [
+                report.message.as_deref(),
+                report.output.as_deref().map(crate::text::last_line),
+            ]
+        });
+        let reported: Vec<&str> = report.flatten().collect();
         if !reported.is_empty() {
             return reported.join("\n");
         }

@@ -66,6 +66,11 @@ pub fn shell_word(text: &str) -> String {
     word + "')\"" + &r"$'\n'".repeat(text.len() - start.len())
 }
 
+/// The last line that is not blank: where a command says why it has failed.
+pub fn last_line(output: &str) -> &str {
+    output.trim_end().rsplit(['\n', '\r']).next().unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -100,5 +105,10 @@ mod tests {
             prop_assert!(!json.contains(is_control), "{}", json);
             prop_assert_eq!(serde_json::from_str::<Value>(&json).expect("JSON"), value);
         }
+    }
+
+    #[test]
+    fn the_last_line_is_not_blank() {
+        assert_eq!(["", "a\r\n10%\rFATAL\r\n\n"].map(super::last_line), ["", "FATAL"]);
     }
 }

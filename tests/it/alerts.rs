@@ -152,6 +152,16 @@ async fn a_failing_channel_is_a_problem_delays_no_other_and_gets_its_messages_in
         code == 1 && line.contains("2 unsent events of alert rule all"),
         "{line}"
     );
+    eventually("the overview names the channel", async || {
+        let page = node
+            .client()
+            .with_cookies("")
+            .request(Method::GET, "/", "")
+            .await
+            .ok()?;
+        page.text().contains("xcron channel test b-down").then_some(())
+    })
+    .await;
     let gauge = async |client: &mut Client, wanted: bool| {
         let is_set = async || ((client.count("xcron_alert_channels_failing").await > 0) == wanted).then_some(());
         eventually("the metric follows the channel", is_set).await;

@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 use crate::flows::call;
 use crate::harness::client::Client;
 use crate::harness::cluster::Cluster;
-use crate::harness::command::ends;
+use crate::harness::command::{ends, xcron};
 use crate::harness::eventually;
-use crate::harness::node::Place;
+use crate::harness::node::{Launch, Place};
 use crate::harness::sink::{Arrival, Sink};
 
 fn job(url: &str) -> Value {
@@ -130,4 +130,80 @@ async fn jobs_keep_their_places_in_a_flow_when_their_leader_dies() {
     }
     sink.wait_for_count(2 * PLACES).await;
     assert!(first.iter().all(|arrival| sink.of(&arrival.task).len() == 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_job_reports_to_the_restored_cluster() {
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let node = place.node().start().await;
+    call(
+        &mut node.client(),
+        Method::PUT,
+        "/v1/tasks/t",
+        job(&sink.url("/accept/")),
+    )
+    .await;
+    let arrival = sink.wait_for("t", 1).await.remove(0);
+    task_with(&mut node.client(), "t", "/running/0").await;
+    let (backup, data) = (place.path("backup"), place.path("restored"));
+    ends(
+        &format!("backup create {} --api {}", backup.display(), node.address()),
+        0,
+        "",
+    );
+    node.kill();
+
+    ends(
+        &format!("backup restore {} --data {}", backup.display(), data.display()),
+        0,
+        "",
+    );
+    std::fs::copy(place.data().join("secret"), data.join("secret")).expect("the secret is copied");
+    let node = Launch::new(&data, &place.path("restored.log")).start().await;
+    assert_eq!(
+        report(&mut node.client(), &arrival, "succeeded").await,
+        json!({"cancel": false})
+    );
+    assert_eq!(
+        task_with(&mut node.client(), "t", "/outcomes/0/reason").await,
+        "job_succeeded"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_line_warns_of_what_would_go_unnoticed() {
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let node = place.node().start().await;
+    let warnings = |line: &str| {
+        let (code, _, warnings) = xcron(&format!("{line} --api {}", node.address()), &[]);
+        assert_eq!(code, 0, "{warnings}");
+        warnings
+    };
+    call(
+        &mut node.client(),
+        Method::PUT,
+        "/v1/tasks/t",
+        job(&sink.url("/accept/")),
+    )
+    .await;
+    task_with(&mut node.client(), "t", "/running/0").await;
+    warnings(&format!("channel set chat --kind webhook --url {}", sink.url("/ok/")));
+    for (line, warning) in [
+        ("alert set a --channel chat --task t", ""),
+        (
+            "alert set a --channel chat --task t,typo",
+            "warning: there is no task typo yet\n",
+        ),
+        (
+            "alert set a --channel chat --label team=typo",
+            "warning: no task has these labels yet\n",
+        ),
+        ("task update t --timeout 1m", ""),
+        (
+            "task update t --every 1h",
+            "warning: the new schedule has cancelled 1 running job\n",
+        ),
+    ] {
+        assert_eq!(warnings(line), warning, "{line}");
+    }
 }

@@ -70,7 +70,13 @@ fn wakes(state: &TaskState) -> BTreeMap<u64, u8> {
         .filter(|_| state.extract.is_queued);
     let must_wait =
         |live: &&LiveFire| live.fire.trigger == Trigger::Schedule && first.is_some_and(|first| first != live.fire);
-    let live = state.live.iter().filter(|live| !is_held(live) && !must_wait(live));
+    // Unless `overlap` allows it, no run starts beside a job. With `skip`, the retries of the schedule are exempt.
+    let is_behind_job = |live: &&LiveFire| {
+        let is_exempt = live.is_claimed() || (live.fire.trigger == Trigger::Schedule && !state.extract.is_queued);
+        let is_run = live.fire.trigger != Trigger::Result;
+        state.extract.has_exclusive_jobs && state.live.iter().any(LiveFire::is_running) && is_run && !is_exempt
+    };
+    let live = (state.live.iter()).filter(|live| !is_held(live) && !must_wait(live) && !is_behind_job(live));
     let live = live.filter_map(|live| match live.phase {
         Phase::Queued { at_ms } | Phase::Retrying { at_ms, .. } | Phase::Claimed { at_ms, .. } => Some((at_ms, RETRY)),
         Phase::Running { .. } => None,

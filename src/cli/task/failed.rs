@@ -32,7 +32,7 @@ pub(super) struct Failed {
 #[derive(Debug, clap::Args)]
 pub(super) struct Redrive {
     /// A single run: its task id and its webhook-id, as 'xcron task failed' lists them
-    #[arg(num_args = 2, value_names = ["ID", "WEBHOOK-ID"], required_unless_present = "since", conflicts_with = "since")]
+    #[arg(num_args = 1..=2, value_names = ["ID", "WEBHOOK-ID"], required_unless_present = "since", conflicts_with = "since")]
     run: Vec<String>,
     #[command(flatten)]
     filter: FilterFlags,
@@ -175,6 +175,11 @@ async fn latest_runs(api: &Api, id: &str) -> Vec<Fire> {
 
 impl Redrive {
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
+        if self.run.len() == 1 {
+            return Err(usage(
+                "give the run's webhook-id after the task id, as 'xcron task failed' lists it, or use --since",
+            ));
+        }
         let single = <[String; 2]>::try_from(self.run).ok();
         let mut request = RedriveRequest {
             fires: single.map(|[task, fire_id]| vec![FireRef { task, fire_id }]),

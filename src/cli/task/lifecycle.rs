@@ -45,6 +45,9 @@ impl ArmingFlags {
         let response = request.raw().await?;
         let is_new = response.status == StatusCode::CREATED;
         if !is_new && !self.restart {
+            if show.is_interactive() {
+                return show.done(id, &response.body, &format!("{id} already exists"));
+            }
             complain(&format!("{id} already exists"));
         }
         let verb = if is_new || !self.restart {

@@ -1,5 +1,6 @@
 //! `xcron task update`: sends the given flags as a merge patch.
 
+use crate::cli::bench::counted;
 use crate::cli::complain;
 use crate::cli::exit::usage;
 use crate::cli::online::Api;
@@ -9,6 +10,7 @@ use crate::cli::task::ids::checked;
 use crate::cli::task::{body, schedule};
 use xcron_types::json::{Patch, RawJson, is_default};
 use xcron_types::task::DefinitionPatch;
+use xcron_types::task::Verdict;
 use xcron_types::tasks::Task;
 use xcron_types::text::escaped;
 
@@ -41,11 +43,12 @@ impl Update {
         let callback = patch.callback.value();
         let merged_body = callback.and_then(|callback| callback.body.value()).cloned();
         let has_secrets = callback.is_some_and(|callback| !callback.secret_headers.is_keep());
-        let mut revision = None;
+        let (mut revision, mut had_jobs) = (None, Vec::new());
         if has_secrets || !patch.schedule.is_keep() || new_body.is_some() {
             let stored = api.lookup().get_task(id).await?;
             // A replacement removes the fields that were read, so it must not apply to a later revision.
             revision = new_body.is_some().then_some(stored.revision);
+            had_jobs = stored.running.iter().map(|job| job.fire_id.clone()).collect();
             complete(&mut patch, stored, new_body.as_ref())?;
         }
         let mut request = api.sdk().update_task(id, &patch);
@@ -53,6 +56,9 @@ impl Update {
             request = request.if_match(revision);
         }
         show.done(id, &request.raw().await?.body, &format!("updated {id}"))?;
+        if !had_jobs.is_empty() {
+            report_cancelled(api, id, &had_jobs).await;
+        }
         if let Some(merged_body) = merged_body {
             report_merge(api, id, &merged_body).await;
         }
@@ -77,6 +83,23 @@ fn complete(patch: &mut DefinitionPatch, task: Task, new_body: Option<&RawJson>)
         patch.callback = callback.into();
     }
     Ok(())
+}
+
+/// Warns if the update has cancelled any of these jobs.
+async fn report_cancelled(api: &Api, id: &str, jobs: &[String]) {
+    let outcomes = api.lookup().get_task(id).await.map(|task| task.outcomes);
+    let cancelled = outcomes
+        .into_iter()
+        .flatten()
+        .filter(|run| run.verdict == Verdict::Cancelled);
+    let count = cancelled
+        .filter_map(|run| run.fire_id)
+        .filter(|run| jobs.contains(run))
+        .count();
+    if count > 0 {
+        let jobs = counted(count as u64, "running job");
+        complain(&format!("warning: the new schedule has cancelled {jobs}"));
+    }
 }
 
 /// Names the fields that the update left in the body. The update has succeeded, so a failed read is not an error.

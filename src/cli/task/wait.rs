@@ -53,7 +53,7 @@ pub(super) async fn run(api: &Api, show: Show, ids: &[String]) -> anyhow::Result
     loop {
         let lost = || format!("the result of run {} is unknown", started.fire_id);
         match look_patiently(&client, id, &started).await.with_context(lost)? {
-            Look::Ended(run) => return conclude(show, &run),
+            Look::Ended(run) => return conclude(show, id, &run),
             Look::Open(state) if state != shown => {
                 complain(&escaped(&state));
                 shown = state;
@@ -142,7 +142,7 @@ fn state(task: &Task, started: &StartedRun) -> Option<String> {
     (is_claimed || is_queued).then(|| "waiting for the receiver".to_owned())
 }
 
-fn conclude(show: Show, run: &Fire) -> anyhow::Result<()> {
+fn conclude(show: Show, id: &str, run: &Fire) -> anyhow::Result<()> {
     let last = run.log.last();
     if !show.is_for_people() {
         show.one(&serde_json::to_vec(run)?, "fire_id")?;
@@ -160,7 +160,11 @@ fn conclude(show: Show, run: &Fire) -> anyhow::Result<()> {
     let explanation = explanation.map_or(String::new(), |text| format!(" ({})", escaped(text)));
     let summary = format!("{verdict}: {reason}{explanation}");
     if *verdict != Verdict::Delivered {
-        return Err(CliError::new(Exit::Failed, summary).into());
+        let error = CliError::new(Exit::Failed, summary);
+        let may_report = ["job_timeout", "heartbeat_lost", "cancelled"].contains(&reason.as_str());
+        let advice =
+            format!("if the job reports when it stops, 'xcron task history {id} --responses' shows its output");
+        return Err(if may_report { error.next(advice) } else { error }.into());
     }
     complain(&summary);
     Ok(())

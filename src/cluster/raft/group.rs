@@ -167,6 +167,11 @@ impl Group {
         self.0.pauses.load(Ordering::SeqCst) == 0 && self.may_act() && self.has_lasting_quorum()
     }
 
+    /// The generation of the last leader, as applied here.
+    pub fn generation(&self) -> u64 {
+        self.0.machine.state().generation
+    }
+
     /// The number of tasks with a later due time or retry, as applied here.
     pub fn pending(&self) -> u64 {
         self.0.machine.state().pending

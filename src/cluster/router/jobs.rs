@@ -19,6 +19,11 @@ pub trait JobCalls: Send + Sync + 'static {
 
     /// Cancels runs of a task. Returns the task's revision, or `None` if there is no such run.
     fn cancel(&self, request: CancelRuns) -> BoxFuture<'_, CallResult<Option<u32>>>;
+
+    /// About when the cluster was restored from a backup, in milliseconds since the Unix epoch; 0 if it never was.
+    fn restored_ms(&self) -> u64 {
+        0
+    }
 }
 
 /// What a leader needs from the firing to end jobs.

@@ -49,8 +49,8 @@ const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const LEASE_POLLS_MAX: u32 = 4;
 
 /// The error while a node of an older release is in the cluster.
-pub(super) const OLDER_RELEASE: &str =
-    "not supported by a node of an older release that is in the cluster or has just left it; upgrade every node first";
+pub(super) const OLDER_RELEASE: &str = "not supported while a node has an older release or sets `allow_downgrade`, or has just left the cluster; upgrade every \
+     node and remove that setting first";
 
 pub struct ReplicaParts {
     pub groups: Groups,

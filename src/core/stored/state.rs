@@ -43,6 +43,7 @@ sections! {
     LIFECYCLE = 23,
     ALERTED = 24,
     RETRY_INDEXED = 25,
+    EXCLUSIVE_JOBS = 26,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -92,6 +93,7 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(LIFECYCLE, unless_default(&state.lifecycle));
     sections.put(ALERTED, unless_default(&state.alerted));
     sections.put(RETRY_INDEXED, state.is_retry_indexed.then_some(()));
+    sections.put(EXCLUSIVE_JOBS, extract.has_exclusive_jobs.then_some(()));
     let record = StateV1 {
         target: state.target,
         revision: state.revision,
@@ -137,6 +139,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
             history: sections.get(WHAT, HISTORY)?.unwrap_or_default(),
             on_result: sections.get(WHAT, ON_RESULT)?,
             is_queued: sections.get::<()>(WHAT, QUEUED)?.is_some(),
+            has_exclusive_jobs: sections.get::<()>(WHAT, EXCLUSIVE_JOBS)?.is_some(),
         },
         results: sections.get(WHAT, RESULTS)?.unwrap_or_default(),
         failed: sections.get(WHAT, FAILED)?.unwrap_or_default(),

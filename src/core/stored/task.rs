@@ -363,6 +363,7 @@ pub fn extract_of(bytes: &[u8]) -> Extract {
     let overlap: Option<u8> = sections.get(WHAT, OVERLAP).unwrap_or_default();
     Extract {
         is_queued: overlap == Some(Overlap::QueueOne as u8),
+        has_exclusive_jobs: overlap.is_some() && sections.numbers().any(|number| number == COMPLETION),
         labels: (namespace.map(secondary_index::namespace).into_iter())
             .chain(flow.as_deref().map(secondary_index::flow))
             .chain(is_periodic.then(secondary_index::periodic))

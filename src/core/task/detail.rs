@@ -10,6 +10,7 @@ use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::task::fire::FireKey;
 use crate::task::handling::BodyFault;
 use xcron_types::id::TaskKey;
+use xcron_types::text::last_line;
 
 /// Identifies an attempt within its task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,12 +56,12 @@ impl AttemptDetail {
                 .sum::<usize>()
     }
 
-    /// The text that says most about what happened: the job's message and output, else the response, else the error.
+    /// The text that says most about what happened: the job's message and last line of output, else the response, else the error.
     pub fn summary(&self) -> String {
         let reported = self
             .report
             .iter()
-            .flat_map(|report| [&*report.message, &*report.output]);
+            .flat_map(|report| [&*report.message, last_line(&report.output)]);
         let reported: Vec<&str> = reported.filter(|text| !text.is_empty()).collect();
         match &self.captured {
             Some(Captured::Response { body, .. }) if reported.is_empty() => String::from_utf8_lossy(body).into_owned(),

@@ -20,6 +20,8 @@ pub struct Extract {
     pub on_result: Option<ResultCall>,
     /// The fires of the schedule come one after the other (`overlap`: `queue_one`).
     pub is_queued: bool,
+    /// It has long jobs, and `overlap` does not allow two at once.
+    pub has_exclusive_jobs: bool,
 }
 
 /// Which outcomes the client is told of, and the target of that call. Stored: append-only.

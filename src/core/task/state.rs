@@ -245,10 +245,10 @@ impl TaskState {
         first.filter(|_| self.extract.is_queued)
     }
 
-    /// Whether a pause or an earlier fire holds this one.
+    /// Whether a pause, an earlier fire or a running job holds this one.
     pub fn must_stay(&self, live: &LiveFire) -> bool {
         let is_later = |first: FireKey| live.fire.trigger == Trigger::Schedule && live.fire != first;
-        self.is_held(live) || self.first_in_line().is_some_and(is_later)
+        self.is_held(live) || self.first_in_line().is_some_and(is_later) || self.is_behind_job(live)
     }
 
     /// The answer to the write with this key, if the write was done.

@@ -1,6 +1,6 @@
 //! Makes and checks report URLs.
 //!
-//! The last part of the path is a token: the run's `webhook-id`, a dot, and in base64url a [`JobTicket`] with its signature. The id is
+//! The last part of the path is a token: the run's `webhook-id`, a dot, and in base64url the cluster's id and a signed [`JobTicket`]. The id is
 //! in clear so that a receiver can tie the URL to a signed request, whose signature covers the id but no other header.
 
 use std::sync::Arc;
@@ -45,16 +45,26 @@ impl ReportUrls {
 
     pub fn token(&self, ticket: &JobTicket) -> String {
         let signed = (self.secret).sign_report_url(self.cluster, &stored::versioned(TICKET_V1, ticket));
-        format!("{}.{}", ticket.fire_id(), URL_SAFE_NO_PAD.encode(signed))
+        let signed = URL_SAFE_NO_PAD.encode([&self.cluster.to_be_bytes()[..], &signed].concat());
+        format!("{}.{signed}", ticket.fire_id())
     }
 
     /// The ticket in a token that this cluster has made, even if it has expired.
     pub fn open(&self, token: &str) -> Option<JobTicket> {
+        self.open_restored(token, || 0)
+    }
+
+    /// The same, and also of another cluster with this secret, if the run was due before this one was restored from a backup. A restore
+    /// changes the cluster's id, and its jobs must still be able to report.
+    pub fn open_restored(&self, token: &str, restored_ms: impl FnOnce() -> u64) -> Option<JobTicket> {
         let (fire_id, signed) = token.split_once('.')?;
         let signed = URL_SAFE_NO_PAD.decode(signed).ok()?;
-        let bytes = self.secret.verify_report_url(self.cluster, &signed)?;
+        let (cluster, signed) = signed.split_first_chunk()?;
+        let cluster = u128::from_be_bytes(*cluster);
+        let bytes = self.secret.verify_report_url(cluster, signed)?;
         let ticket: JobTicket = stored::decode("job ticket", TICKET_V1, bytes).ok()?;
-        (ticket.fire_id().to_string() == fire_id).then_some(ticket)
+        let is_ours = cluster == self.cluster || ticket.fire.due_ms < restored_ms();
+        (is_ours && ticket.fire_id().to_string() == fire_id).then_some(ticket)
     }
 }
 
@@ -97,7 +107,8 @@ mod tests {
     #[test]
     fn the_token_is_frozen() {
         let frozen = "50a80af071b739fea4806967272b5b58.\
-                      AQcHBwcHBwcHBwcHBwcHBwcCAwAABAMAAAABBcQTAdwLBqpq3DrojPI8FXmI18Gb91JxisJJCYdRt9sAo3YNJB-V";
+                      AAAAAAAAAAAAAAAAAAAAAQEHBwcHBwcHBwcHBwcHBwcHAgMAAAQDAAAAAQXE\
+                      EwHcCwaqatw66IzyPBV5iNfBm_dScYrCSQmHUbfbAKN2DSQflQ";
         assert_eq!(urls(&[OLD], 1).token(&ticket()), frozen);
     }
 
@@ -107,6 +118,14 @@ mod tests {
         assert_eq!(urls(&[NEW, OLD], 1).open(&token), Some(ticket()));
         assert_eq!(urls(&[NEW], 1).open(&token), None);
         assert_eq!(urls(&[OLD], 2).open(&token), None);
+    }
+
+    #[test]
+    fn a_restored_cluster_opens_only_tokens_from_before_the_restore() {
+        let (token, due_ms) = (urls(&[OLD], 1).token(&ticket()), ticket().fire.due_ms);
+        assert_eq!(urls(&[OLD], 2).open_restored(&token, || due_ms + 1), Some(ticket()));
+        assert_eq!(urls(&[OLD], 2).open_restored(&token, || due_ms), None);
+        assert_eq!(urls(&[NEW], 2).open_restored(&token, || due_ms + 1), None);
     }
 
     #[test]

@@ -133,6 +133,8 @@ async fn a_task_is_shown_with_counts_and_outcomes() {
         "namespace": "default",
         "revision": 7,
         "status": "pending",
+        "health": "paused",
+        "consecutive_failures": 1,
         "schedule": {"cron": "@daily", "timezone": "UTC"},
         "callback": {"url": "http://127.0.0.1:9/hook", "body": {"n": 1}},
         "overlap": "allow",

@@ -179,7 +179,7 @@ async fn report(
 async fn pass_on(api: &ApiState, token: &str, mut request: Incoming) -> Result<ReportResponse, ApiError> {
     let (jobs, limit) = (&api.jobs, request.context.limit);
     let forged = || ApiError::new(Code::BadReportUrl, "this cluster has not signed this report URL");
-    let ticket = jobs.urls.open(token).ok_or_else(forged)?;
+    let ticket = (jobs.urls.open_restored(token, || jobs.calls.restored_ms())).ok_or_else(forged)?;
     if api.clock.wall_ms() > ticket.expire_ms {
         let message = format!("the report URL expired at {}", rfc3339_ms(ticket.expire_ms));
         return Err(ApiError::new(Code::ReportUrlExpired, message));
@@ -256,8 +256,8 @@ struct Token(String);
 
 impl PathParameter for Token {
     const DESCRIPTION: &str = "The last part of the path in `xcron-report-url`.";
-    const EXAMPLE: &str = "5dc5206f0c511f4c61d8151760b1e501.AforfLejtoeyPOO2jW7oyHEBgIWL9qw0AAABgIWL\
-                           9qw0AAAAAIC6twMAgMXWv680uGed6gkpsopbEK3EPpFq7BBt-EqVeNtzCCIxxNw-sVA";
+    const EXAMPLE: &str = "5dc5206f0c511f4c61d8151760b1e501.AAAAAAAAAAAAAAAAAAAAAQH6K3y3o7aHsjzjto1u6MhxAYCFi_\
+                           asNAAAAYCFi_asNAAAAACAurcDAIDF1r-vNLhnneoJKbKKWxCtxD6RauwQbfhKlXjbcwgiMcTcPrFQ";
 
     fn parse(text: String) -> Result<Self, ApiError> {
         Ok(Self(text))

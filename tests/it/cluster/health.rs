@@ -98,7 +98,13 @@ async fn calls_go_around_a_cut_link_and_a_node_without_any_link_is_not_ready() {
     let variable = cut(&cluster, "TCP", &[1, 2]);
     faults.restart(&mut cluster, 0, &variable).await;
     is_not_ready(&cluster, 0, "no TCP connection to the leaders of 16 of 16 groups").await;
-    let (_, status, _) = crate::harness::command::xcron(&format!("cluster status --api {}", cluster.apis()[0]), &[]);
+    // A node that has just started may suspect a peer after one late heartbeat. That is another problem than a cut link.
+    let status = eventually("gossip shows every node alive", async || {
+        let (_, status, _) =
+            crate::harness::command::xcron(&format!("cluster status --api {}", cluster.apis()[0]), &[]);
+        (!status.contains("has been dead")).then_some(status)
+    })
+    .await;
     assert!(
         status.contains("16 of 16 groups have a leader") && !status.contains("do not run"),
         "{status}"

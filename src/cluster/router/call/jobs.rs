@@ -10,6 +10,11 @@ use xcron_core::task::StoredReport;
 use xcron_types::jobs::ReportResponse;
 
 impl JobCalls for Router {
+    fn restored_ms(&self) -> u64 {
+        let generations = self.groups().with_tasks().map(|group| group.generation());
+        generations.max().map_or(0, xcron_core::backup::restored_ms)
+    }
+
     fn report(&self, ticket: JobTicket, report: StoredReport) -> BoxFuture<'_, CallResult<ReportResponse>> {
         Box::pin(async move {
             let group = self.groups().group_of(ticket.key);

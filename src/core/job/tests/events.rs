@@ -438,3 +438,31 @@ fn each_running_job_of_a_task_is_counted_for_its_flow() {
     leader.report(first, SUCCEEDED);
     assert_eq!(places(&leader), [true, false, false]);
 }
+
+#[test]
+fn a_manual_run_waits_for_a_running_job_unless_overlap_allows_both() {
+    for (overlap, starting) in [(Overlap::Allow, 1), (Overlap::Skip, 0), (Overlap::QueueOne, 0)] {
+        let mut leader = recurring(overlap);
+        let sent = leader.start();
+        leader.run_now();
+        assert_eq!(leader.due().len(), starting, "{overlap:?}");
+        leader.report(sent, SUCCEEDED);
+        assert_eq!(leader.due().len(), 1);
+        assert!(leader.timers().contains(&(leader.now_ms, TimerKind::Retry)));
+    }
+}
+
+#[test]
+fn a_rerun_whose_202_was_lost_is_not_taken_for_the_job_before() {
+    let mut leader = one_shot(true);
+    let old = leader.start();
+    leader.report(old, FAILED);
+    leader.now_ms += MINUTE;
+    let new = leader.send();
+    let Op::Attempted(mut settle, _) = leader.settling(new, 500) else {
+        panic!("a failure accepts no job");
+    };
+    settle.result = AttemptResult::Failed;
+    leader.apply(Op::Attempted(settle, None));
+    assert_eq!([leader.report(new, RUNNING), leader.report(new, FAILED)], [LATE, LATE]);
+}
