@@ -224,10 +224,10 @@ pub(crate) fn read_error(failed: Failed, id: &str) -> ApiError {
         Failed::Rejected(_) => ApiError::new(Code::TaskNotFound, format!("no task has this {id}")),
         Failed::NotDone(NotDone::Unavailable(why)) => ApiError::new(
             Code::Unavailable,
-            format!("the task could not be read: {why}. Try again"),
+            format!("the read failed: {why}. Try again"),
         ),
         Failed::NotDone(_) | Failed::Unknown => {
-            ApiError::new(Code::Unavailable, "the task could not be read. Try again")
+            ApiError::new(Code::Unavailable, "the read failed. Try again")
         }
     }
 }
