@@ -29,7 +29,13 @@ async def read_message(reader: asyncio.StreamReader) -> tuple[list[str], dict[st
     """The words of an HTTP message's first line, its headers and its body."""
     first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().strip().split("\r\n")
     headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in lines)}
-    return first.split(), headers, await reader.readexactly(int(headers.get("content-length", 0)))
+    body = await reader.readexactly(int(headers.get("content-length", 0)))
+    is_chunked = "transfer-encoding" in headers
+    while is_chunked:
+        size = int(await reader.readline(), 16)
+        body += (await reader.readexactly(size + 2))[:size]
+        is_chunked = size > 0
+    return first.split(), headers, body
 
 
 @dataclass
@@ -54,7 +60,14 @@ class Node:
     async def create(self, count: int, over_secs: int, **fields: Any) -> None:
         """Creates one-shots whose due times are spread evenly."""
         tasks = [{"schedule": {"after": f"{3_000 + n * over_secs * 1_000 // count}ms"}, **fields} for n in range(count)]
-        await self.send("POST", (("/v1/tasks:batch", tasks[n : n + BATCH]) for n in range(0, count, BATCH)))
+        while tasks:
+            batch, tasks = tasks[:BATCH], tasks[BATCH:]
+            [response] = await self.send("POST", iter([("/v1/tasks:batch", batch)]))
+            for task, result in zip(batch, response["results"], strict=True):
+                if "problem" in result and result["problem"]["status"] != 429:
+                    raise SystemExit(f"a create was refused: {result}")
+                if "problem" in result:
+                    tasks.append(task)
 
     def cpu_secs(self) -> float:
         stat = Path(f"/proc/{self.pid}/stat").read_text().split()
@@ -71,7 +84,7 @@ def start_node(program: str) -> Iterator[Node]:
         probe.bind(("127.0.0.1", 0))
         port = probe.getsockname()[1]
     with tempfile.TemporaryDirectory() as data:
-        process = subprocess.Popen([program, "serve", "--data", data, "--listen", f"127.0.0.1:{port}"], stderr=subprocess.DEVNULL)
+        process = subprocess.Popen([program, "serve", "--data", data, "--listen", f"127.0.0.1:{port}"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         try:
             check = [program, "check", "--api", f"http://127.0.0.1:{port}"]
             for _ in range(150):
@@ -113,7 +126,7 @@ async def failures(node: Node, count: int) -> None:
     target = await start_receiver(500, lambda *_: times.append(time.monotonic()))
     chat = await start_receiver(200, lambda _, body: counts.append(json.loads(body)["totals"]["failed"]))
     await node.send("PUT", iter([("/v1/channels/chat", {"kind": "webhook", "url": chat}), ("/v1/alerts/all", {"channels": ["chat"]})]))
-    await node.create(count, 55, callback={"url": target}, retry={"attempts": 1})
+    await node.create(count, 55, callback={"url": target}, retry={"max_attempts": 1})
     await until("every failure is in a message", lambda: sum(counts) >= count)
     print(f"{len(times)} failures in {times[-1] - times[0]:.0f} s; {len(counts)} messages with {counts} of them")
     if sum(counts) != count:
