@@ -222,12 +222,9 @@ impl Words {
 pub(crate) fn read_error(failed: Failed, id: &str) -> ApiError {
     match failed {
         Failed::Rejected(_) => ApiError::new(Code::TaskNotFound, format!("no task has this {id}")),
-        Failed::NotDone(NotDone::Unavailable(why)) => ApiError::new(
-            Code::Unavailable,
-            format!("the read failed: {why}. Try again"),
-        ),
-        Failed::NotDone(_) | Failed::Unknown => {
-            ApiError::new(Code::Unavailable, "the read failed. Try again")
+        Failed::NotDone(NotDone::Unavailable(why)) => {
+            ApiError::new(Code::Unavailable, format!("the read failed: {why}. Try again"))
         }
+        Failed::NotDone(_) | Failed::Unknown => ApiError::new(Code::Unavailable, "the read failed. Try again"),
     }
 }
