@@ -213,7 +213,9 @@ async fn with_flows(client: &Client, part: Part) -> anyhow::Result<(Part, Vec<(S
 
 fn in_words(loss: Loss) -> &'static str {
     match loss {
-        Loss::OpenRuns => "retries and queued runs that were pending at export time are not imported",
+        Loss::OpenRuns => {
+            "retries and queued runs that were pending at export time are not imported, nor are running jobs"
+        }
         Loss::MissedRun => {
             "recurring runs that were due before the import are skipped; run them with 'xcron task backfill'"
         }

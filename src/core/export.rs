@@ -135,9 +135,9 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
     };
     let mut definition = show::whole(stored, |url| secret::literal(url).into())?;
     go_on(&mut definition.schedule, created_ms - rounding_ms, state.begun);
-    // A claimed run may have been sent, and must not be sent again.
-    let mut unclaimed = state.live.iter().filter(|live| !live.is_claimed());
-    let retry = unclaimed.find(|live| !is_periodic && live.fire.trigger == Trigger::Schedule);
+    // A claimed run may have been sent, and a running job was: neither must be sent again.
+    let mut waiting = (state.live.iter()).filter(|live| !live.is_claimed() && !live.is_running());
+    let retry = waiting.find(|live| !is_periodic && live.fire.trigger == Trigger::Schedule);
     let due_ms = state.next_due_ms.or(retry.map(|live| live.fire.due_ms));
     if let Some(at_ms) = due_ms.filter(|_| !is_periodic) {
         definition.schedule = Schedule {
