@@ -68,7 +68,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
             ));
         }
         let namespace = api.told_namespace().unwrap_or(DEFAULT);
-        (cluster_secret(file).context("no secret found; to ask a node, pass --api")?)
+        (cluster_secret(file).context("cannot compute the secret locally (to ask a node, pass --api)")?)
             .signing_texts(namespace, name.as_str())
     };
     for secret in secrets {

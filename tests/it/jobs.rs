@@ -207,3 +207,31 @@ async fn the_command_line_warns_of_what_would_go_unnoticed() {
         assert_eq!(warnings(line), warning, "{line}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_secret_of_a_local_directory_is_not_taken_for_that_of_the_node() {
+    let (place, other) = (Place::new(), Place::new());
+    let node = place.node().start().await;
+    let secret = || {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_xcron"));
+        command.args(["secret", "worker"]).current_dir(other.path(""));
+        let output = command.env("XCRON_API", node.address().to_string()).output();
+        let output = output.expect("the program is built");
+        [output.stdout, output.stderr].map(|text| String::from_utf8(text).expect("UTF-8"))
+    };
+    let own = ends(&format!("secret worker --api {}", node.address()), 0, "whsec_");
+    assert_eq!(secret(), [own, String::new()]);
+    std::fs::create_dir(other.path("xcron-data")).expect("writable");
+    std::fs::write(other.path("xcron-data/secret"), "the secret of another cluster").expect("writable");
+    assert!(secret()[1].starts_with("warning: this is the secret of ./xcron-data"));
+}
+
+#[test]
+fn checking_a_workers_file_warns_of_a_missing_directory() {
+    let place = Place::new();
+    let file = "origins = ['http://127.0.0.1:9']\nsecret = 'whsec_+jHJh811nPCoIg53i5Jv79LnWDI+hUQv7mmwpabPoCk='\n\
+                [jobs.a]\ncommand = ['true']\ndirectory = 'gone'\n";
+    std::fs::write(place.path("jobs.toml"), file).expect("writable");
+    let check = format!("worker --check --config {}", place.path("jobs.toml").display());
+    ends(&check, 0, "warning: the directory of job a does not exist");
+}
