@@ -5,7 +5,7 @@ use xcron::core::reason::Reason;
 use xcron::core::task::{FireKey, MisfirePolicy, Outcome, Overlap};
 use xcron::limits::{CLOCK_OFFSET_MS_MAX, LIVE_FIRES_MAX};
 
-use crate::history::{Attempt, Call, Rules, Task, Violation, When, true_us};
+use crate::history::{Answered, Attempt, Call, Rules, Task, Violation, When, true_us};
 use crate::invariants::facts::{Facts, Run, broken, due, is_heard_2xx, ms, wall_ms};
 use crate::invariants::job_flow::has_room_from;
 use crate::invariants::loads::Loads;
@@ -52,6 +52,10 @@ fn lost(run: &Run<'_>, facts: &Facts<'_>, loads: &Loads<'_>) -> Option<String> {
         let due_us = true_us(due_ms);
         let start_us = due_us + task.rules.jitter_secs * 1_000_000;
         let promised_us = promise(run, facts, create.to_us, start_us);
+        let held_us = replayed_job_end_us(run, facts, task, due_us, promised_us);
+        let promised_us = held_us.map_or(promised_us, |end_us| {
+            promise(run, facts, create.to_us, end_us.max(start_us))
+        });
         // An attempt that was on its way when only the content was updated counts.
         let is_of_old = |attempt: &Attempt| {
             let contents = facts.contents_of(attempt);
@@ -74,6 +78,8 @@ fn lost(run: &Run<'_>, facts: &Facts<'_>, loads: &Loads<'_>) -> Option<String> {
         let is_excused = promised_us + CONNECTS_US > run.history.ended_us
             || facts.is_deleted_by(promised_us)
             || facts.is_stopped_by(promised_us)
+            || held_us.is_some()
+                && (task.rules.overlap == Overlap::Skip || next_us.is_some_and(|us| us <= promised_us))
             || may_be_unknown(run, task, due_us, promised_us)
             || may_be_passed_over(run, facts, task, due_ms, promised_us)
             || is_attempted_through(run, facts, due_ms, dues.get(place + 1).copied())
@@ -141,6 +147,25 @@ fn may_be_passed_over(run: &Run<'_>, facts: &Facts<'_>, task: &Task, due_ms: u64
     };
     let open = earlier.filter(|(_, attempts)| is_open(attempts)).count();
     open >= if overlap == Overlap::Allow { LIVE_FIRES_MAX } else { 1 }
+}
+
+/// The end of a job that a redrive or a backfill has started, if it counts for `overlap` at this due time.
+fn replayed_job_end_us(run: &Run<'_>, facts: &Facts<'_>, task: &Task, due_us: u64, promised_us: u64) -> Option<u64> {
+    task.rules.completion.filter(|_| task.rules.overlap != Overlap::Allow)?;
+    let end_us = |attempt: &&Attempt| {
+        let is_accepted = attempt.answered == Answered::Accepted || facts.reports_of(attempt).next().is_some();
+        let is_its = |outcome: &&&Outcome| {
+            (outcome.fire.due_ms, outcome.fire.trigger.name()) == (attempt.due_ms, attempt.trigger)
+        };
+        let ends = facts.outcomes.iter().filter(is_its);
+        let mut ends = ends.map(|outcome| true_us(outcome.at_ms) + run.clock_error_us());
+        // I34 checks that an outcome comes in time. Without one, the job outlasts the run.
+        let end_us = ends
+            .find(|end_us| *end_us >= attempt.at_us)
+            .unwrap_or(run.history.ended_us);
+        (is_accepted && attempt.at_us <= promised_us && end_us >= due_us).then_some(end_us)
+    };
+    facts.replays.iter().filter_map(end_us).max()
 }
 
 /// The latest time at which the job of this due time has got its outcome.

@@ -4,14 +4,14 @@ use bytes::Bytes;
 use xcron::core::alert::message::{AlertEvent, AlertMessage, EventDigest, EventKind, EventRun};
 use xcron::core::auxiliary::{AuxRow, Recording};
 use xcron::core::reason::Reason;
-use xcron::core::task::{FireKey, Life, Outcome, Verdict};
+use xcron::core::task::{FireKey, Life, Outcome, Overlap, Verdict};
 use xcron::id::{FireId, TaskKey};
 
 use super::{Sample, attempt, key, once, op, outcome, over, reindex, spec, wall};
 use crate::history::runs::{Completion, Deletion, Fired, Listing, Posted, Receipt, Report, ShownRun, Status};
 use crate::history::{Answered, Attempt, Call, CallResult, Rules, Task, When};
 use crate::invariants::{
-    accepted_once, delete_is_final, failures_alerted, fired_is_true, job_flow, listed_runs, one_outcome,
+    accepted_once, delete_is_final, failures_alerted, fired_is_true, job_flow, listed_runs, no_loss, one_outcome,
     replicas_agree, restarts, revivals,
 };
 
@@ -409,4 +409,38 @@ fn auxiliary_rows_count_for_the_digest() {
             node.groups[0].auxiliary.insert(row, Bytes::from(Recording.encode()));
         }
     });
+}
+
+#[test]
+fn a_due_time_waits_for_a_redriven_job_and_no_longer() {
+    for (overlap, answered, began_ms, is_loss) in [
+        (Overlap::QueueOne, Answered::Accepted, 126_000, false),
+        (Overlap::QueueOne, Answered::Accepted, 129_000, true),
+        (Overlap::QueueOne, Answered::Status(200), 126_000, true),
+        (Overlap::Allow, Answered::Accepted, 126_000, true),
+    ] {
+        let (mut run, mut task) = (super::good(), super::cron("cron"));
+        task.rules = Rules {
+            overlap,
+            ..job("").rules
+        };
+        run.history.ops[1].call = Call::Create(task.clone());
+        run.history.attempts[4] = attempt(began_ms, &task, 120_000, 1, 2, 200);
+        run.add(Attempt {
+            trigger: "redrive",
+            answered,
+            ..attempt(110_000, &task, 60_000, 1, 0, 202)
+        });
+        let mut redriven = outcome(60_000, 1, Verdict::Failed);
+        (redriven.fire, redriven.at_ms) = (redriven.fire.again(1, 1), wall(125_000));
+        for node in &mut run.nodes {
+            let (_, state) = node.groups[0].tasks.get_mut(&key("cron")).expect("it is stored");
+            state.outcomes.push(redriven);
+        }
+        assert_eq!(
+            run.breaks().contains(&no_loss::NAME),
+            is_loss,
+            "{overlap:?} {answered:?} {began_ms}"
+        );
+    }
 }
