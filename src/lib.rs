@@ -13,7 +13,7 @@ pub use xcron_runtime::{
 };
 pub use xcron_server::{self as api, config, node};
 pub use xcron_storage::{header_keys, identity, store, wal};
-pub use xcron_types::{id, limits, signature};
+pub use xcron_types::{id, limits, signature, webhook};
 
 /// The domain of xcron without any I/O.
 pub mod core {

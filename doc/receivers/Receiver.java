@@ -14,7 +14,9 @@ import java.net.http.HttpResponse;
 import java.security.GeneralSecurityException;
 import java.security.MessageDigest;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.Base64;
+import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -124,6 +126,41 @@ public class Receiver {
         return urls.isEmpty() ? "accepted" : "running";
     }
 
+    /** The elements of a JSON array, or the names and values of an object in turn. It checks nothing: use your usual JSON library. */
+    private static List<String> split(String json) {
+        var parts = new ArrayList<String>();
+        boolean isInString = false;
+        for (int at = 0, start = 0, depth = 0; at < json.length(); at++) {
+            char next = json.charAt(at);
+            if (next == '"') isInString = !isInString;
+            else if (isInString) at += next == '\\' ? 1 : 0;
+            else if (next == '[' || next == '{') start = ++depth == 1 ? at + 1 : start;
+            else if (next == ']' || next == '}' ? --depth == 0 : depth == 1 && (next == ',' || next == ':')) {
+                parts.add(json.substring(start, at).trim());
+                start = at + 1;
+            }
+        }
+        return parts;
+    }
+
+    /** Lists the runs that it refuses: xcron sends only those again. */
+    private String takeBatch(String namespace, String body) {
+        var runs = split(body);
+        if (runs.isEmpty()) return "not a batch of xcron";
+        var failed = new ArrayList<String>();
+        for (String json : runs) {
+            var parts = split(json);
+            var run = new HashMap<String, String>();
+            // Names and ids have no escapes.
+            for (int at = 1; at < parts.size(); at += 2) run.put(parts.get(at - 1).replace("\"", ""), parts.get(at));
+            if (!run.keySet().containsAll(List.of("id", "task", "generation", "body"))) return "not a batch of xcron";
+            String fire = run.get("id").replace("\"", ""), task = namespace + "/" + run.get("task").replace("\"", "");
+            String text = take(fire, task, Long.parseLong(run.get("generation")), run.get("body"), List.of());
+            if (text.equals("outdated") || text.equals("busy")) failed.add(run.get("id"));
+        }
+        return "{\"failed\":[" + String.join(",", failed) + "]}";
+    }
+
     private void work() {
         while (true) {
             try {
@@ -137,8 +174,12 @@ public class Receiver {
     private void answer(HttpExchange exchange) throws IOException {
         var headers = exchange.getRequestHeaders();
         byte[] bytes = exchange.getRequestBody().readAllBytes();
-        String text = "unsigned";
-        if (isSigned(headers, bytes)) {
+        String text;
+        if (!isSigned(headers, bytes)) {
+            text = "unsigned";
+        } else if (headers.containsKey("xcron-batch")) {
+            text = takeBatch(headers.getFirst("xcron-namespace"), new String(bytes, "UTF-8"));
+        } else {
             long generation = Long.parseLong(headers.getFirst("xcron-generation"));
             String fire = headers.getFirst("webhook-id");
             // Two namespaces may have a task of the same name.
@@ -147,6 +188,7 @@ public class Receiver {
         }
         int status = switch (text) {
             case "running" -> 202;
+            case "not a batch of xcron" -> 400;
             case "unsigned" -> 401;
             case "outdated" -> 409;
             case "busy" -> 503; // xcron sends it again

@@ -167,16 +167,41 @@ func take(fire, task string, generation int, body string, urls []string) (int, s
 	return http.StatusOK, "accepted"
 }
 
+// takeBatch lists the runs that it refuses: xcron sends only those again.
+func takeBatch(response http.ResponseWriter, namespace string, body []byte) {
+	var runs []struct {
+		ID, Task   string
+		Generation int
+		Body       json.RawMessage
+	}
+	if json.Unmarshal(body, &runs) != nil {
+		http.Error(response, "not a batch of xcron", http.StatusBadRequest)
+		return
+	}
+	failed := []string{}
+	for _, run := range runs {
+		if status, _ := take(run.ID, namespace+"/"+run.Task, run.Generation, string(run.Body), nil); status != http.StatusOK {
+			failed = append(failed, run.ID)
+		}
+	}
+	json.NewEncoder(response).Encode(map[string]any{"failed": failed})
+}
+
 func answer(response http.ResponseWriter, request *http.Request) {
 	body, err := io.ReadAll(request.Body)
 	generation, wrong := strconv.Atoi(request.Header.Get("xcron-generation"))
-	if err != nil || wrong != nil {
+	isBatch := request.Header.Get("xcron-batch") != ""
+	if err != nil || (wrong != nil && !isBatch) {
 		http.Error(response, "not a callback of xcron", http.StatusBadRequest)
 		return
 	}
 	if !isSigned(request.Header, body) {
 		response.WriteHeader(http.StatusUnauthorized)
 		fmt.Fprint(response, "unsigned")
+		return
+	}
+	if isBatch {
+		takeBatch(response, request.Header.Get("xcron-namespace"), body)
 		return
 	}
 	// Two namespaces may have a task of the same name.

@@ -75,13 +75,8 @@ async function runLongJob(fire, task, body) {
   await report(urls, result, 20);
 }
 
-function take(headers, body) {
-  const fire = headers["webhook-id"];
-  // Two namespaces may have a task of the same name.
-  const task = `${headers["xcron-namespace"]}/${headers["xcron-task-id"]}`;
-  const generation = Number(headers["xcron-generation"]);
+function take(fire, task, generation, body, urls) {
   if (generation < (newest.get(task) ?? 0)) return [409, "outdated"];
-  const urls = reportUrls(headers);
   if (running.has(fire)) {
     running.set(fire, urls);
     return [202, "repeated"];
@@ -104,6 +99,25 @@ function take(headers, body) {
   return [urls.length > 0 ? 202 : 200, "accepted"];
 }
 
+/** Lists the runs that it refuses: xcron sends only those again. */
+function takeBatch(namespace, body) {
+  let runs;
+  try {
+    runs = JSON.parse(body).map((run) => [run.id, `${namespace}/${run.task}`, run.generation, JSON.stringify(run.body)]);
+  } catch {
+    return [400, "not a batch of xcron"];
+  }
+  const failed = runs.filter((run) => take(...run, [])[0] !== 200).map(([fire]) => fire);
+  return [200, JSON.stringify({ failed })];
+}
+
+function answer(headers, body) {
+  if ("xcron-batch" in headers) return takeBatch(headers["xcron-namespace"], body);
+  // Two namespaces may have a task of the same name.
+  const task = `${headers["xcron-namespace"]}/${headers["xcron-task-id"]}`;
+  return take(headers["webhook-id"], task, Number(headers["xcron-generation"]), body, reportUrls(headers));
+}
+
 async function work(task, body) {
   console.log("working on", task, body);
 }
@@ -112,7 +126,7 @@ const server = createServer(async (request, response) => {
   const parts = [];
   for await (const part of request) parts.push(part);
   const body = Buffer.concat(parts);
-  const [status, text] = isSigned(request.headers, body) ? take(request.headers, body.toString()) : [401, "unsigned"];
+  const [status, text] = isSigned(request.headers, body) ? answer(request.headers, body.toString()) : [401, "unsigned"];
   response.writeHead(status).end(text);
 });
 server.listen(Number(process.argv[2]), "127.0.0.1", () => {

@@ -65,16 +65,28 @@ def report(urls: list[str], fields: dict[str, object], rounds: int) -> bool:
 
 
 def take(fire, task, generation, body, urls: list[str]):
-    with lock, db:  # one transaction
-        newest, = db.execute("SELECT max(generation) FROM job WHERE task = ?", (task,)).fetchone()
-        if newest is not None and generation < newest:
-            return 409, "outdated"
-        added = db.execute("INSERT OR IGNORE INTO job VALUES (?, ?, ?, ?, 0)", (fire, task, generation, body))
-        text = "accepted" if added.rowcount else "repeated"
-        if not urls or db.execute("SELECT done FROM job WHERE fire = ?", (fire,)).fetchone()[0]:
-            return 200, text
-        db.execute("INSERT OR REPLACE INTO long_job VALUES (?, ?)", (fire, json.dumps(urls)))
-        return 202, text
+    """Call it with the lock, in a transaction."""
+    newest, = db.execute("SELECT max(generation) FROM job WHERE task = ?", (task,)).fetchone()
+    if newest is not None and generation < newest:
+        return 409, "outdated"
+    added = db.execute("INSERT OR IGNORE INTO job VALUES (?, ?, ?, ?, 0)", (fire, task, generation, body))
+    text = "accepted" if added.rowcount else "repeated"
+    if not urls or db.execute("SELECT done FROM job WHERE fire = ?", (fire,)).fetchone()[0]:
+        return 200, text
+    db.execute("INSERT OR REPLACE INTO long_job VALUES (?, ?)", (fire, json.dumps(urls)))
+    return 202, text
+
+
+def take_batch(namespace: str, body: bytes) -> tuple[int, str]:
+    """Lists the runs that it refuses: xcron sends only those again."""
+    try:
+        runs = [(run["id"], f"{namespace}/{run['task']}", int(run["generation"]), json.dumps(run["body"]).encode())
+                for run in json.loads(body)]
+    except (ValueError, KeyError, TypeError):
+        return 400, "not a batch of xcron"
+    with lock, db:  # one commit for all runs
+        failed = [fire for fire, *what in runs if take(fire, *what, [])[0] != 200]
+    return 200, json.dumps({"failed": failed}, separators=(",", ":"))
 
 
 def work(task, generation, body):
@@ -133,12 +145,15 @@ def work_for_ever():
 class Receiver(BaseHTTPRequestHandler):
     def do_POST(self):
         body = self.rfile.read(int(self.headers["content-length"]))
-        # Two namespaces may have a task of the same name.
-        fire, task = self.headers["webhook-id"], "/".join(map(self.headers.get, ("xcron-namespace", "xcron-task-id")))
-        if is_signed(self.headers, body):
-            status, text = take(fire, task, int(self.headers["xcron-generation"]), body, report_urls(self.headers))
-        else:
+        if not is_signed(self.headers, body):
             status, text = 401, "unsigned"
+        elif "xcron-batch" in self.headers:
+            status, text = take_batch(self.headers["xcron-namespace"], body)
+        else:
+            # Two namespaces may have a task of the same name.
+            fire, task = self.headers["webhook-id"], "/".join(map(self.headers.get, ("xcron-namespace", "xcron-task-id")))
+            with lock, db:  # one transaction
+                status, text = take(fire, task, int(self.headers["xcron-generation"]), body, report_urls(self.headers))
         has_work.set()
         self.send_response(status)
         self.send_header("content-length", str(len(text)))

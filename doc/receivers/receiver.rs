@@ -2,7 +2,7 @@
 //!
 //! Drops repeats and requests of replaced nodes, and answers before it works. It remembers in memory: receiver.py shows the same
 //! with a database, which outlives a restart. With a secret of `xcron secret` in WEBHOOK_SECRET it refuses what xcron has not
-//! signed. HTTP, SHA-256 and base64 are the least that serves xcron: use the libraries that you know.
+//! signed. HTTP, JSON, SHA-256 and base64 are the least that serves xcron: use the libraries that you know.
 
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -13,8 +13,8 @@ use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const REMEMBERED_MAX: usize = 100_000;
-/// More than xcron sends: 64 KiB of body.
-const REQUEST_BYTES_MAX: u64 = 128 << 10;
+/// More than xcron sends: 4 MiB of body in a batch.
+const REQUEST_BYTES_MAX: u64 = 5 << 20;
 
 /// Forgets its oldest keys.
 #[derive(Default)]
@@ -87,6 +87,28 @@ fn decoded(text: &str) -> Option<Vec<u8>> {
         }
     }
     Some(bytes)
+}
+
+/// The elements of a JSON array, or the names and values of an object in turn. It checks nothing: use your usual JSON library.
+fn split(json: &str) -> Vec<&str> {
+    let (mut parts, mut start, mut depth, mut is_in_string) = (Vec::new(), 0, 0, false);
+    let mut bytes = json.bytes().enumerate();
+    while let Some((at, byte)) = bytes.next() {
+        match byte {
+            b'"' => is_in_string = !is_in_string,
+            b'\\' => _ = bytes.next(),
+            _ if is_in_string => {}
+            b'[' | b'{' if depth == 0 => (start, depth) = (at + 1, 1),
+            b',' | b':' | b']' | b'}' if depth == 1 => {
+                parts.push(json[start..at].trim());
+                start = at + 1;
+            }
+            b'[' | b'{' => depth += 1,
+            b']' | b'}' => depth -= 1,
+            _ => {}
+        }
+    }
+    parts
 }
 
 /// Not if somebody sends an old request again: its time is signed too.
@@ -165,7 +187,22 @@ struct Receiver {
 }
 
 impl Receiver {
-    fn take(&mut self, headers: &HashMap<String, String>, body: String) -> (u16, &'static str) {
+    /// Lists the runs that it refuses: xcron sends only those again. `None`: it is not a batch.
+    fn take_batch(&mut self, namespace: &str, body: &str) -> Option<String> {
+        let (runs, mut failed) = (split(body), Vec::new());
+        for run in &runs {
+            // Names and ids have no escapes.
+            let run: HashMap<_, _> = split(run).chunks_exact(2).map(|pair| (pair[0].trim_matches('"'), pair[1])).collect();
+            let (fire, task) = (run.get("id")?.trim_matches('"'), run.get("task")?.trim_matches('"'));
+            let (generation, body) = (run.get("generation")?.parse().ok()?, run.get("body")?.to_string());
+            if self.take(fire, &format!("{namespace}/{task}"), generation, body, Vec::new()).0 != 200 {
+                failed.push(run["id"]);
+            }
+        }
+        (!runs.is_empty()).then(|| format!(r#"{{"failed":[{}]}}"#, failed.join(",")))
+    }
+
+    fn take_one(&mut self, headers: &HashMap<String, String>, body: String) -> (u16, &'static str) {
         let header = |name| headers.get(name).map_or("", String::as_str);
         let fire = header("webhook-id");
         // Two namespaces may have a task of the same name.
@@ -173,10 +210,13 @@ impl Receiver {
         let Ok(generation) = header("xcron-generation").parse() else {
             return (400, "not a callback of xcron");
         };
+        self.take(fire, task, generation, body, report_urls(headers))
+    }
+
+    fn take(&mut self, fire: &str, task: &str, generation: u64, body: String, urls: Vec<(String, String)>) -> (u16, &'static str) {
         if self.newest.values.get(task).is_some_and(|newest| generation < *newest) {
             return (409, "outdated");
         }
-        let urls = report_urls(headers);
         if let Some(known) = self.running.get_mut(fire) {
             *known = urls;
             return (202, "repeated");
@@ -199,6 +239,9 @@ impl Receiver {
 
 fn answer(stream: &TcpStream, receiver: &Mutex<Receiver>) -> io::Result<()> {
     let mut reader = BufReader::new(stream.take(REQUEST_BYTES_MAX));
+    if reader.fill_buf()?.is_empty() {
+        return Ok(()); // xcron connects ahead of time, and may then have nothing to send
+    }
     let mut headers = HashMap::new();
     loop {
         let mut line = String::new();
@@ -212,10 +255,15 @@ fn answer(stream: &TcpStream, receiver: &Mutex<Receiver>) -> io::Result<()> {
     let length = headers.get("content-length").and_then(|length| length.parse().ok());
     let mut body = String::new();
     reader.take(length.unwrap_or(0)).read_to_string(&mut body)?;
-    let (status, text) = if is_signed(&headers, &body) {
-        receiver.lock().expect("no thread panics").take(&headers, body)
-    } else {
+    let lock = || receiver.lock().expect("no thread panics");
+    let failed;
+    let (status, text) = if !is_signed(&headers, &body) {
         (401, "unsigned")
+    } else if headers.contains_key("xcron-batch") {
+        failed = lock().take_batch(headers.get("xcron-namespace").map_or("", String::as_str), &body);
+        failed.as_deref().map_or((400, "not a batch of xcron"), |json| (200, json))
+    } else {
+        lock().take_one(&headers, body)
     };
     let length = text.len();
     let mut stream = stream;

@@ -95,6 +95,8 @@ pub struct Rules {
     pub completion: Option<Completion>,
     /// `callback.success_if` wants the code 0, and `callback.capture` is `always`.
     pub checks_body: bool,
+    /// `callback.batch.max`.
+    pub batch_max: Option<u16>,
     /// It has the label that the alert rules match.
     pub is_watched: bool,
 }
@@ -275,7 +277,7 @@ pub enum Answered {
     Status(u16),
     /// The task's runs are long jobs, and 202 was sent and received.
     Accepted,
-    /// 200 was sent and received, with a body that the task's `success_if` does not accept.
+    /// 200 was sent and received, with a body that the task's `success_if` does not accept, or that lists this run of a batch as failed.
     Rejected,
     /// This status was sent, but the node did not receive it: reset, timeout or partition.
     Unheard(u16),

@@ -12,6 +12,8 @@ use parking_lot::Mutex;
 
 /// States that at least one run of the swarm must reach. Otherwise the swarm does not test enough.
 pub const SOMETIMES: &[&str] = &[
+    "a batch with runs of several groups",
+    "a batch of which only some runs failed",
     "a retry",
     "an answer that did not arrive",
     "a group fired by a second leader",

@@ -4,6 +4,7 @@
 //! URLs are `http://NAME.test/...`. NAME begins with the name of a [`Behaviour`]; otherwise the target is `ok`. The path `/hang`
 //! hangs on every host. The requests of long jobs go to `jobs.rs`.
 
+mod batches;
 mod jobs;
 mod plan;
 
@@ -210,6 +211,7 @@ impl Targets {
             run,
             clock,
             kept: Arc::default(),
+            withdrawn: Arc::default(),
         })
     }
 }
@@ -222,6 +224,7 @@ struct Way {
     clock: Arc<NodeClock>,
     /// Kept connections, by the name of the target.
     kept: Arc<Mutex<BTreeMap<String, Kept>>>,
+    withdrawn: Arc<Mutex<batches::Withdrawn>>,
 }
 
 impl fmt::Debug for Way {
@@ -244,7 +247,8 @@ impl Deliver for Way {
         let way = self.clone();
         Box::pin(async move {
             let decided_us = way.clock.true_us();
-            let kept = way.kept_for(&attempt);
+            let (runs, kept) = (batches::runs(&attempt, &extras.reading), way.kept_for(&attempt));
+            let decided = way.withdrawn.lock().decided_us(&runs, decided_us);
             // The attempt of a node that must crash needs no time to connect.
             let is_there = kept.is_some() || trap.is_some();
             let connecting = way.targets.inner.lock().connecting(&attempt, is_there);
@@ -253,13 +257,18 @@ impl Deliver for Way {
             }
             if let Some(kind) = connecting.failed {
                 let mut plan = none(Duration::ZERO, Answered::Lost, kind);
-                way.begin(&attempt, decided_us, plan);
+                for (run, decided_us) in runs.iter().zip(decided) {
+                    way.begin(run, decided_us, plan);
+                }
                 let (answer, is_sent) = (plan.answer, false);
                 return (Delivered::Ended { answer, is_sent }, plan.read(&extras.reading));
             }
             if !may_send() {
                 let withdrawn = (attempt.task_id.to_string(), way.clock.true_us());
                 way.targets.inner.lock().recorder.lock().withdrawn.push(withdrawn);
+                if runs.len() > 1 {
+                    way.withdrawn.lock().note(&runs, &decided, way.clock.true_us());
+                }
                 return (Delivered::Withdrawn, None);
             }
             let mut plan = match &extras.report_to {
@@ -269,9 +278,14 @@ impl Deliver for Way {
             if trap.is_some() {
                 plan.after = TIMEOUT;
             }
-            let place = way.begin(&attempt, decided_us, plan);
+            let plans = batches::plans(&runs, &mut plan, &extras.reading, &mut way.targets.inner.lock().dice);
+            let places: Vec<_> = (runs.iter().zip(&plans).zip(decided))
+                .map(|((run, plan), decided_us)| way.begin(run, decided_us, *plan))
+                .collect();
             sleep(plan.after).await;
-            way.end(&attempt, place, plan);
+            for (place, plan) in places.into_iter().zip(plans) {
+                way.end(&attempt, place, plan);
+            }
             let captured = plan.read(&extras.reading);
             let (answer, is_sent) = (plan.answer, true);
             (Delivered::Ended { answer, is_sent }, captured)

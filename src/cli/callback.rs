@@ -43,12 +43,23 @@ impl<'a> ReceivedCallback<'a> {
 
     /// How long after its due time it has arrived, for people.
     pub fn lateness(&self, now_ms: u64) -> String {
-        match self.due_ms {
-            Some(due_ms) if due_ms > now_ms => format!("{} ms EARLY", due_ms - now_ms),
-            Some(due_ms) => format!("+{} ms", now_ms - due_ms),
-            None => "no due".to_owned(),
-        }
+        self.due_ms
+            .map_or_else(|| "no due".to_owned(), |due_ms| lateness(due_ms, now_ms))
     }
+}
+
+pub fn lateness(due_ms: u64, now_ms: u64) -> String {
+    match now_ms.checked_sub(due_ms) {
+        Some(late_ms) => format!("+{late_ms} ms"),
+        None => format!("{} ms EARLY", due_ms - now_ms),
+    }
+}
+
+/// The runs in a request, if it is a batch.
+pub fn batched_runs(headers: &HeaderMap, body: &[u8]) -> Option<Vec<webhook::BatchedRun>> {
+    headers
+        .get(webhook::BATCH)
+        .and_then(|_| serde_json::from_slice(body).ok())
 }
 
 /// The beginning of a body, without line ends. Other control characters are escaped when it is printed.

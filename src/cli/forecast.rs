@@ -59,6 +59,10 @@ fn text(forecast: &Forecast, width: usize) -> String {
         let targets = forecast.targets.iter();
         lines.extend(targets.map(|busy| format!("  {}: {about}{}", busy.target, thousands(busy.fires))));
     }
+    if !forecast.bursts.is_empty() {
+        lines.push("bursts".to_owned());
+        lines.extend(forecast.bursts.iter().map(|burst| format!("  {}", burst.text)));
+    }
     if !forecast.incomplete.is_empty() {
         let groups = forecast.incomplete.len();
         lines.push(format!(
@@ -117,6 +121,7 @@ mod tests {
                 target: "http://a".to_owned(),
                 fires: 61_201,
             }],
+            bursts: Vec::new(),
             incomplete: Vec::new(),
         }
     }

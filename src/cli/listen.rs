@@ -13,11 +13,12 @@ use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode};
 
 use crate::cli::callback::{ReceivedCallback, shown};
+use crate::cli::callback::{batched_runs, lateness};
 use crate::cli::print;
 use crate::cli::receiver::{Receive, serve};
 use xcron_runtime::clock::Clock;
 use xcron_types::instant::{duration_ms, rfc3339_ms};
-use xcron_types::limits::BODY_BYTES_MAX;
+use xcron_types::limits::BATCHED_BYTES_MAX;
 use xcron_types::signature::SigningSecret;
 use xcron_types::webhook;
 
@@ -96,17 +97,30 @@ impl<C: Clock> Listener<C> {
             Some(_) if head.headers.contains_key(webhook::SIGNATURE) => "  SIGNED WITH ANOTHER SECRET",
             Some(_) => "  NOT SIGNED",
         };
+        let (late, what) = match head.headers.get(webhook::BATCH) {
+            Some(runs) => (String::new(), format!("batch of {}", shown(runs.as_bytes()))),
+            None => (callback.lateness(now_ms), shown(body)),
+        };
         let line = format!(
-            "{} {:>9}  {} {}{of}{signed}  {}\n",
+            "{} {late:>9}  {} {}{of}{signed}  {what}\n",
             &time[11..23],
-            callback.lateness(now_ms),
             head.method,
-            head.uri,
-            shown(body)
+            head.uri
         );
+        let runs = batched_runs(&head.headers, body).into_iter().flatten().map(|run| {
+            let (late, body) = (
+                lateness(run.due.as_millis(), now_ms),
+                shown(run.body.as_str().as_bytes()),
+            );
+            format!(
+                "{late:>22}    {}  attempt {}  {body}\n",
+                shown(run.task.as_bytes()),
+                run.attempt
+            )
+        });
         let headers = head.headers.iter().filter(|_| self.args.headers);
         let headers = headers.map(|(name, value)| format!("    {name}: {}\n", shown(value.as_bytes())));
-        std::iter::once(line).chain(headers).collect()
+        std::iter::once(line).chain(headers).chain(runs).collect()
     }
 }
 
@@ -114,7 +128,7 @@ impl<C: Clock> Receive for Listener<C> {
     async fn receive(&self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, &'static str> {
         let now_ms = self.clock.wall_ms();
         let (head, body) = request.into_parts();
-        let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
+        let body = Limited::new(body, BATCHED_BYTES_MAX).collect().await;
         let body = body.map_err(|_| "the body is truncated or too large")?.to_bytes();
         // The output may be closed: callbacks still get a response.
         drop(print(&self.text(&head, &body, now_ms)));

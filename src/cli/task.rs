@@ -14,6 +14,7 @@ use xcron_types::jobs::CancelRunRequest;
 use xcron_types::json::{Duration, Timestamp};
 use xcron_types::operations::BulkAction;
 use xcron_types::task::NewTask;
+use xcron_types::tasks::WriteResponse;
 use xcron_types::tasks::{PauseRequest, TouchRequest};
 use xcron_types::text::escaped;
 
@@ -267,7 +268,12 @@ impl Create {
             // Scripts get the same standard output as the first time.
             complain(&message);
         }
-        show.done(id, &response.body, &format!("created {id}"))
+        show.done(id, &response.body, &format!("created {id}"))?;
+        let notes = serde_json::from_slice(&response.body).map(|written: WriteResponse| written.notes);
+        for note in notes.unwrap_or_default() {
+            complain(&format!("note: {note}"));
+        }
+        Ok(())
     }
 
     fn task(self) -> anyhow::Result<NewTask> {

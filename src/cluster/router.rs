@@ -32,8 +32,10 @@ use crate::peer::BoxFuture;
 use crate::raft::Group;
 use xcron_core::intent::{Rejection, Request, Written};
 use xcron_core::quota::Exceeded;
+use xcron_core::reason::Reason;
 use xcron_core::release::SECOND;
 use xcron_core::secondary_index::{Facet, FoundBy};
+use xcron_core::target::Target;
 use xcron_core::task::TaskView;
 use xcron_types::id::{GroupId, Namespace, NodeId, TaskId};
 
@@ -162,6 +164,11 @@ pub trait Tasks: Send + Sync + 'static {
         limit: usize,
     ) -> BoxFuture<'r, Upcoming> {
         self.next_dues(from, before_ms, limit)
+    }
+
+    /// When and why the leader of this task has failed to connect to the target of its flow in advance. `None` also if it does not respond.
+    fn unreachable(&self, _id: TaskId, _flow: Target) -> BoxFuture<'_, Option<(u64, Reason)>> {
+        Box::pin(std::future::ready(None))
     }
 
     /// Whether a node of release 0.1.0 is in the cluster.

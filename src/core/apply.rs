@@ -6,8 +6,8 @@
 //! There is no clock, no random number and no time zone in here, so that all replicas compute the same bytes. The digest in
 //! [`GroupState`] proves that they do.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -119,8 +119,8 @@ impl Touched {
 pub struct Batch<'v, V> {
     view: &'v V,
     group: GroupState,
-    /// Boxed, because the map moves its values at each insert.
-    touched: BTreeMap<TaskKey, Box<Touched>>,
+    /// Hashed, because an outcome looks its task up ten times. Boxed, because the map moves its values when it grows.
+    touched: HashMap<TaskKey, Box<Touched>, foldhash::fast::FixedState>,
     /// The directory before and after this batch, if it was read.
     directory: Option<(Directory, Directory)>,
     rows: BTreeMap<AuxKey, auxiliary::TouchedRow>,
@@ -139,7 +139,7 @@ impl<'v, V: View> Batch<'v, V> {
         Self {
             view,
             group,
-            touched: BTreeMap::new(),
+            touched: HashMap::default(),
             directory: None,
             rows: BTreeMap::new(),
             counts: runs::OpenCounts::default(),
@@ -235,7 +235,9 @@ impl<'v, V: View> Batch<'v, V> {
             tally: self.tally,
             ..Changes::default()
         };
-        for (key, touched) in self.touched {
+        let mut touched = Vec::from_iter(self.touched);
+        touched.sort_unstable_by_key(|(key, _)| *key);
+        for (key, touched) in touched {
             let pending = |state: &Option<TaskState>| u64::from(is_pending(state.as_ref()));
             self.group.pending = self.group.pending + pending(&touched.after) - pending(&touched.before);
             self.group.digest = changes::collect(key, *touched, &mut changes, self.group.digest);

@@ -30,6 +30,10 @@ pub fn explain(view: &TaskView, now_ms: u64, language: Language) -> Vec<String> 
         let jitter = language.t("Each run starts {} after its scheduled time (jitter of up to {}).");
         told.push(jitter.with(delay).with(most).into());
     }
+    if let Some(max) = definition.callback.batch_max() {
+        let batch = language.t("Its runs are delivered in batches of up to {}, together with those of other tasks.");
+        told.push(batch.with(max).into());
+    }
     told.extend(pause(state, definition.schedule.is_periodic(), language));
     told.push(next(state, now_ms, language));
     told.extend(state.live.iter().map(|open| live(open, state, language)));
@@ -311,7 +315,8 @@ fn with_advice(told: Phrase<'static>, reason: Reason, language: Language) -> Phr
         Reason::None(NoAnswer::NotAllowed) => {
             language.t("{} The address is blocked: see the settings fire.allow_targets and fire.private_targets.")
         }
-        Reason::Rejected(_) => language.t("{} The response's body did not meet callback.success_if."),
+        Reason::Rejected(_) => language
+            .t("{} The response's body did not meet callback.success_if, or did not confirm this run of a batch."),
         Reason::JobFailed => language.t("{} The job reported a failure."),
         Reason::JobTimeout => language.t("{} The job reported no result within callback.completion.timeout."),
         Reason::HeartbeatLost => language.t("{} The job sent no report within callback.completion.heartbeat."),

@@ -20,6 +20,9 @@ pub const FORECAST_MINUTES: u16 = 1_440;
 /// Most entries that are read of one instant, and of one minute. What is behind them is estimated.
 const INSTANT_ENTRIES_MAX: usize = 32;
 const MINUTE_ENTRIES_MAX: usize = 64;
+/// So many more may be read in the whole day, up to the second number of one instant. A minute with a few bursts is not like its beginning.
+const SPARE_ENTRIES: usize = 4_096;
+const INSTANT_SPARE_MAX: usize = 256;
 /// Most tasks whose schedules are read, and most minutes that are counted from these schedules.
 const SAMPLE_MAX: usize = 500;
 const SAMPLE_MINUTES_MAX: usize = 20_000;
@@ -119,6 +122,7 @@ pub struct DayCount {
     next: (u64, TaskKey),
     /// The entries of the current minute.
     minute: Vec<Entry>,
+    spare: usize,
     counted: BTreeMap<Target, Counted>,
     /// The tasks with the lowest keys, and their next due times.
     sample: BTreeMap<TaskKey, (u64, Target)>,
@@ -136,6 +140,7 @@ impl DayCount {
             from_ms,
             next: (from_ms, LOWEST),
             minute: Vec::new(),
+            spare: SPARE_ENTRIES,
             counted: BTreeMap::new(),
             sample: BTreeMap::new(),
             known_below: None,
@@ -184,8 +189,13 @@ impl DayCount {
                 .rev()
                 .take_while(|other| other.at_ms == *at_ms)
                 .count();
-            if at_once == INSTANT_ENTRIES_MAX {
-                self.estimate_instant(*at_ms, *key);
+            let is_beyond = at_once >= INSTANT_ENTRIES_MAX || self.minute.len() >= MINUTE_ENTRIES_MAX;
+            if is_beyond && self.spare > 0 && at_once < INSTANT_SPARE_MAX {
+                self.spare -= 1;
+                continue;
+            }
+            if at_once >= INSTANT_ENTRIES_MAX {
+                self.estimate_instant(*at_ms, *key, at_once);
                 return;
             }
             if self.minute.len() >= MINUTE_ENTRIES_MAX {
@@ -195,12 +205,12 @@ impl DayCount {
         }
     }
 
-    /// The last entries are at one instant, and there are more. Their keys are in order and evenly spread.
-    #[expect(clippy::cast_precision_loss, reason = "a small constant")]
-    fn estimate_instant(&mut self, at_ms: u64, highest: TaskKey) {
+    /// The last `count` entries are at one instant, and there are more. Their keys are in order and evenly spread.
+    #[expect(clippy::cast_precision_loss, reason = "a small number")]
+    fn estimate_instant(&mut self, at_ms: u64, highest: TaskKey, count: usize) {
         // Of n evenly spread keys, the lowest k cover k / (n + 1) of the range.
-        let stands_for = (INSTANT_ENTRIES_MAX - 1) as f64 / INSTANT_ENTRIES_MAX as f64 / share_below(highest);
-        let first = self.minute.len() - INSTANT_ENTRIES_MAX;
+        let stands_for = (count - 1) as f64 / count as f64 / share_below(highest);
+        let first = self.minute.len() - count;
         for entry in &mut self.minute[first..] {
             entry.stands_for = stands_for;
         }
@@ -349,7 +359,7 @@ impl DayCount {
 
 /// The part of all keys that is not above this one.
 #[expect(clippy::cast_precision_loss, reason = "a part of all keys")]
-fn share_below(key: TaskKey) -> f64 {
+pub fn share_below(key: TaskKey) -> f64 {
     (u128::from_be_bytes(key.0) as f64 / u128::MAX as f64).max(f64::MIN_POSITIVE)
 }
 

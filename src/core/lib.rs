@@ -10,6 +10,8 @@ pub mod alert;
 pub mod apply;
 pub mod auxiliary;
 pub mod backup;
+pub mod batch;
+pub mod burst;
 pub mod channel;
 pub mod directory;
 pub mod drift;

@@ -51,6 +51,15 @@ pub fn url_of(url: &str) -> Result<Url, ParseError> {
     }
 }
 
+/// The path and query of a URL as a request has them, if they need no normalisation.
+pub fn plain_path(url: &str) -> Option<&str> {
+    let start = before_path(url)?;
+    let path = &url[start.len() - 1..];
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-_.~?=&,:+".contains(&byte);
+    let is_kept = url.bytes().all(is_plain) && !start.contains('?') && !path.contains("/.");
+    is_kept.then_some(path)
+}
+
 /// The text up to the first slash of the path. `None` if the parser might see the end of the host elsewhere.
 fn before_path(url: &str) -> Option<&str> {
     let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"))?;
@@ -74,6 +83,13 @@ mod tests {
             for url in urls {
                 prop_assert_eq!(origin_of(&url).map(|url| seen(&url)), Url::parse(&url).map(|url| seen(&url)), "{}", url);
                 prop_assert_eq!(url_of(&url), Url::parse(&url), "{}", url);
+            }
+        }
+
+        #[test]
+        fn a_plain_path_is_what_the_parser_makes_of_it(url in r"https?://a[b?:.]{0,2}/[ab/.?=&,:+~%'# -]{0,8}") {
+            if let (Some(path), Ok(parsed)) = (plain_path(&url), Url::parse(&url)) {
+                prop_assert_eq!(path, &parsed[Position::BeforePath..]);
             }
         }
     }

@@ -70,6 +70,9 @@ impl Facet {
     }
 }
 
+/// `label("", DEFAULT)`.
+const DEFAULT_HASH: u64 = 4_478_962_333_256_341_346;
+
 /// The hash of a label, by which it is found. It is stored, so it is frozen.
 pub fn label(name: &str, value: &str) -> u64 {
     // No label has a zero byte.
@@ -78,7 +81,8 @@ pub fn label(name: &str, value: &str) -> u64 {
 
 /// The hash by which the tasks of a namespace other than `default` are found. No label has an empty name.
 pub fn namespace(name: &str) -> u64 {
-    label("", name)
+    // Each create and each outcome asks for it.
+    if name == DEFAULT { DEFAULT_HASH } else { label("", name) }
 }
 
 /// The hash by which the tasks of a flow are found. No label has a control character.
@@ -135,6 +139,7 @@ mod tests {
         assert_eq!(label("team", "billing"), LABEL);
         assert_ne!(label("a", "bc"), label("ab", "c"));
         assert_eq!((periodic(), label("\u{1}", "periodic")), (PERIODIC, PERIODIC));
+        assert_eq!(namespace(DEFAULT), label("", DEFAULT));
     }
 
     #[test]

@@ -26,6 +26,7 @@ pub use definition::{Bounds, Definition, Exclusion, Schedule};
 pub use detail::{AttemptDetail, AttemptKey, Captured, StoredReport};
 pub use extract::{Extract, ResultCall};
 pub use fire::{FireKey, LiveFire, Origin, Phase, Trigger};
+pub(crate) use handling::BYTE_ORDER_MARK;
 pub use handling::{BodyFault, Completion, Handling, SuccessIf};
 pub use history::{AttemptRecord, HistoryLimit, HistoryPage, HistoryPages};
 pub use job::{EndedJob, JobTerms, LongJob, TaskJobs};
@@ -55,6 +56,10 @@ pub struct Task {
 impl Task {
     /// The due times of a periodic task. `None` for a one-shot.
     pub fn timetable(&self) -> Result<Option<Timetable>, CronError> {
+        // The seed costs a hash.
+        if !self.definition.schedule.is_periodic() {
+            return Ok(None);
+        }
         self.definition.timetable(Seed::of(self.id.key()), self.created_ms)
     }
 

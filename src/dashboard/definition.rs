@@ -14,7 +14,7 @@ use xcron_types::task::{Definition, SuccessIf};
 use xcron_types::text::{JSON_BLANKS, escaped_except};
 
 /// The fields for which `xcron task create` has a flag.
-const FLAGS: [(&str, &str); 19] = [
+const FLAGS: [(&str, &str); 20] = [
     ("name", "name"),
     ("flow", "flow"),
     ("overlap", "overlap"),
@@ -33,6 +33,7 @@ const FLAGS: [(&str, &str); 19] = [
     ("callback.capture", "capture"),
     ("callback.completion.timeout", "job-timeout"),
     ("callback.completion.heartbeat", "job-heartbeat"),
+    ("callback.batch.max", "batch"),
     ("misfire.policy", "misfire"),
 ];
 

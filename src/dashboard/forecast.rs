@@ -107,6 +107,7 @@ mod tests {
             minutes,
             busiest: Vec::new(),
             targets: Vec::new(),
+            bursts: Vec::new(),
             incomplete: Vec::new(),
         };
         let cells = cells(&forecast);

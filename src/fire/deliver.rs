@@ -7,56 +7,51 @@
 use std::fmt::Debug;
 use std::future::Future;
 use std::path::PathBuf;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use reqwest::header::{AUTHORIZATION, HeaderValue};
-use reqwest::{Body, Method, Request, StatusCode};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Sleep, sleep};
 
-use self::answer::{read_and_drop, summary};
-use self::clients::Clients;
-use self::credentials::{Credential, Credentials};
-use self::failure::Failure;
-use self::headers::{add_report_headers, callback_headers};
-use self::last_look::{CheckedBody, LastCheck};
+use self::clients::{Clients, name_in};
+use self::credentials::Credentials;
 use self::names::{Lookup, SystemLookup};
-use self::redact::Secrets;
 use self::report::Reports;
+use self::sender::Sender;
 use crate::target_rules::{NotAProxy, ProxyServer, TargetRules, Targets};
-use xcron_core::origin::url_of;
-use xcron_core::reason::{Cause, NoAnswer};
 use xcron_core::retry::TargetAnswer;
-use xcron_core::target::is_callable;
 use xcron_core::task::{self, Captured, Trigger};
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
 use xcron_runtime::secret::ClusterSecret;
 use xcron_types::id::{FireId, TaskId};
-use xcron_types::limits::{ATTEMPT_TIMEOUT_MS_MAX, CAPTURED_BYTES_MAX, IDLE_PER_TARGET_MAX};
-use xcron_types::task::Capture;
+use xcron_types::limits::{ATTEMPT_TIMEOUT_MS_MAX, IDLE_PER_TARGET_MAX};
 
+mod ahead;
 mod answer;
 mod capture;
 mod clients;
+mod connection;
 mod connector;
 mod credentials;
 mod failure;
 mod headers;
-mod kept;
 mod last_look;
 mod names;
 mod outbound;
+mod pool;
 mod race;
 mod redact;
 mod report;
+mod request;
+mod response;
+mod sender;
+mod site;
 mod tls;
 mod tunnel;
 
-pub use self::capture::Reading;
+pub use self::ahead::Expected;
+pub use self::capture::{Batched, Reading};
 pub use self::credentials::BadCredentials;
 pub use self::names::PeerNames;
 pub(crate) use self::redact::redact_report;
@@ -171,6 +166,9 @@ pub type Delivering = Pin<Box<dyn Future<Output = Delivered> + Send>>;
 /// The future of [`Deliver::is_ready`].
 pub type Ready = Pin<Box<dyn Future<Output = bool> + Send>>;
 
+/// The future of [`Deliver::connect_ahead`]: why the target could not be reached, if it could not.
+pub type Connecting = Pin<Box<dyn Future<Output = Option<TargetAnswer>> + Send>>;
+
 /// Sends callback requests.
 pub trait Deliver: Debug + Send + Sync {
     /// Whether an attempt at this URL can begin without waiting for name servers. Ends within
@@ -192,6 +190,11 @@ pub trait Deliver: Debug + Send + Sync {
     fn exchange(&self, attempt: Attempt, _extras: Extras, may_send: MaySend) -> Exchanging {
         let delivering = self.deliver(attempt, may_send);
         Box::pin(async move { (delivering.await, None) })
+    }
+
+    /// Has connections open when these attempts begin. It sends no request. The default does nothing.
+    fn connect_ahead(&self, _expected: Expected) -> Connecting {
+        Box::pin(std::future::ready(None))
     }
 
     /// The secret headers that this node adds to the task's requests for this URL.
@@ -296,15 +299,6 @@ impl DeliverOptions {
 #[derive(Clone, Debug)]
 pub struct HttpDeliver(Arc<Sender>);
 
-#[derive(Debug)]
-struct Sender {
-    clients: Clients,
-    credentials: Credentials,
-    /// Signs the requests.
-    secret: ClusterSecret,
-    reports: Reports,
-}
-
 impl HttpDeliver {
     /// Builds the clients. This reads the machine's root certificates and takes some milliseconds.
     ///
@@ -338,7 +332,7 @@ impl HttpDeliver {
         Ok(deliver)
     }
 
-    /// Sets, once, who knows the oldest release in the cluster. Results have a [`Cause`] only while all nodes know causes.
+    /// Sets, once, who knows the oldest release in the cluster. Results have a cause only while all nodes know causes.
     pub fn ask_release(&self, release: impl Fn() -> u16 + Send + Sync + 'static) {
         self.0.reports.release.get_or_init(|| Box::new(release));
     }
@@ -366,6 +360,9 @@ impl Deliver for HttpDeliver {
     }
 
     fn is_ready_for(&self, task: &TaskId, url: &Arc<str>) -> Ready {
+        if name_in(url).is_none() {
+            return Box::pin(std::future::ready(true));
+        }
         let (sender, task, url) = (Arc::clone(&self.0), task.clone(), Arc::clone(url));
         Box::pin(async move { sender.clients.is_ready(&url, task.namespace()).await })
     }
@@ -378,150 +375,14 @@ impl Deliver for HttpDeliver {
     fn exchange(&self, attempt: Attempt, extras: Extras, may_send: MaySend) -> Exchanging {
         Box::pin(Arc::clone(&self.0).attempt(attempt, extras, may_send))
     }
-}
 
-impl Sender {
-    async fn attempt(self: Arc<Self>, attempt: Attempt, extras: Extras, may_send: MaySend) -> Exchanged {
-        let time = pin!(sleep(match attempt.timeout_ms {
-            0 => self.clients.attempt_time(),
-            own => Duration::from_millis(own),
-        }));
-        let look = LastCheck::new(may_send);
-        match self.send(&attempt, &extras, &look, time).await {
-            Ok((answer, captured)) => (Delivered::Ended { answer, is_sent: true }, captured),
-            Err(_) if look.is_refused() => (Delivered::Withdrawn, None),
-            Err(failure) => {
-                let is_sent = look.close();
-                if !is_sent && failure.doubts_the_address() {
-                    self.clients.look_up_again_soon(&attempt.url);
-                }
-                let (fire_id, failed, error) = (attempt.fire_id, failure.fault, failure.text.as_str());
-                tracing::debug!(%fire_id, ?failed, error, "callback attempt got no response");
-                let is_kept = extras.reading.capture != Capture::Never;
-                let captured = is_kept.then(|| Box::new(self.error(&attempt, &extras, &failure)));
-                (self.reports.failed(&attempt.url, &failure, is_sent), captured)
-            }
-        }
-    }
-
-    /// What is kept of an attempt without a response.
-    fn error(&self, attempt: &Attempt, extras: &Extras, failure: &Failure) -> Captured {
-        let secrets = secrets(attempt, extras, None, None);
-        Captured::Error {
-            message: secrets.redact_text(failure.in_words().as_bytes(), CAPTURED_BYTES_MAX),
-            address: failure
-                .is_of_the_target()
-                .then(|| self.clients.addresses_of(&attempt.url))
-                .flatten(),
-        }
-    }
-
-    /// Sends the request with the credentials of its target. Everything ends with `time`.
-    async fn send(
-        &self,
-        attempt: &Attempt,
-        extras: &Extras,
-        look: &LastCheck,
-        mut time: Pin<&mut Sleep>,
-    ) -> Result<(TargetAnswer, Option<Box<Captured>>), Failure> {
-        let request = request(attempt, &self.secret, look.clone());
-        let mut request = request.ok_or_else(|| Failure::new(NoAnswer::BadUrl, "invalid callback URL"))?;
-        if !self.clients.permits(request.url()) {
-            return Err(Failure::new(NoAnswer::NotAllowed, "address or port not allowed"));
-        }
-        if let Some(report_to) = &extras.report_to {
-            add_report_headers(request.headers_mut(), report_to);
-        }
-        let credential = self.credentials.find(request.url(), attempt.task_id.namespace());
-        let (mut clients, mut bearer) = (&self.clients, None);
-        if let Some(credential) = &credential {
-            credential.apply(request.headers_mut());
-            clients = credential.clients.as_ref().unwrap_or(clients);
-            if let Some(tokens) = &credential.tokens
-                && !request.headers().contains_key(AUTHORIZATION)
-            {
-                let late = || Failure::caused(Cause::TokenFailed, "timed out waiting for an access token");
-                let token = within(time.as_mut(), tokens.token()).await.ok_or_else(late)??;
-                request.headers_mut().insert(AUTHORIZATION, token.header.clone());
-                bearer = Some((tokens, token));
-            }
-        }
-        // The slot is held until the connection is idle again.
-        let (response, _slot) = match within(time.as_mut(), clients.execute(request, !attempt.needs_own_connection))
-            .await
-        {
-            Some(sent) => sent.map_err(|error| Failure::of(&*error, look.close()))?,
-            None if look.close() => return Err(Failure::new(NoAnswer::Timeout, "timed out waiting for a response")),
-            None => return Err(Failure::new(NoAnswer::ConnectTimeout, "timed out connecting")),
-        };
-        // The request is not sent again here: the target may have acted on it. The next attempt has a new token.
-        if let Some((tokens, token)) = bearer
-            .as_ref()
-            .filter(|_| response.status() == StatusCode::UNAUTHORIZED)
-        {
-            tokens.forget(token);
-        }
-        let answer = summary(&response, attempt.now_ms);
-        if extras.reading.needs_body(response.status().as_u16()) {
-            let token = bearer.as_ref().map(|(_, token)| &token.header);
-            let secrets = secrets(attempt, extras, credential.as_deref(), token);
-            // Boxed, so that the future of every other attempt stays small.
-            return Ok(Box::pin(extras.reading.read(response, answer, &secrets, time)).await);
-        }
-        // The status decides, whatever happens to the body.
-        within(time, read_and_drop(response)).await;
-        Ok((answer, None))
+    fn connect_ahead(&self, expected: Expected) -> Connecting {
+        Box::pin(Arc::clone(&self.0).connect_ahead(expected))
     }
 }
 
-/// Everything secret in the request of an attempt. `token` is the header with an OAuth token.
-fn secrets(
-    attempt: &Attempt,
-    extras: &Extras,
-    credential: Option<&Credential>,
-    token: Option<&HeaderValue>,
-) -> Secrets {
-    let mut secrets = Secrets::default();
-    for (name, value) in attempt.headers.iter() {
-        if task::is_secret(name) || extras.reading.secret_headers.contains(name) {
-            secrets.add_header(name, value);
-        }
-    }
-    let of_file = credential.into_iter().flat_map(|credential| &credential.headers);
-    let of_file = of_file.map(|(name, value)| (name.as_str(), value));
-    for (name, value) in of_file.chain(token.map(|token| ("authorization", token))) {
-        secrets.add_header(name, &String::from_utf8_lossy(value.as_bytes()));
-    }
-    secrets.add_query(&attempt.url);
-    if let Some(report_to) = &extras.report_to {
-        secrets.add_report_url(&report_to.url);
-    }
-    secrets
-}
-
-/// The result of `work`, unless `time` is over first.
-async fn within<T>(time: Pin<&mut Sleep>, work: impl Future<Output = T>) -> Option<T> {
-    tokio::select! {
-        biased;
-        done = work => Some(done),
-        () = time => None,
-    }
-}
-
-/// `None` if the URL cannot be called.
-fn request(attempt: &Attempt, secret: &ClusterSecret, look: LastCheck) -> Option<Request> {
-    let url = url_of(&attempt.url).ok()?;
-    if !is_callable(&url) {
-        return None;
-    }
-    let method = Method::from_bytes(attempt.method.name().as_bytes()).ok()?;
-    let mut request = Request::new(method, url);
-    *request.headers_mut() = callback_headers(attempt, secret);
-    let bytes = (attempt.method.has_body() || !attempt.body.is_empty()).then(|| attempt.body.clone());
-    *request.body_mut() = Some(Body::wrap(CheckedBody::new(bytes, look)));
-    Some(request)
-}
-
+#[cfg(test)]
+mod ahead_tests;
 #[cfg(test)]
 mod capture_tests;
 #[cfg(test)]

@@ -3,21 +3,23 @@
 //!
 //! A queued fire needs only a few bytes; the task and its body are read when its turn comes (`dispatch/attempt.rs`). Pure
 //! functions decide what is due and what an answer means (`core/due.rs`, `core/retry.rs`). `core/apply/` changes the task.
-//! `dispatch/record.rs` writes to the log.
+//! `dispatch/record.rs` and `dispatch/outcomes.rs` write to the log. `dispatch/prepare.rs` and `dispatch/ahead.rs` work before the due time.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 use crate::deliver::{Deliver, LocalLimit};
 use crate::jobs::{JobCounts, ReportUrls};
 use crate::metrics::Metrics;
+use crate::outbox::Outbox;
 use crate::queues::{FireQuotas, PROBES, QueueLimits, Queues, TargetLoad};
 use crate::recorder::Recorder;
+use crate::speeds::Speeds;
 use crate::throttle::CreatePace;
 use crate::window::{Ticket, Work};
 use crate::windows::Windows;
@@ -25,6 +27,7 @@ use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::LeaderHints;
 use xcron_core::activity::{FlowActivity, NodeActivity};
 use xcron_core::flow::target_of_flow;
+use xcron_core::reason::Reason;
 use xcron_core::retry::RetryPolicy;
 use xcron_core::target::Target;
 use xcron_runtime::clock::Clock;
@@ -35,12 +38,18 @@ use xcron_runtime::failure::Failure;
 use xcron_runtime::searches::Searches;
 use xcron_runtime::trusted_clock::TrustedClock;
 use xcron_types::id::{GroupId, TaskKey};
+use xcron_types::limits::BATCHED_RUNS_MAX;
 use xcron_types::task::Capture;
 
+use self::batch::{BatchBytes, Waiting};
+use self::outcomes::Pending;
 use self::throttle::Throttle;
 
 /// Fires of one target that one group may have queued and in flight, at least.
 const PER_GROUP_MIN: usize = 64;
+
+/// All groups together may have so many full batches of one flow queued and in flight.
+const BATCHES_AT_ONCE: usize = 16;
 
 /// Delay before a task is tried again whose outcome could not be reported or whose schedule could not be read, in milliseconds.
 const REQUEUE_MS: u64 = 500;
@@ -50,11 +59,18 @@ const REQUEUE_MS: u64 = 500;
 const STRANDED_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const STRANDED_POLLS: u32 = 10;
 
+mod ahead;
 mod attempt;
+mod batch;
+mod bursts;
 mod count;
 mod enqueue;
 mod fired;
 mod jobs;
+mod made;
+mod outcomes;
+mod prepare;
+mod read;
 mod record;
 mod responses;
 mod slot;
@@ -105,12 +121,25 @@ impl Queued {
     }
 }
 
+/// What is done before a burst, and what may wait until after it. The default does neither.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BurstLimits {
+    /// How long before their due time tasks are read, in milliseconds, and how many bytes of them all groups together keep.
+    pub prepare_ms: u64,
+    pub prepared_bytes: usize,
+    /// How long before a due time a connection may be opened, in milliseconds.
+    pub preconnect_ms: u64,
+    /// Most delivered runs whose outcomes are held back.
+    pub unrecorded_max: usize,
+}
+
 pub struct DispatchParts {
     /// The groups, to read tasks and report outcomes.
     pub groups: Groups,
     /// The windows: an attempt starts only if they allow it.
     pub windows: Windows,
     pub limits: QueueLimits,
+    pub bursts: BurstLimits,
     /// Open files limit the callbacks in flight. One that connects may need two.
     pub lacks_files: bool,
     pub deliver: Arc<dyn Deliver>,
@@ -148,7 +177,15 @@ struct Inner {
     searches: Searches,
     /// When this dispatcher was created, by the monotonic clock.
     started_ms: u64,
-    queues: Mutex<Queues<Target, Queued>>,
+    queues: Mutex<Queues<Target, Waiting>>,
+    outbox: Mutex<Outbox<Pending>>,
+    /// Notified when held outcomes have been recorded.
+    written: Notify,
+    batch_bytes: Mutex<BatchBytes>,
+    speeds: Mutex<Speeds>,
+    /// The limited flows: how many connections each can use at once, and when its next fires are due, by the monotonic clock.
+    flow_connections: Mutex<BTreeMap<Target, usize>>,
+    expected: Mutex<BTreeMap<Target, Vec<(Duration, usize)>>>,
     /// The fires in flight that have a second permit: group, generation and number.
     connecting: Mutex<BTreeSet<(GroupId, u64, u64)>>,
     recorder: Mutex<Recorder>,
@@ -164,13 +201,16 @@ struct Inner {
     /// The cluster holds all firing.
     is_held: AtomicBool,
     /// Number of fires that are being attempted or reported.
-    active: watch::Sender<usize>,
+    active: AtomicUsize,
+    became_idle: Notify,
     /// Number of callback requests that are on their way.
     calling: AtomicUsize,
     /// No new fire starts any more.
     is_stopping: AtomicBool,
     /// Fires of one target that one group may have queued and in flight.
     per_group_max: usize,
+    /// Bytes of prepared rows that one group may have.
+    prepared_bytes_max: usize,
 }
 
 impl Dispatcher {
@@ -184,6 +224,13 @@ impl Dispatcher {
         let per_group_max = (both / parts.windows.count().max(1)).max(PER_GROUP_MIN);
         Self(Arc::new(Inner {
             per_group_max,
+            prepared_bytes_max: parts.bursts.prepared_bytes / parts.windows.count().max(1),
+            outbox: Mutex::new(Outbox::new(parts.bursts.unrecorded_max)),
+            written: Notify::new(),
+            batch_bytes: Mutex::default(),
+            speeds: Mutex::default(),
+            flow_connections: Mutex::default(),
+            expected: Mutex::default(),
             events: Events::default(),
             pace: Arc::default(),
             searches: Searches::new(parts.groups.blocking().clone()),
@@ -198,7 +245,8 @@ impl Dispatcher {
             next_turn: Mutex::default(),
             knows_limits: AtomicBool::new(false),
             is_held: AtomicBool::new(false),
-            active: watch::Sender::new(0),
+            active: AtomicUsize::new(0),
+            became_idle: Notify::new(),
             calling: AtomicUsize::new(0),
             is_stopping: AtomicBool::new(false),
         }))
@@ -226,13 +274,20 @@ impl Dispatcher {
 
     /// How many fires of a target one group may have here. Few if the target does not answer.
     pub fn per_group_max(&self, target: Target) -> usize {
-        let is_silent = self.0.queues.lock().is_silent(target);
-        if is_silent { PROBES } else { self.0.per_group_max }
+        let queues = self.0.queues.lock();
+        if queues.is_silent(target) {
+            PROBES
+        } else if queues.has_batches(target) {
+            let runs = BATCHES_AT_ONCE * usize::from(BATCHED_RUNS_MAX);
+            self.0.per_group_max.max(runs / self.0.parts.windows.count().max(1))
+        } else {
+            self.0.per_group_max
+        }
     }
 
     /// Drops the queued fires of a group whose leadership has ended.
     pub fn forget(&self, group: GroupId) {
-        self.0.queues.lock().retain(|fire| fire.group != group);
+        self.0.queues.lock().retain(|waiting| waiting.fire.group != group);
     }
 
     /// From now on the fires of these targets, and no others, begin only with a permit. Before the first call no fire begins at all: after
@@ -311,6 +366,20 @@ impl Dispatcher {
         self.0.queues.lock().silent()
     }
 
+    /// Sets the gauges of what is done before and after bursts.
+    pub fn measure_bursts(&self, now_ms: u64) {
+        let DispatchParts { metrics, groups, .. } = &self.0.parts;
+        let prepared = groups.with_tasks().map(|group| group.store().prepared_bytes());
+        metrics.prepared_bytes.set(prepared.sum::<usize>());
+        metrics.unrecorded.set(self.0.outbox.lock().unrecorded());
+        metrics.unreachable.set(self.0.speeds.lock().count_unreachable(now_ms));
+    }
+
+    fn unreachable(&self, flow: Target) -> Option<(u64, Reason)> {
+        let now_ms = self.0.parts.trusted_clock.best_ms();
+        self.0.speeds.lock().unreachable(flow, now_ms)
+    }
+
     /// Number of queued fires, and of fires in flight.
     pub fn load(&self) -> (usize, usize) {
         let queues = self.0.queues.lock();
@@ -351,9 +420,13 @@ impl Dispatcher {
 
     /// Completes when nothing is in flight and every outcome is in the log. This stays so only after [`Self::stop_beginning`].
     pub async fn idle(&self) {
-        let mut active = self.0.active.subscribe();
-        // The sender lives as long as this handle.
-        let _ = active.wait_for(|active| *active == 0).await;
+        loop {
+            let became_idle = self.0.became_idle.notified();
+            if self.0.active.load(Ordering::SeqCst) == 0 {
+                return;
+            }
+            became_idle.await;
+        }
     }
 
     /// Completes when no callback is on its way any more and the remaining outcomes cannot be recorded: another node leads, or
@@ -369,14 +442,6 @@ impl Dispatcher {
         }
     }
 
-    /// Only a stop waits for this number, and only for zero.
-    fn count_active(&self, change: isize) {
-        self.0.active.send_if_modified(|active| {
-            *active = active.strict_add_signed(change);
-            *active == 0
-        });
-    }
-
     /// A fire in flight has its connection, or needs none. `true` if that frees a permit.
     fn note_connected(&self, fire: Queued) -> bool {
         let had_two = self.0.parts.lacks_files && self.0.connecting.lock().remove(&fire.id());
@@ -386,8 +451,8 @@ impl Dispatcher {
         had_two
     }
 
-    /// The attempts of this fire have ended.
-    fn finish(&self, fire: Queued) {
+    /// The request of this fire has ended, or it needed none. Returns how busy its flow is.
+    fn finish(&self, fire: Queued) -> Pressure {
         self.note_connected(fire);
         let target = fire.target;
         let mut queues = self.0.queues.lock();
@@ -395,5 +460,27 @@ impl Dispatcher {
         if queues.needs_permit(target) {
             self.0.wanted.notify_one();
         }
+        match queues.counts(target) {
+            (0, ..IN_FLIGHT_BUSY) => Pressure::Calm,
+            (0, _) => Pressure::Busy,
+            _ => Pressure::Backlog,
+        }
     }
+}
+
+/// From so many requests in flight on, a flow is at the end of a burst.
+const IN_FLIGHT_BUSY: usize = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Pressure {
+    Calm,
+    Busy,
+    /// Fires wait for their turn.
+    Backlog,
+}
+
+/// The time to the next whole second of the monotonic clock, at which the loops of all groups wake too.
+fn until_next_second(clock: &dyn Clock) -> Duration {
+    let now = clock.monotonic();
+    Duration::from_secs(now.as_secs() + 1).saturating_sub(now)
 }

@@ -43,7 +43,7 @@ pub struct FiringParts {
 pub struct Firing {
     windows: Windows,
     dispatcher: Dispatcher,
-    /// One task that holds all loops: they end when this value is dropped.
+    /// The loops: they end when this value is dropped.
     loops: JoinSet<()>,
 }
 
@@ -52,6 +52,8 @@ impl Firing {
     pub fn start(parts: FiringParts, mut hosted: mpsc::Receiver<Group>) -> Self {
         let (windows, dispatcher) = (parts.windows.clone(), parts.dispatcher.clone());
         let mut running = JoinSet::new();
+        running.spawn(dispatcher.clone().prepare());
+        running.spawn(dispatcher.clone().look_ahead());
         running.spawn(async move {
             let mut loops = JoinSet::new();
             while let Some(group) = hosted.recv().await {

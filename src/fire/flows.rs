@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use crate::Metrics;
 use crate::dispatch::Dispatcher;
+use crate::flows::expected::ExpectedFires;
 use crate::jobs::JobCounts;
 use crate::queues::{FireQuotas, TargetLoad};
 use xcron_core::directory::Directory;
@@ -21,6 +22,8 @@ use xcron_core::flow::{Ask, Grant, Pace, Rate, TELL_US, target_of_flow};
 use xcron_core::target::Target;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::metrics::Gauge;
+
+mod expected;
 
 /// When to ask again after a question without an answer, in microseconds.
 const AGAIN_US: u64 = 100_000;
@@ -69,6 +72,11 @@ struct Flow {
     turns: VecDeque<Turns>,
     /// When to ask for more.
     ask_at_us: u64,
+    /// When to ask for more after an answer that gave all that was asked for. The ledger's own time is for those who got less.
+    satisfied_at_us: Option<u64>,
+    /// How many it has asked for last, and when.
+    asked: (u32, u64),
+    expected: ExpectedFires,
     /// What it had when it asked last. If it has less now, others can have that.
     told: usize,
     /// Its running jobs, and how many it had when it asked last. If a new leadership has brought more, the ledger must know at once.
@@ -206,6 +214,13 @@ impl Keeper {
             flow.change(pace);
         }
         let limited: BTreeSet<Target> = self.flows.keys().copied().collect();
+        // A rate lets one callback begin at a time.
+        let at_once = |pace: Pace| pace.rate.map_or(pace.concurrency.unwrap_or(u32::MAX) as usize, |_| 1);
+        let connections = self
+            .flows
+            .iter()
+            .map(|(target, flow)| (*target, flow.pace.map_or(0, at_once)));
+        self.parts.dispatcher.limit_connections(connections.collect());
         self.parts.dispatcher.limit(&limited);
         let is_counted = |flow: &Flow| flow.pace.is_some_and(|pace| pace.concurrency.is_some());
         let counted = self.flows.iter().filter(|(_, flow)| is_counted(flow));
@@ -219,14 +234,18 @@ impl Keeper {
         // After the loads, so that a request that has just become a job is counted twice rather than not at all.
         self.jobs.update(now_us);
         let led = self.parts.ledgers.led();
-        let mut permits = Vec::new();
+        let (mut permits, mut expected) = (Vec::new(), self.parts.dispatcher.take_expected());
         for ((target, flow), mut load) in self.flows.iter_mut().zip(loads) {
             flow.waiting.set(load.wanting);
             flow.in_flight.set(load.held);
             let Some(pace) = flow.pace else { continue };
             flow.jobs = self.jobs.of(*target);
             load.held += flow.jobs;
-            let begin = flow.take_turns(now_us);
+            let ahead = flow.expected.advance(expected.remove(target), now_us);
+            // A turn that was asked for in advance waits for its fire.
+            let is_early = ahead > 0 && load.wanting == 0;
+            let begin = if is_early { 0 } else { flow.take_turns(now_us) };
+            flow.expected.note_begun(begin as usize);
             if begin > 0 {
                 permits.push((*target, begin));
             }
@@ -234,8 +253,9 @@ impl Keeper {
             if bridged > 0 && load.wanting > begin as usize {
                 permits.push((*target, bridged));
             }
-            if let Some(ask) = flow.ask(load, begin, now_us) {
-                flow.is_asking = true;
+            let wanting = load.wanting.max(ahead);
+            if let Some(ask) = flow.ask(TargetLoad { wanting, ..load }, begin, now_us) {
+                (flow.is_asking, flow.asked, flow.satisfied_at_us) = (true, (ask.wanted, now_us), None);
                 flow.open_since_us.get_or_insert(now_us);
                 (flow.told, flow.told_jobs) = (load.held + begin as usize, flow.jobs);
                 let (target, asked) = (*target, self.parts.ledgers.ask(*target, ask, pace));
@@ -244,7 +264,10 @@ impl Keeper {
                 flow.bridge.left = 0;
                 flow.turns.extend(own_part(pace, led, now_us));
             }
-            next_us = next_us.min(flow.turns.front().map_or(u64::MAX, |turns| turns.next_us));
+            let turn = flow.turns.front().filter(|_| !is_early);
+            next_us = next_us.min(turn.map_or(u64::MAX, |turns| turns.next_us));
+            next_us = next_us.min(flow.expected.next_us().unwrap_or(u64::MAX));
+            next_us = next_us.min(flow.satisfied_at_us.filter(|at_us| *at_us > now_us).unwrap_or(u64::MAX));
             next_us = next_us.min(flow.bridge_at_us().unwrap_or(u64::MAX));
             if !flow.is_asking && (load.wanting > 0 || load.held > 0 || flow.told > 0) {
                 next_us = next_us.min(flow.ask_at_us);
@@ -272,6 +295,8 @@ impl Keeper {
         flow.bridge.left = { flow.bridge }.take(now_us + grant.after_us);
         // A ledger on this node answers at once: without a pause, this loop would leave no time for anything else.
         flow.ask_at_us = now_us + grant.again_us.max(AGAIN_US_MIN);
+        flow.satisfied_at_us = (grant.count >= flow.asked.0).then_some(now_us + AGAIN_US_MIN);
+        flow.expected.note_round_trip(now_us.saturating_sub(flow.asked.1));
         flow.told += grant.count as usize;
         if grant.count > 0 {
             flow.turns.push_back(Turns {
@@ -292,6 +317,9 @@ impl Flow {
             pace,
             turns: VecDeque::new(),
             ask_at_us: 0,
+            satisfied_at_us: None,
+            asked: (0, 0),
+            expected: ExpectedFires::default(),
             told: 0,
             jobs: 0,
             told_jobs: 0,
@@ -332,10 +360,11 @@ impl Flow {
         let given = begin as usize + self.turns.iter().map(|turns| turns.left as usize).sum::<usize>();
         let wanted = load.wanting.saturating_sub(given);
         let held = load.held + given;
-        // With fewer on the way, there is room for more at once.
+        // With fewer on the way, there is room for more at once, here or on another node.
         let is_counted = self.pace.is_some_and(|pace| pace.concurrency.is_some());
-        let has_ended = is_counted && held < self.told && wanted > 0;
-        let is_due = now_us >= self.ask_at_us && (wanted > 0 || held > 0 || self.told > 0);
+        let has_ended = is_counted && held < self.told;
+        let is_new = wanted > 0 && self.satisfied_at_us.is_some_and(|at_us| now_us >= at_us);
+        let is_due = is_new || now_us >= self.ask_at_us && (wanted > 0 || held > 0 || self.told > 0);
         (!self.is_asking && (is_due || has_ended || self.jobs > self.told_jobs)).then(|| Ask {
             wanted: u32::try_from(wanted).unwrap_or(u32::MAX),
             held: u32::try_from(held).unwrap_or(u32::MAX),

@@ -2,6 +2,7 @@
 //!
 //! It sleeps until the next due time. After waking, the wall clock decides what is due, not the length of the sleep.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,6 +76,7 @@ impl GroupFiring {
             };
             self.windows.of(self.group.id()).close();
             self.dispatcher.forget(self.group.id());
+            self.group.store().expire_prepared(u64::MAX);
             if changed.is_err() {
                 return;
             }
@@ -228,7 +230,14 @@ impl GroupFiring {
     /// Queues the fires that are due. `true` if there was one.
     fn queue_due(&self, now_ms: u64) -> Result<bool, StoreError> {
         let shared = self.windows.of(self.group.id());
-        let most = |target| self.dispatcher.per_group_max(target);
+        // A burst asks for the same target again and again.
+        let last = Cell::new(None);
+        let most = |target| {
+            let known = last.get().filter(|(asked, _)| *asked == target);
+            let most = known.map_or_else(|| self.dispatcher.per_group_max(target), |(_, most)| most);
+            last.set(Some((target, most)));
+            most
+        };
         let taken = shared.with(|window| window.take_due(now_ms, TAKEN_MAX, most));
         let taken = taken.unwrap_or_default();
         if taken.is_empty() {

@@ -77,6 +77,18 @@ declare! {
         stale: Counter = "stale_reports";
         /// Upcoming runs held in memory.
         window_entries: Gauge = "window_entries";
+        /// Memory of the tasks that were read before their due time, or are kept until their outcome is recorded.
+        prepared_bytes: Gauge = "prepared_bytes";
+        /// Due tasks that had been read in advance.
+        prepared: Counter = "fires_prepared";
+        /// Outcomes of delivered runs that were held back during a burst, and are not recorded yet. A crash would repeat these runs.
+        unrecorded: Gauge = "outcomes_unrecorded";
+        /// Callback requests that carried a batch. The metrics of attempts count each of their runs.
+        batches: Counter = "callback_batches";
+        /// Flows whose target could not be reached before a due time in the last minute, and has not been reached since.
+        unreachable: Gauge = "targets_unreachable";
+        /// Times that a target could not be reached before a due time, by reason.
+        preconnect_failures: Counters = "preconnect_failures", "reason";
         /// Paused tasks. The count is capped at a few thousand.
         tasks_paused: Gauge = "tasks_paused";
         /// Long jobs that are running, in groups led by this node.
@@ -130,7 +142,7 @@ impl Metrics {
 /// A counter for each verdict. All are visible from the start, and counting needs no lock.
 #[derive(Debug)]
 pub struct Outcomes {
-    delivered: Counter,
+    pub delivered: Counter,
     failed: Counter,
     skipped_misfire: Counter,
     skipped_overlap: Counter,
@@ -158,19 +170,16 @@ impl Outcomes {
 
 /// A counter for each [`AnswerClass`]. All are visible from the start.
 #[derive(Debug)]
-pub struct Answers(Counters);
+pub struct Answers([Counter; AnswerClass::ALL.len()]);
 
 impl Answers {
     fn register(registry: &mut Registry, name: &str, help: &str, label: &'static str) -> Self {
         let all = Counters::register(registry, name, help, label);
-        for class in AnswerClass::ALL {
-            drop(all.of(class.label()));
-        }
-        Self(all)
+        Self(AnswerClass::ALL.map(|class| all.of(class.label())))
     }
 
     pub fn inc(&self, class: AnswerClass) {
-        self.0.inc(class.label());
+        self.0[class as usize].inc();
     }
 }
 

@@ -6,18 +6,20 @@
 //!
 //! A flow permit is separate: it lets a limited flow start one more request.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
 use xcron_core::activity::{Breaker, FlowActivity};
 use xcron_core::quota::FireQuota;
+use xcron_runtime::fast_map::FastMap;
 
 use self::health::{Health, TrackRecord};
 use self::share::{Share, Standing};
 
 mod allowance;
+mod batches;
 mod health;
 mod share;
 
@@ -57,6 +59,8 @@ struct FlowQueue<K, T> {
     /// Of those in flight, how many take a second permit.
     connecting: usize,
     record: TrackRecord,
+    /// Some of its requests have carried several items.
+    has_batches: bool,
     /// When it was last served. Among equal flows the lowest turn is next.
     turn: u64,
     /// As its namespace knows it.
@@ -81,7 +85,7 @@ pub struct Queues<K, T> {
     limits: QueueLimits,
     /// A request takes a second permit until it has its connection.
     counts_connecting: bool,
-    targets: HashMap<K, FlowQueue<K, T>>,
+    targets: FastMap<K, FlowQueue<K, T>>,
     spaces: BTreeMap<Arc<str>, Space<K>>,
     /// The namespaces that want a permit. Fewest permits first, then by turn.
     ready: BTreeSet<(usize, u64, Arc<str>)>,
@@ -93,7 +97,7 @@ pub struct Queues<K, T> {
     in_flight: usize,
     permits: usize,
     /// Flows whose items begin only with a flow permit, and how many they have.
-    flow_permits: HashMap<K, u32>,
+    flow_permits: FastMap<K, u32>,
 }
 
 /// What a flow has.
@@ -110,7 +114,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         Self {
             limits,
             counts_connecting: false,
-            targets: HashMap::new(),
+            targets: FastMap::default(),
             spaces: BTreeMap::new(),
             ready: BTreeSet::new(),
             quotas: None,
@@ -119,7 +123,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             waiting: 0,
             in_flight: 0,
             permits: 0,
-            flow_permits: HashMap::new(),
+            flow_permits: FastMap::default(),
         }
     }
 
@@ -153,12 +157,21 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             in_flight: 0,
             connecting: 0,
             record: TrackRecord::new(self.limits.in_flight_per_target_max),
+            has_batches: false,
             turn: self.turns,
             standing: Standing::default(),
             idle: None,
         });
         if queue.idle.is_some() {
             queue.owner = owner.clone();
+        }
+        // Behind other items, it changes nothing but the counts.
+        if !queue.waiting.is_empty()
+            && let Some(space) = self.spaces.get_mut(&queue.owner.namespace)
+        {
+            queue.waiting.push_back(item);
+            (space.waiting, self.waiting) = (space.waiting + 1, self.waiting + 1);
+            return;
         }
         self.change(target, |queue| queue.waiting.push_back(item));
     }
@@ -209,7 +222,15 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// Records the result of an attempt for the health of its flow. `began` is the monotonic time of its start.
     pub fn record_reaction(&mut self, target: K, reaction: Reaction, began: Duration) {
         let most = self.limits.in_flight_per_target_max;
-        self.change(target, |queue| queue.record.note(reaction, began, most));
+        let Some(queue) = self.targets.get_mut(&target) else {
+            return;
+        };
+        queue.record.note(reaction, began, most);
+        // In a burst, most answers change nothing.
+        let is_permitted = self.flow_permits.get(&target).is_none_or(|granted| *granted > 0);
+        if queue.idle.is_some() || queue.standing_now(is_permitted) != queue.standing {
+            self.change(target, |_| ());
+        }
     }
 
     /// Drops the waiting items for which `keep` returns false.
@@ -331,6 +352,20 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         busy.filter(|queue| queue.record.health() == Health::Silent).count()
     }
 
+    /// The items of a flow that wait, and those in flight.
+    pub fn counts(&self, target: K) -> (usize, usize) {
+        let queue = self.targets.get(&target);
+        queue.map_or((0, 0), |queue| (queue.waiting.len(), queue.in_flight))
+    }
+
+    /// The most items that one flow of this namespace can have in flight.
+    pub fn in_flight_max(&self, namespace: &str) -> usize {
+        let most = self.limits.in_flight_per_target_max;
+        allowance(self.quotas.as_ref(), namespace)
+            .in_flight_max()
+            .map_or(most, |own| own.min(most))
+    }
+
     pub fn waiting(&self) -> usize {
         self.waiting
     }
@@ -357,8 +392,11 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         }
         let after = queue.stand(is_permitted);
         let name = &queue.owner.namespace;
-        let space = self.spaces.entry(name.clone());
-        let space = space.or_insert_with(|| Space::new(allowance(self.quotas.as_ref(), name), after.turn));
+        if !self.spaces.contains_key(name) {
+            let space = Space::new(allowance(self.quotas.as_ref(), name), after.turn);
+            self.spaces.insert(name.clone(), space);
+        }
+        let space = self.spaces.get_mut(name)?;
         let key = space.key(name);
         if after != before {
             space.share.update(queue.owner.host, target, before, after);
@@ -414,14 +452,18 @@ fn allowance(quotas: Option<&FireQuotas>, namespace: &str) -> Allowance {
 impl<K, T> FlowQueue<K, T> {
     /// Brings its standing up to date.
     fn stand(&mut self, is_permitted: bool) -> Standing {
-        self.standing = Standing {
+        self.standing = self.standing_now(is_permitted);
+        self.standing
+    }
+
+    fn standing_now(&self, is_permitted: bool) -> Standing {
+        Standing {
             health: self.record.health(),
             permits: self.in_flight + self.connecting,
             turn: self.turn,
             wants_permit: is_permitted && !self.waiting.is_empty() && self.in_flight < self.record.allowed,
             has_priority: self.in_flight == 0 || self.record.credit > 0,
-        };
-        self.standing
+        }
     }
 }
 

@@ -7,22 +7,25 @@
 //! entries may be dropped only at the end or at a mark, because only those are scanned again. An entry that is no longer in the
 //! index does no harm: the task is read before anything is fired.
 //! `window/lanes.rs` holds the entries, `window/scan.rs` reads them from the index, and `window/crowds.rs` shares the lanes
-//! among namespaces. `window/sends.rs` tells a delete who won.
+//! among namespaces. `window/sends.rs` tells a delete who won, and `window/ahead.rs` what is due soon.
 
 use std::collections::{BTreeMap, HashMap, hash_map};
 
 use xcron_core::apply::{DueEntry, TimerKind};
 use xcron_core::target::Target;
+use xcron_runtime::fast_map::FastMap;
 use xcron_types::id::TaskKey;
 
 use lanes::{Lanes, lane_of};
 
+mod ahead;
 mod crowds;
 mod jobs;
 mod lanes;
 mod scan;
 mod sends;
 
+pub use ahead::{ToPrepare, UpcomingFires};
 pub use scan::Refill;
 
 /// A position in the due index: instant in milliseconds, and task.
@@ -82,6 +85,8 @@ struct Busy {
     at_ms: u64,
     /// It was deleted or updated after its fire had started: nothing more of it may start.
     cancelled: bool,
+    /// Only its outcome is left to record, which has a bound of its own. It counts neither for its lane nor for the window.
+    is_aside: bool,
     /// The latest due time whose request has passed its last look under this ticket.
     sent_due_ms: Option<u64>,
     /// Entries of the task that became due while it was busy. They are put back when it is released.
@@ -102,7 +107,9 @@ pub struct Window {
     /// scan.
     read_to_ms: Option<u64>,
     lanes: Lanes,
-    busy: HashMap<Work, Busy>,
+    busy: FastMap<Work, Busy>,
+    /// Number of busy tasks that are set aside.
+    aside: usize,
     /// Deferred tasks, by the end of their delay. They are not in the lanes, because they are at no position of the index.
     deferred: BTreeMap<(u64, Work), DueEntry>,
     /// Tickets of tasks that were cancelled before they started. The dispatcher still has them, and they count for their lane.
@@ -113,6 +120,7 @@ pub struct Window {
     scans: scan::Scans,
     crowds: crowds::Crowds,
     sends: sends::Sends,
+    ahead: ahead::Ahead,
     /// The latest instant for which an entry was taken.
     taken_to_ms: u64,
     entries_max: usize,
@@ -143,6 +151,7 @@ impl Busy {
             is_dispatched,
             at_ms,
             cancelled: false,
+            is_aside: false,
             sent_due_ms: None,
             again: Vec::new(),
         }
@@ -159,7 +168,8 @@ impl Window {
             end: (low_water_ms, LOWEST_KEY),
             read_to_ms: None,
             lanes: Lanes::default(),
-            busy: HashMap::new(),
+            busy: FastMap::default(),
+            aside: 0,
             deferred: BTreeMap::new(),
             stale: HashMap::new(),
             next_number: 0,
@@ -167,6 +177,7 @@ impl Window {
             scans: scan::Scans::default(),
             crowds: crowds::Crowds::default(),
             sends: sends::Sends::new(generation),
+            ahead: ahead::Ahead::default(),
             taken_to_ms: 0,
             entries_max,
         }
@@ -197,12 +208,13 @@ impl Window {
 
     /// Entries held in memory: due times, busy tasks, and marks.
     pub fn held_entries(&self) -> usize {
-        self.lanes.held() + self.lanes.marks() + self.busy.len() + self.stale.len() + self.held
+        self.lanes.held() + self.lanes.marks() + (self.busy.len() - self.aside) + self.stale.len() + self.held
     }
 
     /// An entry was added to the index.
     pub fn added(&mut self, at_ms: u64, key: TaskKey, entry: DueEntry) {
         let (at, lane) = ((at_ms, key), lane_of(entry));
+        self.note_added(at, entry);
         if self.lanes.is_left(lane, at) {
             return self.scans.touched(lane, at);
         }
@@ -256,7 +268,11 @@ impl Window {
     /// The task is not busy any more. Entries that became due since then are put back.
     fn forget(&mut self, work: Work) {
         let Some(busy) = self.busy.remove(&work) else { return };
-        self.give_back(busy.ticket.target);
+        if busy.is_aside {
+            self.aside -= 1;
+        } else {
+            self.give_back(busy.ticket.target);
+        }
         self.held -= busy.again.len();
         self.put_back(work.key, busy.again);
     }
@@ -305,13 +321,45 @@ impl Window {
         }
         while taken.len() < limit {
             let (most, crowds, entries_max) = (self.taken_max(), &self.crowds, self.entries_max);
-            let quota = |target| quota(target).min(most.max(crowds.taken_max(target, entries_max)));
+            let quota = |target| match quota(target) {
+                asked if asked <= most => asked,
+                asked => asked.min(most.max(crowds.taken_max(target, entries_max))),
+            };
             let Some((at, entry)) = self.lanes.take(now_ms, quota) else {
                 break;
             };
             taken.extend(self.take(at, entry, Phase::Queued));
         }
         taken
+    }
+
+    /// Takes up to `limit` due fires of one lane, which start at once. `quota` is how many of it may be taken at the same time.
+    pub fn take_due_of(&mut self, lane: Target, now_ms: u64, limit: usize, quota: usize) -> Vec<Ticket> {
+        let most = self.taken_max().max(self.crowds.taken_max(lane, self.entries_max));
+        let mut taken = Vec::new();
+        while taken.len() < limit
+            && let Some((at, entry)) = self.lanes.take_of(lane, now_ms, quota.min(most))
+        {
+            taken.extend(self.take(at, entry, Phase::Queued).map(|(.., ticket)| ticket));
+        }
+        taken
+    }
+
+    /// The attempts of this ticket have ended, and its outcome will be recorded later: the next fire of its lane may be taken. Returns
+    /// whether half of the lane's quota is free.
+    pub fn set_aside(&mut self, ticket: &Ticket) -> bool {
+        let busy = self.busy.get_mut(&ticket.work);
+        if let Some(busy) = busy.filter(|busy| busy.ticket == *ticket && !busy.is_aside) {
+            busy.is_aside = true;
+            self.aside += 1;
+            self.give_back(ticket.target);
+        }
+        self.lanes.is_half_free(ticket.target)
+    }
+
+    /// Whether the outcome of this task's run waits to be recorded.
+    pub fn is_aside(&self, key: TaskKey) -> bool {
+        self.aside > 0 && (self.busy.get(&Work { key, is_result: false })).is_some_and(|busy| busy.is_aside)
     }
 
     /// Takes some expired records.
@@ -383,6 +431,10 @@ impl Window {
             // A cancelled task need not be deferred, and a new leadership scans the index itself.
             Next::Defer(until_ms, entry) if !busy.cancelled && ticket.generation == self.generation => {
                 busy.phase = Phase::Deferred(until_ms);
+                if std::mem::take(&mut busy.is_aside) {
+                    self.aside -= 1;
+                    self.lanes.take_over(ticket.target);
+                }
                 self.deferred.insert((until_ms, work), entry);
             }
             Next::Defer(..) | Next::Nothing => self.forget(work),

@@ -22,6 +22,8 @@ pub struct GroupWindow {
     changed: Notify,
     /// The loop has run since the last counted round.
     has_run: AtomicBool,
+    /// A client waits for an outcome that may be held back.
+    is_awaited: AtomicBool,
 }
 
 /// The dispatcher's queues and attempts outlive a leadership. So its tasks are known even while no window is open.
@@ -92,6 +94,19 @@ impl GroupWindow {
         }
     }
 
+    /// [`Window::set_aside`]. While the dispatcher `has_backlog`, the group's loop is woken only when it can take many fires at once.
+    pub fn set_aside(&self, ticket: &Ticket, has_backlog: bool, now_ms: u64) {
+        let must_wake = self.with(|window| (window.set_aside(ticket) || !has_backlog) && window.has_work(now_ms));
+        if must_wake == Some(true) {
+            self.wake();
+        }
+    }
+
+    /// Whether a client has waited for an outcome since the last call.
+    pub fn take_awaited(&self) -> bool {
+        self.is_awaited.swap(false, Ordering::Relaxed)
+    }
+
     pub fn note_round(&self) {
         self.has_run.store(true, Ordering::Relaxed);
     }
@@ -128,6 +143,12 @@ impl Windows {
 
     pub fn of(&self, group: GroupId) -> &GroupWindow {
         &self.groups[usize::from(group.0)]
+    }
+
+    /// Every group with its window, beginning with this one.
+    pub fn all_from(&self, first: GroupId) -> impl Iterator<Item = (GroupId, &GroupWindow)> {
+        let all = (0..u16::MAX).map(GroupId).zip(self.groups.iter());
+        all.cycle().skip(first.0.into()).take(self.groups.len())
     }
 
     /// Counts a round if the loops of all open windows have run since the last one.
@@ -184,6 +205,8 @@ impl AppliedHook for Windows {
             let before = window.next_due_ms();
             for key in &changes.cancelled {
                 window.cancelled(*key);
+                // The next run of the task waits for it.
+                shared.is_awaited.fetch_or(window.is_aside(*key), Ordering::Relaxed);
             }
             for due in &changes.dues {
                 // The old entry may have had another target.
@@ -206,7 +229,11 @@ impl AppliedHook for Windows {
 
     fn bar(&self, group: GroupId, generation: u64, key: TaskKey) -> Option<Unrecorded> {
         let bar = |window: &mut Window| (window.generation() == generation).then(|| window.bar(key));
-        self.of(group).with(bar)??
+        let (shared, unrecorded) = (self.of(group), self.of(group).with(bar)??);
+        shared
+            .is_awaited
+            .fetch_or(unrecorded == Some(Unrecorded::InFlight), Ordering::Relaxed);
+        unrecorded
     }
 
     fn lift(&self, group: GroupId, generation: u64, key: TaskKey) {

@@ -2,9 +2,7 @@
 
 use std::fmt::Debug;
 
-use parking_lot::Mutex;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::Rng;
 
 /// Source of random bytes.
 pub trait Entropy: Debug + Send + Sync + 'static {
@@ -19,22 +17,17 @@ pub trait Entropy: Debug + Send + Sync + 'static {
     }
 }
 
-/// A cryptographic generator seeded by the operating system.
-#[derive(Debug)]
-pub struct SystemEntropy(Mutex<StdRng>);
+/// A cryptographic generator for each thread, seeded by the operating system.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct SystemEntropy;
 
-impl Default for SystemEntropy {
+impl Entropy for SystemEntropy {
     #[expect(
         clippy::disallowed_methods,
         reason = "this is the one place that asks the system for entropy"
     )]
-    fn default() -> Self {
-        Self(Mutex::new(StdRng::from_rng(&mut rand::rng())))
-    }
-}
-
-impl Entropy for SystemEntropy {
     fn fill(&self, bytes: &mut [u8]) {
-        self.0.lock().fill_bytes(bytes);
+        rand::rng().fill_bytes(bytes);
     }
 }

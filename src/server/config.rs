@@ -175,6 +175,16 @@ settings! {
         window_ms: u64 = 60_000, "MS", in 1_000..=DAY_MS;
         /// Maximum upcoming runs in memory, regardless of `fire.window_ms`
         window_tasks_max: u32 = 100_000, "COUNT", in 1..=10_000_000;
+        /// How long before its due time a task is read into memory. 0 turns this off
+        prepare_ms: u64 = 10_000, "MS", in 0..=600_000;
+        /// Maximum memory for those tasks
+        prepared_bytes: u64 = 512 << 20, "BYTES", in 0..=1 << 40;
+        /// How long before a due time a connection to its target may be opened. Keep it below the receivers' idle timeout. 0 turns
+        /// this off
+        preconnect_ms: u64 = 1_500, "MS", in 0..=30_000;
+        /// Maximum delivered one-shots whose outcomes are recorded up to a second later during a burst. A crash repeats them. 0
+        /// records each at once
+        unrecorded_max: u32 = 50_000, "COUNT", in 0..=10_000_000;
     }
 }
 

@@ -86,7 +86,7 @@ impl Host for Visitor {
     }
 
     fn now_ms(&self) -> u64 {
-        self.context.clock.wall_ms()
+        self.context.server.clock.wall_ms()
     }
 
     fn read_body(&self, request: Request) -> BoxFuture<'_, Result<Bytes, String>> {

@@ -322,7 +322,7 @@ impl Node {
             channels: self.channels.clone(),
             cluster: Arc::new(self.cluster.clone()),
             operations: Arc::default(),
-            forecast: Arc::default(),
+            forecast: Arc::new(crate::Forecasts::new(self.dispatcher.clone())),
             jobs: self.jobs(),
             runs: self.router.clone(),
             clock: Arc::new(self.trusted_clock.clone()),

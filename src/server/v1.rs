@@ -13,6 +13,7 @@ mod audit;
 mod backup;
 mod batch;
 mod bulk;
+mod bursts;
 mod channels;
 mod cluster;
 pub(crate) mod directory;

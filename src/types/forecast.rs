@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::common::MissingGroup;
 use crate::json::Timestamp;
+use crate::named_enum;
 
 /// The parameters of a forecast.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -30,6 +31,9 @@ pub struct Forecast {
     pub busiest: Vec<BusyMinute>,
     /// The targets with the most runs.
     pub targets: Vec<TargetForecast>,
+    /// The largest bursts of these targets, earliest first, and when they will end.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bursts: Vec<Burst>,
     /// The groups whose runs are not counted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub incomplete: Vec<MissingGroup>,
@@ -55,4 +59,45 @@ pub struct TargetForecast {
     pub fires: u64,
     /// The number of runs in each minute.
     pub minutes: Vec<u64>,
+}
+
+/// Runs of one flow that are due faster than they can be sent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Burst {
+    /// The second in which its first runs are due.
+    pub at: Timestamp,
+    /// The namespace of its tasks.
+    pub namespace: String,
+    /// Their scheme, host and port, or their `flow`.
+    pub target: String,
+    /// The number of runs.
+    pub fires: u64,
+    /// Whether that number is an estimate.
+    pub estimated: bool,
+    /// When the last run is expected to start, if none fails. Absent if the flow is paused, or has no rate and its target's speed
+    /// has not been measured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ends_at: Option<Timestamp>,
+    /// What decides how long it takes. Absent if that is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limited_by: Option<BurstLimit>,
+    /// All of this in a sentence.
+    pub text: String,
+}
+
+named_enum! {
+    /// What decides how long a burst takes. `rate`, `concurrency` and `pause` are those of its flow, `quota` is that of its
+    /// namespace, and `target` is the measured speed of the receiver.
+    pub enum BurstLimit {
+        /// The flow's rate.
+        Rate = "rate",
+        /// The flow's concurrency.
+        Concurrency = "concurrency",
+        /// The flow is paused.
+        Pause = "pause",
+        /// The namespace's quota for callbacks.
+        Quota = "quota",
+        /// The measured speed of the receiver.
+        Target = "target",
+    }
 }

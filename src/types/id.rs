@@ -252,6 +252,19 @@ impl FireId {
     }
 }
 
+impl From<[u8; 16]> for FireId {
+    fn from(bytes: [u8; 16]) -> Self {
+        Self(bytes)
+    }
+}
+
+impl FireId {
+    /// Appends its text. A burst does this for every run, so it avoids the formatting machinery.
+    pub fn write_to(self, text: &mut String) {
+        text.push_str(uuid::Uuid::from_bytes(self.0).simple().encode_lower(&mut [0; 32]));
+    }
+}
+
 impl fmt::Display for FireId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", u128::from_be_bytes(self.0))

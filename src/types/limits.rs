@@ -248,8 +248,10 @@ const _: () = assert!(HISTORY_PAGE_OUTCOMES < OUTCOMES_KEPT, "some outcomes stay
 /// Maximum number of bytes that are read from a target's answer. The rest is dropped together with the connection.
 pub const ANSWER_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of headers in a target's answer. An answer with more headers, or with a head above the buffer of the
-/// HTTP client (about 400 KiB), counts as no answer, whatever its status is.
+/// HTTP client (at least 400 KiB), counts as no answer, whatever its status is.
 pub const ANSWER_HEADERS_MAX: usize = 512;
+/// Maximum number of bytes that a kept connection reads for one response: its heads, its body, and the framing of chunks.
+pub const ANSWER_WIRE_BYTES_MAX: usize = 512 << 10;
 /// How long an address may be silent before the next one of its name is tried too, in milliseconds (RFC 8305).
 pub const NEXT_ADDRESS_MS: u64 = 250;
 /// Maximum number of addresses that one attempt connects to at the same time. `open_files.rs` counts on it.
@@ -265,6 +267,16 @@ pub const OAUTH_PAUSE_MS: u64 = 1_000;
 /// How long an unused connection to a target is kept, in milliseconds. Most servers close theirs after 2 s or later. A
 /// request that is sent while the server closes the connection is lost.
 pub const KEPT_CONNECTION_IDLE_MS: u64 = 1_000;
+/// Maximum number of runs in one callback request.
+pub const BATCHED_RUNS_MAX: u16 = 1_000;
+/// Maximum size of the body of such a request, in bytes.
+pub const BATCHED_BYTES_MAX: usize = 4 << 20;
+/// Maximum size of all such bodies on one node, in bytes. Beyond it, each further request has one run.
+pub const BATCHED_BYTES_IN_FLIGHT_MAX: usize = 64 << 20;
+/// How long the outcome of a delivered one-shot may wait for the end of a burst before it is proposed, in milliseconds.
+pub const OUTCOME_HELD_MS_MAX: u64 = 1_000;
+/// Maximum number of flows for which a node opens connections in advance in one second, and whose speed it remembers.
+pub const WATCHED_FLOWS_MAX: usize = 1_024;
 /// Minimum time after which a connection to a target is replaced, in milliseconds, so that a changed address is noticed.
 pub const KEPT_CONNECTION_MS_MIN: u64 = 45_000;
 /// Maximum of the same time.

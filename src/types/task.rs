@@ -11,8 +11,8 @@ mod retry;
 mod schedule;
 
 pub use callback::{
-    Callback, CallbackPatch, Capture, Completion, CompletionPatch, Method, NotifyOn, OnResult, OnResultPatch,
-    StatusPattern, SuccessIf, SuccessIfPatch,
+    Batching, BatchingPatch, Callback, CallbackPatch, Capture, Completion, CompletionPatch, Method, NotifyOn, OnResult,
+    OnResultPatch, StatusPattern, SuccessIf, SuccessIfPatch,
 };
 pub use declare::{ID_PATTERN, NAMESPACE_PATTERN};
 pub use definition::{

@@ -200,7 +200,8 @@ pub struct WriteResponse {
     /// Dry run only: the next runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<Vec<ScheduledRun>>,
-    /// Dry run only: how upcoming clock changes affect the schedule.
+    /// When the burst that the task has joined will end, if that takes a second or more. In a dry run, also how upcoming clock
+    /// changes affect the schedule.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }

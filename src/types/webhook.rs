@@ -2,7 +2,36 @@
 //!
 //! Both carry these headers. [`signature`](crate::signature) has the signatures.
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::json::{RawJson, Timestamp};
 pub use crate::task::ResultNotification;
+
+/// One run in the body of a batch request, which is an array of them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BatchedRun {
+    /// Identifies the run, and is the same on every attempt. Deduplicate on it.
+    pub id: String,
+    /// The id of the task.
+    pub task: String,
+    /// The time the run was due.
+    pub due: Timestamp,
+    /// The number of the attempt, from 1.
+    pub attempt: u16,
+    /// A fencing token, which increases when another node takes over the task.
+    pub generation: u64,
+    /// The task's `callback.body`.
+    pub body: RawJson,
+}
+
+/// The optional body of a successful response to a batch request.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BatchReceipt {
+    /// The `id`s of the runs to retry. All others are delivered. If an `id` is not in the request, all runs are retried.
+    #[serde(default)]
+    pub failed: Vec<String>,
+}
 
 macro_rules! headers {
     ($(#[$doc:meta])* $all:ident: $($constant:ident $name:literal $description:literal;)*) => {
@@ -36,6 +65,13 @@ headers! {
     REPORT_ORIGINS "xcron-report-origins" "All origins that accept the path of the report URL, separated by commas.";
     JOB_TIMEOUT "xcron-job-timeout" "`completion.timeout` in seconds, rounded up.";
     JOB_HEARTBEAT "xcron-job-heartbeat" "`completion.heartbeat` in seconds, rounded down, if the task has one.";
+}
+
+headers! {
+    /// The name and description of the request header that marks a batch. Such a request has its own [`ID`], and lacks the headers
+    /// that describe one run.
+    BATCH_HEADERS:
+    BATCH "xcron-batch" "The number of runs in the body.";
 }
 
 headers! {

@@ -5,6 +5,8 @@
 mod access;
 mod alerts;
 mod backup;
+mod batches;
+mod bursts;
 mod calls;
 mod channels;
 mod clearing;

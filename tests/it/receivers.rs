@@ -1,7 +1,8 @@
 //! The example receivers of doc/receivers/ take a callback of a cluster of three nodes once, refuse what comes from a replaced node,
-//! and report a long job.
+//! report a long job, and take batches.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, TcpStream};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
@@ -64,6 +65,31 @@ impl Drop for Receiver {
     }
 }
 
+/// Starts the receiver of each language that is installed.
+fn start_all(place: &Place, secret: &str) -> Vec<(&'static str, Receiver)> {
+    let directory = place.path("receivers");
+    std::fs::create_dir(&directory).expect("a new folder");
+    // All start at the same time: compilers take a second or two.
+    let mut running = Vec::new();
+    for (tool, command) in RECEIVERS {
+        let found = Command::new("sh")
+            .args(["-c", &format!("command -v {tool}")])
+            .output()
+            .expect("sh runs");
+        if found.status.success() {
+            running.push((*tool, Receiver::start(command, &directory, secret)));
+        } else {
+            // Past the capture of the test's output.
+            drop(writeln!(
+                std::io::stderr(),
+                "NOT RUN: the receiver in doc/receivers/ that needs {tool}: it is not installed"
+            ));
+        }
+    }
+    assert!(!running.is_empty(), "no language is installed");
+    running
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn receivers_take_a_callback_once() {
     let place = Place::new();
@@ -75,27 +101,7 @@ async fn receivers_take_a_callback_once() {
         .expect("xcron runs");
     let secret = String::from_utf8(secret.stdout).expect("text").trim().to_owned();
     let signer = SigningSecret::parse(&secret).unwrap_or_else(|| panic!("{secret:?} is no secret"));
-    let directory = place.path("receivers");
-    std::fs::create_dir(&directory).expect("a new folder");
-    // All start at the same time: compilers take a second or two.
-    let mut running = Vec::new();
-    for (tool, command) in RECEIVERS {
-        let found = Command::new("sh")
-            .args(["-c", &format!("command -v {tool}")])
-            .output()
-            .expect("sh runs");
-        if found.status.success() {
-            running.push((*tool, Receiver::start(command, &directory, &secret)));
-        } else {
-            // Past the capture of the test's output.
-            drop(writeln!(
-                std::io::stderr(),
-                "NOT RUN: the receiver in doc/receivers/ that needs {tool}: it is not installed"
-            ));
-        }
-    }
-    assert!(!running.is_empty(), "no language is installed");
-    for (tool, mut receiver) in running {
+    for (tool, mut receiver) in start_all(&place, &secret) {
         let url = receiver.line("listening on ");
         let (fire, generation) = fired(&cluster, tool, &url).await;
         assert_eq!(receiver.line("working on "), format!("default/{tool} {{\"n\":1}}"));
@@ -172,4 +178,163 @@ fn post(url: &str, task: &str, fire: &str, generation: u64, signed: Option<(&Sig
         .output()
         .expect("curl runs");
     String::from_utf8(output.stdout).expect("text")
+}
+
+/// One test, since each start compiles three receivers.
+#[test]
+fn receivers_take_batches() {
+    let place = Place::new();
+    let signer = SigningSecret::new(b"the secret of the batches");
+    for (tool, mut receiver) in start_all(&place, &signer.text()) {
+        let url = receiver.line("listening on ");
+        let sender = Sender {
+            tool,
+            url: &url,
+            signer: &signer,
+        };
+        refuses_a_forged_batch(&sender);
+        refuses_what_is_no_batch(&sender);
+        finds_the_body_of_each_run(&sender, &mut receiver);
+        drops_a_repeated_run(&sender, &mut receiver);
+        lists_an_outdated_run_as_failed(&sender, &mut receiver);
+        ignores_an_empty_connection(&sender);
+        // The last, since it leaves work behind.
+        takes_the_largest_batch(&sender);
+    }
+}
+
+const ALL_TAKEN: &str = r#"{"failed":[]} 200"#;
+
+fn refuses_a_forged_batch(sender: &Sender<'_>) {
+    let forger = Sender {
+        signer: &SigningSecret::new(b"another"),
+        ..*sender
+    };
+    assert_eq!(
+        forger.post(&[run("forged", "forged", 1, "0")]),
+        "unsigned 401",
+        "{}",
+        sender.tool
+    );
+}
+
+fn refuses_what_is_no_batch(sender: &Sender<'_>) {
+    assert_eq!(
+        sender.post(&["no JSON".to_owned()]),
+        "not a batch of xcron 400",
+        "{}",
+        sender.tool
+    );
+}
+
+fn finds_the_body_of_each_run(sender: &Sender<'_>, receiver: &mut Receiver) {
+    let bodies = [
+        r#""}],:\"{[\\""#,
+        r#"[[1,2],{"id":"inner"}]"#,
+        r#"{"generation":0}"#,
+        "null",
+    ];
+    // Other members, in another order, with white space.
+    let runs = bodies.iter().enumerate().map(|(at, body)| {
+        format!(
+            "{{ \"body\" :\n{body} ,\"new\":[{{}}],\"generation\": 1,\"task\":\"body:{at}\",\"id\":\"body-{at}\"}}\n"
+        )
+    });
+    assert_eq!(sender.post(&runs.collect::<Vec<_>>()), ALL_TAKEN, "{}", sender.tool);
+    // Python writes a blank after a comma or a colon.
+    let mut lines = bodies.map(|_| receiver.line("working on ").replace(", ", ",").replace(": ", ":"));
+    lines.sort();
+    for (at, (line, body)) in lines.iter().zip(bodies).enumerate() {
+        assert_eq!(*line, format!("default/body:{at} {body}"), "{}", sender.tool);
+    }
+}
+
+fn drops_a_repeated_run(sender: &Sender<'_>, receiver: &mut Receiver) {
+    let runs = [run("twice-1", "twice", 1, "1"), run("twice-2", "twice", 1, "2")];
+    for count in 1..=2 {
+        assert_eq!(sender.post(&runs[..count]), ALL_TAKEN, "{}", sender.tool);
+        assert_eq!(
+            receiver.line("working on "),
+            format!("default/twice {count}"),
+            "{}",
+            sender.tool
+        );
+    }
+}
+
+fn lists_an_outdated_run_as_failed(sender: &Sender<'_>, receiver: &mut Receiver) {
+    assert_eq!(
+        sender.post(&[run("newer", "moved", 7, "1")]),
+        ALL_TAKEN,
+        "{}",
+        sender.tool
+    );
+    assert_eq!(receiver.line("working on "), "default/moved 1", "{}", sender.tool);
+    let runs = [run("older", "moved", 6, "2"), run("other", "stayed", 6, "3")];
+    assert_eq!(sender.post(&runs), r#"{"failed":["older"]} 200"#, "{}", sender.tool);
+    assert_eq!(receiver.line("working on "), "default/stayed 3", "{}", sender.tool);
+}
+
+fn ignores_an_empty_connection(sender: &Sender<'_>) {
+    let address = sender.url.trim_start_matches("http://").trim_end_matches('/');
+    let mut empty = TcpStream::connect(address).expect("it listens");
+    // It serves others meanwhile.
+    refuses_a_forged_batch(sender);
+    empty.shutdown(Shutdown::Write).expect("it is open");
+    let mut answer = String::new();
+    empty.read_to_string(&mut answer).expect("it closes");
+    assert_eq!(answer, "", "{}", sender.tool);
+}
+
+fn takes_the_largest_batch(sender: &Sender<'_>) {
+    let mut runs: Vec<_> = (0..1_000)
+        .map(|at| run(&format!("{at:032x}"), "full", 1, "0"))
+        .collect();
+    // Blanks fill it to 4 MiB: large bodies would fill the pipe that the receiver prints to.
+    let blanks = " ".repeat((4 << 20) - runs.join(",").len() - "[]".len());
+    runs[0].push_str(&blanks);
+    assert_eq!(sender.post(&runs), ALL_TAKEN, "{}", sender.tool);
+}
+
+/// An item of a batch.
+fn run(id: &str, task: &str, generation: u64, body: &str) -> String {
+    let due = "2027-01-01T08:00:00.000Z";
+    format!(r#"{{"id":"{id}","task":"{task}","due":"{due}","attempt":1,"generation":{generation},"body":{body}}}"#)
+}
+
+/// Sends batches to one receiver as a node would.
+struct Sender<'a> {
+    tool: &'a str,
+    url: &'a str,
+    signer: &'a SigningSecret,
+}
+
+impl Sender<'_> {
+    /// Returns text and status of the answer.
+    fn post(&self, runs: &[String]) -> String {
+        let body = format!("[{}]", runs.join(","));
+        let timestamp = (SystemClock::default().wall_ms() / 1_000).to_string();
+        let signature = self.signer.sign("batch", &timestamp, body.as_bytes());
+        let headers = [
+            format!("xcron-batch: {}", runs.len()),
+            "xcron-namespace: default".to_owned(),
+            "webhook-id: batch".to_owned(),
+            format!("webhook-timestamp: {timestamp}"),
+            format!("webhook-signature: {signature}"),
+            // Or curl asks before it sends a large body.
+            "expect:".to_owned(),
+        ];
+        let mut curl = Command::new("curl")
+            .args(["-s", "-w", " %{http_code}", "--data-binary", "@-", self.url])
+            .args(headers.iter().flat_map(|header| ["-H", header]))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("curl runs");
+        let written = curl.stdin.take().expect("it is piped").write_all(body.as_bytes());
+        let output = curl.wait_with_output().expect("curl ends");
+        written.expect("curl reads the body");
+        // Go ends its texts with a line break.
+        String::from_utf8(output.stdout).expect("text").replace('\n', "")
+    }
 }

@@ -10,7 +10,13 @@ const NEAR_US: u64 = 100_000;
 
 /// The states that were reached.
 pub fn reached(history: &History) -> Vec<&'static str> {
-    let all = [jobs(history), deletes(history), messages(&history.runs.posted)].concat();
+    let all = [
+        jobs(history),
+        deletes(history),
+        batches(history),
+        messages(&history.runs.posted),
+    ]
+    .concat();
     all.into_iter()
         .filter(|(_, is_so)| *is_so)
         .map(|(what, _)| what)
@@ -86,6 +92,23 @@ fn deletes(history: &History) -> Vec<(&'static str, bool)> {
         ("a delete that said maybe", said(Fired::Maybe).next().is_some()),
         ("a due time that fired again after a revival", is_revived),
         ("a restart after its task had fired", is_restarted),
+    ]
+}
+
+fn batches(history: &History) -> Vec<(&'static str, bool)> {
+    let is_together =
+        |one: &Attempt, next: &Attempt| (one.node, one.at_us, one.ended_us) == (next.node, next.at_us, next.ended_us);
+    let of_bursts = |pair: &&[Attempt]| pair[0].task.starts_with("burst-") && is_together(&pair[0], &pair[1]);
+    let pairs = || history.attempts.windows(2).filter(of_bursts);
+    vec![
+        (
+            "a batch with runs of several groups",
+            pairs().any(|pair| pair[0].group != pair[1].group),
+        ),
+        (
+            "a batch of which only some runs failed",
+            pairs().any(|pair| pair[0].answered != pair[1].answered),
+        ),
     ]
 }
 

@@ -85,6 +85,7 @@ pub fn is_of(spec: &StoredTask, task: &Task) -> bool {
             may_rerun: completion.rerun,
         }),
         checks_body: definition.callback.success_if().is_some(),
+        batch_max: definition.callback.batch_max(),
         is_watched: !definition.labels.is_empty(),
     };
     let is_once = definition.delivery == Delivery::AtMostOnce;

@@ -13,6 +13,7 @@ pub(super) async fn play(stage: Stage) {
         job_calls: 80,
         races: 25,
         debounces: 5,
+        bursts: 8,
     };
     runs::run(&stage, load).await;
     stage.sleep_ms(50_000).await;

@@ -76,6 +76,7 @@ fn runs_load(stage: &Stage) -> Option<RunsLoad> {
         job_calls: 20 + dice.index(50),
         races: 3 + dice.index(10),
         debounces: 1 + dice.index(3),
+        bursts: 1 + dice.index(5),
     })
 }
 

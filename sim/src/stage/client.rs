@@ -364,7 +364,8 @@ fn handling(rules: Rules) -> String {
         format!(r#","completion":{completion}"#)
     });
     let condition = r#","capture":"always","success_if":{"pointer":"/code","in":[0]}"#;
-    completion.unwrap_or_default() + if rules.checks_body { condition } else { "" }
+    let batch = rules.batch_max.map(|max| format!(r#","batch":{{"max":{max}}}"#));
+    completion.or(batch).unwrap_or_default() + if rules.checks_body { condition } else { "" }
 }
 
 fn every(secs: u64) -> Value {

@@ -1,7 +1,7 @@
-//! Random load on the ends of runs: long jobs, responses that count by their bodies, deletes that race their due times, revivals and
-//! restarts. Each kind has one client with its own dice. It needs the set-up of `alerts.rs`.
+//! Random load on the ends of runs: long jobs, responses that count by their bodies, deletes that race their due times, revivals,
+//! restarts and batches. Each kind has one client with its own dice. It needs the set-up of `alerts.rs`.
 
-use futures_util::future::join3;
+use futures_util::future::join4;
 use xcron::core::task::Overlap;
 
 use crate::dice::Dice;
@@ -27,6 +27,8 @@ pub struct RunsLoad {
     pub races: usize,
     /// Tasks that are restarted again and again.
     pub debounces: usize,
+    /// Sets of tasks that are due together, most of them in batches.
+    pub bursts: usize,
 }
 
 /// Runs the load to its end.
@@ -36,10 +38,12 @@ pub async fn run(stage: &Stage, load: RunsLoad) {
         client: stage.client(FIRST_CLIENT + number, 0),
         dice: stage.dice(what),
     };
-    join3(
+    join4(
         user(0, "long jobs").jobs(load.job_calls),
         user(1, "races").races(load.races),
         user(2, "debounces").debounces(load.debounces),
+        // The numbers in between are those of other clients.
+        user(10, "bursts").bursts(load.bursts),
     )
     .await;
 }
@@ -189,6 +193,40 @@ impl User {
             self.stage.reach("a revival was repeated after a delete");
             self.client.idempotency_key = Some(key);
             self.client.repeat(&revival).await;
+        }
+    }
+
+    /// Some of the tasks are deleted or updated just when they are due.
+    async fn bursts(mut self, bursts: usize) {
+        for burst in 0..bursts {
+            let target = self.dice.pick(&["ok", "ok", "late", "flaky", "accept", "coded"]);
+            let max = self.dice.pick(&[3, 1_000]);
+            let first = self.task(String::new(), "");
+            let tasks = (0..self.dice.within(2..14)).map(|number| {
+                let mut task = Task {
+                    id: format!("burst-{burst}-{number}"),
+                    url: format!("http://{target}.test/{}", self.dice.index(2)),
+                    body: format!("{{\"n\":{number}}}"),
+                    ..first.clone()
+                };
+                task.rules.batch_max = (target == "coded" || self.dice.chance(850)).then_some(max);
+                if number == 0 && self.dice.chance(300) {
+                    task.when = When::Every { secs: 30 };
+                }
+                task
+            });
+            let mut tasks: Vec<Task> = tasks.collect();
+            self.client.turn_to(self.dice.index(self.stage.options.nodes));
+            self.client.create_all(tasks.clone()).await;
+            for task in tasks.drain(1..).take(4) {
+                if self.dice.chance(600) {
+                    self.delete_when_due(&task).await;
+                    continue;
+                }
+                let body = "{\"updated\":true}".to_owned();
+                let (task, replaces) = (Task { body, ..task }, None);
+                self.call(Call::Update { task, replaces }).await;
+            }
         }
     }
 

@@ -10,7 +10,7 @@ use anyhow::{Context, bail, ensure};
 use hyper::header::HeaderValue;
 use url::Url;
 
-use xcron_types::limits::{BATCH_REQUEST_BYTES_MAX, BODY_BYTES_MAX};
+use xcron_types::limits::{BATCH_REQUEST_BYTES_MAX, BATCHED_RUNS_MAX, BODY_BYTES_MAX};
 
 /// Delay of the first due time with `--pending`, in seconds. One day, so that no task is due during a run.
 const PENDING_DELAY_S: u64 = 86_400;
@@ -97,6 +97,10 @@ pub struct BenchArgs {
     /// Delivery guarantee of the tasks.
     #[arg(long, value_name = "HOW", default_value = AT_LEAST_ONCE, value_parser = [AT_LEAST_ONCE, AT_MOST_ONCE])]
     delivery: String,
+    /// Have up to this many runs delivered in one callback request. Needs --batch or --exact.
+    #[arg(long, value_name = "RUNS", conflicts_with = "delivery")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(BATCHED_RUNS_MAX)))]
+    callback_batch: Option<u16>,
     /// Create tasks due in a day or later and do not wait for them.
     #[arg(long)]
     pending: bool,
@@ -170,6 +174,8 @@ pub struct Settings {
     pub body_bytes: usize,
     /// Tasks are delivered at most once.
     pub is_at_most_once: bool,
+    /// `callback.batch.max` of the tasks.
+    pub callback_batch: Option<u16>,
     /// How long to wait for callbacks after the last due time. `None`: do not wait.
     pub wait: Option<Duration>,
     pub sink: SocketAddr,
@@ -206,6 +212,10 @@ impl TryFrom<BenchArgs> for Settings {
             usize::try_from(args.batch)?.saturating_mul(args.body_bytes + ITEM_BYTES) <= BATCH_REQUEST_BYTES_MAX,
             "--batch: a request has at most {BATCH_REQUEST_BYTES_MAX} bytes; lower it, or --body-bytes"
         );
+        ensure!(
+            args.callback_batch.is_none() || args.batch > 1 || args.exact,
+            "--callback-batch: createTask has no such field; add --batch or --exact"
+        );
         let delay_s = if args.pending {
             args.delay.max(PENDING_DELAY_S)
         } else {
@@ -232,6 +242,7 @@ impl TryFrom<BenchArgs> for Settings {
             is_exact: args.exact,
             beside: args.beside,
             body_bytes: args.body_bytes,
+            callback_batch: args.callback_batch,
             is_at_most_once: args.delivery == AT_MOST_ONCE,
             wait: (!args.pending).then_some(Duration::from_secs(args.wait)),
             sink: args.sink,

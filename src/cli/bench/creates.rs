@@ -23,6 +23,8 @@ pub struct CreateBodies {
     pub callback_body: String,
     /// The field `delivery` with its comma, or nothing.
     pub delivery: &'static str,
+    /// `callback.batch.max`. With it, the number of a task is in its body, and not in its URL.
+    pub callback_batch: Option<u16>,
 }
 
 impl CreateBodies {
@@ -32,6 +34,7 @@ impl CreateBodies {
             url,
             callback_body,
             delivery,
+            ..
         } = self;
         let mut json = Vec::with_capacity(128 + url.len() + callback_body.len());
         write!(
@@ -54,6 +57,7 @@ impl CreateBodies {
             url,
             callback_body,
             delivery,
+            callback_batch,
         } = self;
         let mut json = b"[".to_vec();
         // Many tasks are due in the same second.
@@ -63,10 +67,14 @@ impl CreateBodies {
                 at = (due_ms, rfc3339_ms(due_ms));
             }
             let (comma, at) = (if json.len() > 1 { "," } else { "" }, &at.1);
-            write!(
-                json,
-                r#"{comma}{{"schedule":{{"at":"{at}"}},{delivery}"callback":{{"url":"{url}{index}","body":{callback_body}}}}}"#
-            )
+            let task = format_args!(r#"{comma}{{"schedule":{{"at":"{at}"}},{delivery}"callback":{{"url":"{url}"#);
+            match callback_batch {
+                None => write!(json, r#"{task}{index}","body":{callback_body}}}}}"#),
+                Some(max) => write!(
+                    json,
+                    r#"{task}","batch":{{"max":{max}}},"body":[{index},{callback_body}]}}}}"#
+                ),
+            }
             .expect("writing to a Vec does not fail");
         }
         json.push(b']');
@@ -90,6 +98,7 @@ pub fn result(response: &[u8]) -> Result<BatchResult, String> {
         revision: None,
         deleted: None,
         fired: None,
+        notes: Vec::new(),
         problem,
     })
 }
@@ -113,6 +122,7 @@ mod tests {
     #[test]
     fn a_node_can_read_the_tasks() {
         let bodies = CreateBodies {
+            callback_batch: None,
             url: "http://127.0.0.1:9/".to_owned(),
             callback_body: "{}".to_owned(),
             delivery: r#""delivery":"at_most_once","#,

@@ -81,6 +81,7 @@ pub async fn run(
         creates: CreateBodies {
             url: callback_base,
             callback_body: body_of(settings.body_bytes),
+            callback_batch: settings.callback_batch,
             delivery: if settings.is_at_most_once {
                 r#""delivery":"at_most_once","#
             } else {

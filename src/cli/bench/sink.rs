@@ -1,6 +1,6 @@
 //! The target of callbacks: stamps each, tells the ledger, answers 200 at once.
 //!
-//! Runs on a thread of its own, so that a busy load delays no stamp. Owns the callbacks' URL: `/cb/<task number>`.
+//! Runs on a thread of its own, so that a busy load delays no stamp. Owns the callbacks' URL: `/cb/<task number>`, or `/cb/` for batches.
 //! `/probe` takes the same path through the server and counts nowhere.
 
 use std::net::SocketAddr;
@@ -9,17 +9,21 @@ use std::thread::JoinHandle;
 
 use anyhow::Context;
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
 use crate::cli::bench::ledger::TaskLedger;
 use crate::cli::bench::wall::wall_us;
-use crate::cli::callback::ReceivedCallback;
+use crate::cli::callback::{ReceivedCallback, instant_ms};
 use crate::cli::receiver::{Receive, serve};
 use xcron_server::node::listen;
+use xcron_types::limits::BATCHED_BYTES_MAX;
+use xcron_types::webhook;
 
 /// A running sink; it stops when dropped.
 #[derive(Debug)]
@@ -75,9 +79,42 @@ impl Drop for Sink {
     }
 }
 
+/// One run of a batch, read without a copy.
+#[derive(Deserialize)]
+struct Run<'a> {
+    id: &'a str,
+    task: &'a str,
+    due: &'a str,
+    attempt: u32,
+    /// It begins with the number of the task.
+    body: (u32, IgnoredAny),
+}
+
+impl TaskLedger {
+    fn called_in_batch(&self, body: &[u8], arrival_us: u64) {
+        let runs = serde_json::from_slice::<Vec<Run<'_>>>(body);
+        let runs = runs.inspect_err(|error| self.strange(|| format!("a batch that cannot be read: {error}")));
+        for run in runs.unwrap_or_default() {
+            let callback = ReceivedCallback {
+                task_id: Some(run.task.as_bytes()),
+                fire_id: Some(run.id.as_bytes()),
+                due_ms: instant_ms(run.due.as_bytes()),
+                attempt: Some(run.attempt),
+            };
+            self.called(run.body.0, &callback, arrival_us);
+        }
+    }
+}
+
 impl Receive for TaskLedger {
     async fn receive(&self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, &'static str> {
         let arrival_us = wall_us();
+        if request.headers().contains_key(webhook::BATCH) {
+            let body = Limited::new(request.into_body(), BATCHED_BYTES_MAX).collect().await;
+            let body = body.map_err(|_| "the body is truncated or too large")?.to_bytes();
+            self.called_in_batch(&body, arrival_us);
+            return Ok(Response::new(Full::default()));
+        }
         let callback = ReceivedCallback::from_headers(request.headers());
         let path = request.uri().path();
         let known = match path.strip_prefix("/cb/").map(str::parse) {

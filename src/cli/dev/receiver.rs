@@ -18,7 +18,7 @@ use crate::cli::receiver::{Receive, serve};
 use xcron_runtime::clock::Clock;
 use xcron_server::node::listen;
 use xcron_types::instant::rfc3339_ms;
-use xcron_types::limits::BODY_BYTES_MAX;
+use xcron_types::limits::BATCHED_BYTES_MAX;
 
 /// What a callback needs.
 pub struct Receiver {
@@ -61,7 +61,7 @@ impl Receive for Receiver {
     async fn receive(&self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, &'static str> {
         let now_ms = self.clock.wall_ms();
         let (head, body) = request.into_parts();
-        let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
+        let body = Limited::new(body, BATCHED_BYTES_MAX).collect().await;
         let body = body.map_or(Bytes::new(), http_body_util::Collected::to_bytes);
         let line = self.line(&head.headers, &body, now_ms);
         // Who closes its output does not want to see it.

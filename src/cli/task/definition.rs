@@ -11,6 +11,7 @@ use crate::cli::exit::usage;
 use crate::cli::task::body;
 use crate::cli::task::schedule::ScheduleFlags;
 use xcron_types::json::{Duration, Patch, RawJson, is_default};
+use xcron_types::task::BatchingPatch;
 use xcron_types::task::{
     CallbackPatch, Capture, CompletionPatch, Definition, DefinitionPatch, Delivery, HistoryPatch, Method, MisfirePatch,
     MisfirePolicy, NotifyOn, OnResultPatch, Overlap, RetryPreset, SuccessIfPatch,
@@ -83,6 +84,9 @@ struct CallbackFlags {
     /// Retry a long job that was accepted and has failed
     #[arg(long)]
     job_rerun: bool,
+    /// Send up to this many runs that are due together in one request, as a JSON array (at most 1000, the default)
+    #[arg(long, value_name = "RUNS", num_args = 0..=1, default_missing_value = "1000")]
+    batch: Option<u32>,
     /// Sign callbacks with this named secret (see 'xcron secret NAME')
     #[arg(long, value_name = "NAME")]
     sign_with: Option<String>,
@@ -113,6 +117,7 @@ pub(super) enum Reset {
     Job,
     JobHeartbeat,
     JobRerun,
+    Batch,
 }
 
 impl Reset {
@@ -190,6 +195,12 @@ impl CallbackFlags {
             success_if: Reset::SuccessIf.or(resets, self.success_if)?,
             capture: Reset::Capture.or(resets, self.capture)?,
             completion: Reset::Job.or(resets, given(completion))?,
+            batch: Reset::Batch.or(
+                resets,
+                self.batch.map(|max| BatchingPatch {
+                    max: Patch::or_keep(Some(max)),
+                }),
+            )?,
             sign_with: Reset::SignWith.or(resets, self.sign_with)?,
             on_result: Reset::OnResult.or(resets, given(on_result))?,
             ..CallbackPatch::default()

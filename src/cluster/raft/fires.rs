@@ -29,7 +29,7 @@ impl Drop for FireGuard {
             // Those who wait are waiting for the oldest one.
             let is_oldest = numbers.running.first() == Some(&self.1);
             numbers.running.remove(&self.1);
-            is_oldest
+            is_oldest && self.0.0.receiver_count() > 0
         });
     }
 }

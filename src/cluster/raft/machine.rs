@@ -191,7 +191,11 @@ impl Machine {
         if let Some((_, view)) = wants_view.filter(|(_, view)| !view.is_closed()) {
             drop(view.send((Snapshot::take(&self.store, next.meta()), next.position.applied)));
         }
-        self.current.send_replace(next);
+        self.current.send_if_modified(|current| {
+            *current = next;
+            // A notification takes eight locks, and usually nobody waits.
+            self.current.receiver_count() > 0
+        });
         self.hook.applied(self.store.group(), &state, &changes);
         Ok(answers)
     }

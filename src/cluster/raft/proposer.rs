@@ -48,9 +48,15 @@ impl Group {
     /// Proposes an operation of the node itself. Waits for room, because a burst of creates must not cause the loss of
     /// an outcome.
     pub async fn propose_waiting(&self, op: &Op<'_>) -> Result<Reply, ProposeError> {
-        let place = self.0.places.clone().acquire_owned().await;
-        let place = place.expect("the semaphore is never closed");
-        self.enqueue(EncodedOps::one(op), place, Vec::new()).await.map(only)
+        self.propose_all_waiting(EncodedOps::one(op)).await.map(only)
+    }
+
+    /// The same for operations that fit into one log entry. The replies have their order.
+    pub async fn propose_all_waiting(&self, ops: EncodedOps) -> Result<Vec<Reply>, ProposeError> {
+        let count = u32::try_from(ops.count()).unwrap_or(u32::MAX);
+        let places = self.0.places.clone().acquire_many_owned(count).await;
+        let places = places.expect("the semaphore is never closed");
+        self.enqueue(ops, places, Vec::new()).await
     }
 
     /// Completes when every proposal that was made before has its reply. A client that was told that the outcome of its write is

@@ -21,8 +21,10 @@ use crate::router::{
     NotDone, Outlook, Page, Replicas, Tasks, Upcoming,
 };
 use xcron_core::intent::{Rejection, Request, Written};
+use xcron_core::reason::Reason;
 use xcron_core::release::SECOND;
 use xcron_core::secondary_index::{Facet, FoundBy};
+use xcron_core::target::Target;
 use xcron_core::task::TaskView;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::metrics::Counters;
@@ -392,6 +394,10 @@ impl Tasks for Router {
         limit: usize,
     ) -> BoxFuture<'r, Upcoming> {
         Box::pin(self.next_dues(Some(namespace), from, before_ms, limit))
+    }
+
+    fn unreachable(&self, id: TaskId, flow: Target) -> BoxFuture<'_, Option<(u64, Reason)>> {
+        Box::pin(self.unreachable(id, flow))
     }
 
     fn has_older_node(&self) -> bool {

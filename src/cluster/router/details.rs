@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::router::fires::{Fires, receive_attempts, send_attempts};
 use xcron_core::reason::Reason;
+use xcron_core::target::Target;
 use xcron_core::task::job::LongJob;
 use xcron_core::task::{AttemptDetail, AttemptKey, AttemptRecord, FireKey, LiveFire, StoredReport, TaskState};
 use xcron_types::id::TaskId;
@@ -15,7 +16,13 @@ pub const NEWEST: u64 = u64::MAX;
 /// Sent between nodes: append-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum DetailsCall {
-    History { id: TaskId, before: u64, limit: usize },
+    History {
+        id: TaskId,
+        before: u64,
+        limit: usize,
+    },
+    /// Whether the task's leader has failed to connect to this flow's target in advance.
+    Unreachable(TaskId, Target),
 }
 
 /// Sent between nodes: append-only.
@@ -23,13 +30,15 @@ pub(super) enum DetailsCall {
 pub(super) enum DetailsReply {
     /// `None` if the task does not exist.
     History(Option<Box<History>>),
+    /// When, in milliseconds since the Unix epoch, and why.
+    Unreachable(Option<(u64, Reason)>),
 }
 
 impl DetailsCall {
     /// Whether a missing response leaves the result unknown.
     pub(super) fn is_write(&self) -> bool {
         match self {
-            Self::History { .. } => false,
+            Self::History { .. } | Self::Unreachable(..) => false,
         }
     }
 }

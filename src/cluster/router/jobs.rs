@@ -8,6 +8,8 @@ use crate::raft::Group;
 use crate::router::CallResult;
 use xcron_core::job::JobDefaults;
 use xcron_core::op::job::{JobOp, JobTicket};
+use xcron_core::reason::Reason;
+use xcron_core::target::Target;
 use xcron_core::task::{StoredReport, Task};
 use xcron_types::id::{FireId, TaskId};
 use xcron_types::jobs::ReportResponse;
@@ -26,7 +28,7 @@ pub trait JobCalls: Send + Sync + 'static {
     }
 }
 
-/// What a leader needs from the firing to end jobs.
+/// What a leader needs from the firing to end jobs, and to explain a task.
 pub trait JobHost: Send + Sync + 'static {
     fn defaults(&self, group: &Group) -> JobDefaults;
 
@@ -35,6 +37,11 @@ pub trait JobHost: Send + Sync + 'static {
 
     /// Counts, logs and announces an operation that has taken effect.
     fn recorded(&self, group: &Group, op: &JobOp);
+
+    /// When and why a connection that was opened in advance for this flow has failed, unless its target has been reached since.
+    fn unreachable(&self, _flow: Target) -> Option<(u64, Reason)> {
+        None
+    }
 }
 
 /// For tests of replicas without the firing.

@@ -3,6 +3,7 @@
 //!
 //! Serves this node's own clients and, through [`Replicas::answer`], calls that other nodes have received.
 
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -114,6 +115,14 @@ impl Replicas {
     pub(super) async fn execute(&self, call: &GroupCall) -> Result<GroupReply, Refusal> {
         match call {
             GroupCall::Write(request) => self.write(request).await.map(GroupReply::Written),
+            // Boxed, so that the future of a write, which is copied several times, stays small.
+            _ => Box::pin(self.execute_any(call)).await,
+        }
+    }
+
+    async fn execute_any(&self, call: &GroupCall) -> Result<GroupReply, Refusal> {
+        match call {
+            GroupCall::Write(request) => self.write(request).await.map(GroupReply::Written),
             GroupCall::Batch(all) => Ok(GroupReply::Batch(self.write_all(&all.iter().collect::<Vec<_>>()).await)),
             GroupCall::Read(id) => self.read(id).await.map(boxed),
             GroupCall::ReadStale(id) => self.read_stale(id).await.map(boxed),
@@ -211,8 +220,8 @@ impl Replicas {
             let (decided, bar) = if let Some(decision) = unread.take() {
                 (Ok(decision), None)
             } else {
-                let mut bars = self.bar(&group, &[(key, request)], |_| true, &mut waits_until).await;
-                let decided = self.decide(&group, request, bars.sends(0)).await?;
+                let mut bars = Box::pin(self.bar(&group, &[(key, request)], |_| true, &mut waits_until)).await;
+                let decided = Box::pin(self.decide(&group, request, bars.sends(0))).await?;
                 // A delete that is refused must not hold up the fire while it waits for the barrier.
                 let bar = bars.take(0).filter(|_| matches!(decided, Ok(Decision::Propose(..))));
                 (decided, bar)
@@ -318,12 +327,11 @@ impl Replicas {
             let what = format!("the task is {} bytes, too large for a log entry", ops.bytes());
             return Err(Refusal::Failed(what));
         }
-        let proposed = while_leading(group, group.propose_barred(ops, bars));
-        match tokio::time::timeout(self.0.deadline, proposed).await {
-            Ok(Some(Ok(replies))) => Ok(replies),
-            Ok(Some(Err(ProposeError::NotLeader))) => Err(Refusal::NotLeader(group.leader())),
-            Ok(Some(Err(ProposeError::Overloaded))) => Err(Refusal::Overloaded),
-            Ok(Some(Err(ProposeError::Unknown)) | None) | Err(_) => Err(Refusal::Unknown),
+        match while_leading(group, self.0.deadline, pin!(group.propose_barred(ops, bars))).await {
+            Some(Ok(replies)) => Ok(replies),
+            Some(Err(ProposeError::NotLeader)) => Err(Refusal::NotLeader(group.leader())),
+            Some(Err(ProposeError::Overloaded)) => Err(Refusal::Overloaded),
+            Some(Err(ProposeError::Unknown)) | None => Err(Refusal::Unknown),
         }
     }
 
@@ -343,10 +351,10 @@ impl Replicas {
 
     /// Waits until this replica has applied everything that was acknowledged before.
     async fn barrier(&self, group: &Group) -> Result<(), Refusal> {
-        match tokio::time::timeout(self.0.deadline, while_leading(group, group.read_barrier())).await {
-            Ok(Some(Ok(()))) => Ok(()),
-            Ok(Some(Err(_))) => Err(Refusal::NotLeader(group.leader())),
-            Ok(None) | Err(_) => Err(Refusal::NotLeader(None)),
+        match while_leading(group, self.0.deadline, pin!(group.read_barrier())).await {
+            Some(Ok(())) => Ok(()),
+            Some(Err(_)) => Err(Refusal::NotLeader(group.leader())),
+            None => Err(Refusal::NotLeader(None)),
         }
     }
 
@@ -396,15 +404,16 @@ fn boxed(task: Option<TaskView>) -> GroupReply {
     GroupReply::Task(task.map(Box::new))
 }
 
-/// Waits for `work` while this node has its lease for the group. `None` after a while without the lease: a leader without its
-/// replicas would wait forever.
-async fn while_leading<T>(group: &Group, work: impl Future<Output = T>) -> Option<T> {
-    let mut work = std::pin::pin!(work);
+/// Waits at most for `left` for `work`, while this node has its lease for the group. `None` after a while without the lease: a leader
+/// without its replicas would wait forever.
+async fn while_leading<T>(group: &Group, mut left: Duration, mut work: Pin<&mut impl Future<Output = T>>) -> Option<T> {
     let mut polls = 0;
-    while polls < LEASE_POLLS_MAX {
-        if let Ok(done) = tokio::time::timeout(LEASE_POLL_INTERVAL, &mut work).await {
+    while polls < LEASE_POLLS_MAX && !left.is_zero() {
+        let wait = left.min(LEASE_POLL_INTERVAL);
+        if let Ok(done) = tokio::time::timeout(wait, &mut work).await {
             return Some(done);
         }
+        left = left.saturating_sub(wait);
         polls = if group.may_act() { 0 } else { polls + 1 };
     }
     None

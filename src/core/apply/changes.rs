@@ -178,9 +178,9 @@ fn collect_facets(key: TaskKey, (before, after): (Option<&TaskState>, Option<&Ta
             .ids
             .extend(dropped.into_iter().chain(new.map(|id| change(id, true))));
     }
-    for (from, other, is_there) in [(before, after, false), (after, before, true)] {
-        let has = |facet| other.into_iter().flat_map(facets_of).any(|known| known == facet);
-        let new = from.into_iter().flat_map(facets_of).filter(|facet| !has(*facet));
+    let [before, after] = [before, after].map(|state| state.map_or_else(Vec::new, |state| facets_of(state).collect()));
+    for (from, other, is_there) in [(&before, &after, false), (&after, &before, true)] {
+        let new = from.iter().copied().filter(|facet| !other.contains(facet));
         changes
             .facets
             .extend(new.map(|facet| FacetChange { facet, key, is_there }));

@@ -114,6 +114,13 @@ fn a_herd_is_estimated_from_its_lowest_keys() {
 }
 
 #[test]
+fn bursts_at_the_beginning_of_a_minute_do_not_stand_for_its_rest() {
+    let dues = (0..400).map(|number| due(number, 31_000 + number as u64 % 4 * 1_000, TARGET));
+    let found = forecast(dues.collect(), |_| None);
+    assert_eq!((found.minutes[&1], found.is_estimate), (400, false));
+}
+
+#[test]
 fn a_dense_minute_is_estimated_from_its_beginning() {
     let dues = (0..12_000)
         .map(|number| due(number, 30_000 + number as u64 * 10, TARGET))

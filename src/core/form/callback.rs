@@ -33,6 +33,7 @@ pub fn read(given: api::Callback) -> Result<Callback, Invalid> {
         success_if,
         capture,
         completion,
+        batch,
         sign_with,
         on_result,
     } = given;
@@ -63,6 +64,7 @@ pub fn read(given: api::Callback) -> Result<Callback, Invalid> {
             .map(|given| handling::success_if(given, method))
             .transpose()?,
         completion: completion.as_ref().map(handling::completion).transpose()?,
+        batch_max: batch.as_ref().map(handling::batch_max).transpose()?,
     };
     let callback = Callback {
         url,

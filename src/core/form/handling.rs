@@ -1,12 +1,13 @@
-//! Checks and shows `callback.success_if` and `callback.completion`.
+//! Checks and shows `callback.success_if`, `callback.completion` and `callback.batch`.
 
 use serde_json::Value;
 
 use crate::form::range::duration_within;
-use crate::task::{Completion, Method, SuccessIf};
+use crate::task::{BodyForm, Callback, Completion, Method, SuccessIf};
 use xcron_types::json::{Duration, Invalid, RawJson, malformed, must_be};
 use xcron_types::limits::{
-    JOB_INTERVAL_MS_MIN, JOB_TIMEOUT_MS_MAX, POINTER_BYTES_MAX, SUCCESS_VALUE_BYTES_MAX, SUCCESS_VALUES_MAX,
+    BATCHED_RUNS_MAX, JOB_INTERVAL_MS_MIN, JOB_TIMEOUT_MS_MAX, POINTER_BYTES_MAX, SUCCESS_VALUE_BYTES_MAX,
+    SUCCESS_VALUES_MAX,
 };
 use xcron_types::task as api;
 
@@ -60,6 +61,34 @@ pub(super) fn completion(given: &api::Completion) -> Result<Completion, Invalid>
         heartbeat_ms: duration_within("callback.completion.heartbeat", given.heartbeat, range_ms)?,
         rerun: given.rerun.unwrap_or(false),
     })
+}
+
+pub(super) fn batch_max(given: &api::Batching) -> Result<u16, Invalid> {
+    let max = given.max.map_or(Ok(BATCHED_RUNS_MAX), u16::try_from).ok();
+    max.filter(|max| (1..=BATCHED_RUNS_MAX).contains(max))
+        .ok_or_else(|| must_be("callback.batch.max", format_args!("from 1 to {BATCHED_RUNS_MAX}")))
+}
+
+/// Rejects what cannot share a request and its response with other runs.
+pub(super) fn check_batch(callback: &Callback, delivery: Option<api::Delivery>) -> Result<(), Invalid> {
+    let conflict = if callback.batch_max().is_none() {
+        return Ok(());
+    } else if delivery == Some(api::Delivery::AtMostOnce) {
+        "`delivery` \"at_most_once\": one lost response would fail every run in the request"
+    } else if callback.completion().is_some() {
+        "`callback.completion`: each long job needs a request of its own"
+    } else if callback.success_if().is_some() {
+        "`callback.success_if`: the receiver lists unsuccessful runs in `failed` instead"
+    } else if !callback.method.has_body() {
+        "a method without a body: use POST, PUT or PATCH"
+    } else if callback.form != BodyForm::Json || callback.body.is_empty() {
+        "a body that is not JSON: use `callback.body`"
+    } else {
+        return Ok(());
+    };
+    Err(malformed(format!(
+        "`callback.batch` cannot be combined with {conflict}"
+    )))
 }
 
 pub(super) fn show_success_if(stored: &SuccessIf) -> Result<api::SuccessIf, serde_json::Error> {

@@ -125,7 +125,7 @@ pub fn patch_needs_second_release(patch: &str) -> bool {
     let callback = member(patch, "callback").unwrap_or_default();
     let objects = [Some(callback), member(callback, "on_result")].into_iter().flatten();
     let mut urls = objects.filter_map(|object| serde_json::from_str::<String>(member(object, "url")?).ok());
-    let fields = ["secret_headers", "capture", "success_if", "completion"];
+    let fields = ["secret_headers", "capture", "success_if", "completion", "batch"];
     fields.iter().any(|name| member(callback, name).is_some()) || urls.any(|url| secret::has_hidden(&url))
 }
 
@@ -233,6 +233,7 @@ fn definition(given: api::Definition, now_ms: u64) -> Result<Definition, Invalid
             "`callback.completion` cannot be combined with `delivery` \"at_most_once\": an accepted job is never sent again anyway",
         ));
     }
+    crate::form::handling::check_batch(&callback, delivery)?;
     Ok(Definition {
         name: self::name(name)?,
         labels: self::labels(labels.into_iter().collect())?,

@@ -101,6 +101,7 @@ fn callback(stored: &Callback, shown: impl Fn(&str) -> Cow<'_, str>) -> Result<a
         success_if: stored.success_if().map(show_success_if).transpose()?,
         capture: stored.capture(),
         completion: stored.completion().map(show_completion),
+        batch: stored.batch_max().map(|max| api::Batching { max: Some(max.into()) }),
         sign_with: sign_with.clone(),
         on_result: on_result.as_ref().map(|OnResult { url, when }| api::OnResult {
             url: shown(url).into_owned(),

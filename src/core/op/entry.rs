@@ -15,7 +15,8 @@ pub struct EncodedOps {
 
 impl EncodedOps {
     pub fn one(op: &Op<'_>) -> Self {
-        let bytes = postcard::to_stdvec(op).expect("plain structs encode into memory");
+        // Most operations fit, so the buffer seldom grows.
+        let bytes = postcard::to_extend(op, Vec::with_capacity(256)).expect("plain structs encode into memory");
         Self { bytes, count: 1 }
     }
 

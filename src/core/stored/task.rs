@@ -50,6 +50,7 @@ sections! {
     CAPTURE = 23 since SECOND,
     SUCCESS_IF = 24 since SECOND,
     COMPLETION = 25 since SECOND,
+    BATCH = 26 since SECOND,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -290,11 +291,13 @@ fn put_handling(sections: &mut Sections<'_>, handling: Option<&Handling>) {
         capture,
         success_if,
         completion,
+        batch_max,
     }) = handling
     {
         sections.put(CAPTURE, capture.map(|capture| capture as u8));
         sections.put(SUCCESS_IF, success_if.as_ref());
         sections.put(COMPLETION, *completion);
+        sections.put(BATCH, *batch_max);
     }
 }
 
@@ -304,6 +307,7 @@ fn handling(sections: &Sections<'_>) -> Result<Option<Box<Handling>>, RecordErro
         capture: sections.get(WHAT, CAPTURE)?.map(capture).transpose()?,
         success_if: sections.get(WHAT, SUCCESS_IF)?,
         completion: sections.get(WHAT, COMPLETION)?,
+        batch_max: sections.get(WHAT, BATCH)?,
     };
     Ok(handling.boxed())
 }

@@ -59,6 +59,11 @@ impl Callback {
         self.handling.as_ref()?.completion
     }
 
+    /// The most runs in one request, if they are sent in batches.
+    pub fn batch_max(&self) -> Option<u16> {
+        self.handling.as_ref()?.batch_max
+    }
+
     /// The header `content-type` of a request with a body.
     pub fn content_type(&self) -> &str {
         self.content_type.as_deref().unwrap_or(match self.form {

@@ -1,4 +1,5 @@
-//! How a task handles responses beyond their status: what is kept of them, what their body must say, and whether a 202 starts a long job.
+//! How a task handles responses beyond their status: what is kept of them, what their body must say, whether a 202 starts a long job,
+//! and whether several runs share one.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Number, Value};
@@ -6,7 +7,7 @@ use serde_json::{Number, Value};
 use xcron_types::task::Capture;
 
 /// Some frameworks begin JSON with it, and RFC 8259 lets a parser ignore it.
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+pub(crate) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// The fields of a callback that few tasks set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,6 +16,8 @@ pub struct Handling {
     pub capture: Option<Capture>,
     pub success_if: Option<SuccessIf>,
     pub completion: Option<Completion>,
+    /// The most runs in one request, if they are sent in batches.
+    pub batch_max: Option<u16>,
 }
 
 impl Handling {
@@ -43,7 +46,7 @@ pub struct SuccessIf {
     pub values: Vec<String>,
 }
 
-/// Why a body does not meet a [`SuccessIf`]. Stored: append-only.
+/// Why a body does not meet a [`SuccessIf`], or does not confirm a run of a batch. Stored: append-only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BodyFault {
     OtherValue,
@@ -53,6 +56,10 @@ pub enum BodyFault {
     /// The connection or the attempt's time ended before the body did.
     Incomplete,
     Compressed,
+    /// The response to a batch lists the run in `failed`.
+    Listed,
+    /// That `failed` is not an array of ids from the request.
+    BadList,
 }
 
 impl BodyFault {
@@ -65,6 +72,8 @@ impl BodyFault {
             Self::TooLarge => "body_too_large",
             Self::Incomplete => "body_incomplete",
             Self::Compressed => "body_compressed",
+            Self::Listed => "listed_as_failed",
+            Self::BadList => "invalid_failed_list",
         }
     }
 }

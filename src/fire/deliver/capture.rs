@@ -1,16 +1,19 @@
 //! Reads the body of a response as far as its task asks: to check it against `success_if`, and to keep its start for the history.
 
+use std::collections::HashSet;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use reqwest::Response;
-use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use http::Response;
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use tokio::time::Sleep;
 
-use crate::deliver::answer::read_and_drop;
+use crate::deliver::answer::{ResponseBody, next_chunk, read_and_drop};
 use crate::deliver::redact::Secrets;
+use xcron_core::batch;
 use xcron_core::retry::TargetAnswer;
-use xcron_core::task::{BodyFault, Callback, Captured, Success, SuccessIf};
+use xcron_core::task::{BodyFault, Callback, Captured, Success, SuccessIf, Trigger};
+use xcron_types::id::FireId;
 use xcron_types::limits::{ANSWER_BYTES_MAX, CAPTURED_BYTES_MAX, CAPTURED_TYPE_BYTES_MAX};
 use xcron_types::task::Capture;
 
@@ -28,6 +31,38 @@ pub struct Reading {
     pub is_job: bool,
     /// The headers that are secret by the client's mark.
     pub secret_headers: Vec<String>,
+    /// Set if the request is a batch.
+    pub batch: Option<Arc<Batched>>,
+}
+
+/// The runs in a batch request, and what the body of its response says of them.
+#[derive(Debug)]
+pub struct Batched {
+    /// The id, the trigger and the number of each.
+    pub runs: Vec<(FireId, Trigger, u64)>,
+    failed: OnceLock<Result<HashSet<FireId>, BodyFault>>,
+}
+
+impl Batched {
+    pub fn new(runs: Vec<(FireId, Trigger, u64)>) -> Self {
+        let failed = OnceLock::new();
+        Self { runs, failed }
+    }
+
+    /// Takes the whole body of the response, or why there is none.
+    pub fn receive(&self, body: Result<&[u8], BodyFault>) {
+        self.failed
+            .get_or_init(|| batch::failed(body?, self.runs.iter().map(|(id, ..)| *id)));
+    }
+
+    /// Why a response with a success status does not deliver this run.
+    pub fn rejection(&self, run: FireId) -> Option<BodyFault> {
+        match self.failed.get() {
+            Some(Ok(failed)) => failed.contains(&run).then_some(BodyFault::Listed),
+            Some(Err(fault)) => Some(*fault),
+            None => Some(BodyFault::Incomplete),
+        }
+    }
 }
 
 impl Default for Reading {
@@ -46,6 +81,7 @@ impl Reading {
             success_if: callback.success_if().cloned().map(Arc::new),
             is_job: callback.completion().is_some(),
             secret_headers: callback.secret_headers.clone(),
+            batch: None,
         }
     }
 
@@ -70,24 +106,29 @@ impl Reading {
 
     /// Whether the status alone does not settle a response.
     pub(super) fn needs_body(&self, status: u16) -> bool {
-        self.keeps(status, false) || self.condition(status).is_some()
+        self.keeps(status, false) || self.condition(status).is_some() || self.batch.is_some()
     }
 
     /// Reads a body until `time` is over. Returns the answer in the light of the body, and what is kept of the response.
     pub(super) async fn read(
         &self,
-        mut response: Response,
+        mut response: Response<impl ResponseBody>,
         answer: TargetAnswer,
         secrets: &Secrets,
         mut time: Pin<&mut Sleep>,
     ) -> (TargetAnswer, Option<Box<Captured>>) {
         let status = response.status().as_u16();
         let condition = self.condition(status);
-        let room = condition.map_or(CAPTURED_BYTES_MAX + secrets.longest(), |_| ANSWER_BYTES_MAX);
+        let is_checked = condition.is_some() || self.batch.is_some();
+        let room = if is_checked {
+            ANSWER_BYTES_MAX
+        } else {
+            CAPTURED_BYTES_MAX + secrets.longest()
+        };
         let mut body = Vec::new();
         let end = tokio::select! {
             biased;
-            end = read_into(&mut body, &mut response, room) => end,
+            end = read_into(&mut body, response.body_mut(), room) => end,
             () = time.as_mut() => Err(BodyFault::Incomplete),
         };
         // The search for secrets cannot look into it, and xcron does not ask for it.
@@ -98,6 +139,9 @@ impl Reading {
         } else {
             (body, end)
         };
+        if let Some(batch) = &self.batch {
+            batch.receive(end.map(|()| &body[..]));
+        }
         let rejection = condition.and_then(|condition| end.and_then(|()| condition.check(&body)).err());
         let captured = self.keeps(status, rejection.is_some()).then(|| {
             let content_type = response.headers().get(CONTENT_TYPE);
@@ -110,10 +154,10 @@ impl Reading {
                 rejection,
             })
         });
-        if end == Err(BodyFault::TooLarge) && condition.is_none() {
+        if end == Err(BodyFault::TooLarge) && !is_checked {
             tokio::select! {
                 biased;
-                () = read_and_drop(response) => {}
+                () = read_and_drop(response.into_body()) => {}
                 () = time => {}
             }
         }
@@ -129,8 +173,8 @@ fn is_compression(codings: &[u8]) -> bool {
 }
 
 /// Reads up to `room` bytes. The error says why they are not the whole body.
-async fn read_into(body: &mut Vec<u8>, response: &mut Response, room: usize) -> Result<(), BodyFault> {
-    while let Some(chunk) = response.chunk().await.map_err(|_| BodyFault::Incomplete)? {
+async fn read_into(body: &mut Vec<u8>, from: &mut impl ResponseBody, room: usize) -> Result<(), BodyFault> {
+    while let Some(chunk) = next_chunk(from).await.map_err(|_| BodyFault::Incomplete)? {
         let fits = chunk.len().min(room - body.len());
         body.extend_from_slice(&chunk[..fits]);
         if fits < chunk.len() {

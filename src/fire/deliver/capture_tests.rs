@@ -4,7 +4,8 @@ use super::hostile_target::HostileTarget;
 use super::tests::{attempt, made, patient, resolving, status};
 use super::*;
 use xcron_core::task::{BodyFault, SuccessIf};
-use xcron_types::limits::ANSWER_BYTES_MAX;
+use xcron_types::limits::{ANSWER_BYTES_MAX, CAPTURED_BYTES_MAX};
+use xcron_types::task::Capture;
 
 pub(super) fn keeping(capture: Capture) -> Extras {
     Extras {

@@ -1,10 +1,10 @@
 //! The HTTP clients for all attempts, and the choice among them.
 //!
-//! reqwest calls a host that has one address. It cannot race addresses or open a tunnel to one, so several addresses and the proxy are
-//! left to the client of hyper on which reqwest is built, with `connector.rs`. Of each there is one that keeps connections, and one that
-//! makes a new connection for each request (doc/decisions/049-connections.md).
+//! Most attempts use a kept connection (`pool.rs`). For one that needs a connection of its own, reqwest calls a host that has one address.
+//! It cannot race addresses or open a tunnel to one, so several addresses and the proxy are left to the client of hyper on which reqwest
+//! is built, with `connector.rs` (doc/decisions/049-connections.md).
 //!
-//! Owns the settings of the clients (redirects, limits of the parser), and the highest age of a connection.
+//! Owns the settings of the clients: redirects, and limits of the parser.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -12,18 +12,20 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use hyper_util::client::legacy;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
-use parking_lot::Mutex;
-use reqwest::header::{ACCEPT, CONNECTION, HeaderValue, USER_AGENT};
+use hyper_util::rt::TokioExecutor;
+use reqwest::header::{CONNECTION, HeaderValue};
 use reqwest::{Body, Client, Request, Response, redirect, retry};
 use rustls::ClientConfig;
-use url::{Host, Position, Url};
+use tokio::sync::OwnedSemaphorePermit;
+use url::{Host, Url};
 
+use crate::deliver::connection::Connection;
 use crate::deliver::connector::Connector;
-use crate::deliver::failure::{BoxError, chain};
-use crate::deliver::headers::AGENT;
-use crate::deliver::kept::{Slot, Slots};
+use crate::deliver::failure::{BoxError, Failure};
+use crate::deliver::headers::{AGENT, add_defaults};
 use crate::deliver::names::{Lookup, Names, PeerNames, TargetNames};
+use crate::deliver::pool::{Kept, Key, Pool};
+use crate::deliver::site::Site;
 use crate::deliver::tls::{Identity, tls};
 use crate::deliver::tunnel::Proxy;
 use crate::deliver::{DeliverBuildError, DeliverOptions};
@@ -31,19 +33,16 @@ use crate::target_rules::TargetRules;
 use xcron_core::origin::origin_of;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
-use xcron_types::limits::{
-    ANSWER_HEADERS_MAX, CAPTURED_ADDRESSES_MAX, KEPT_CONNECTION_IDLE_MS, KEPT_CONNECTION_MS_MAX, KEPT_CONNECTION_MS_MIN,
-};
+use xcron_types::limits::{ANSWER_HEADERS_MAX, CAPTURED_ADDRESSES_MAX};
 
 /// Clients with the same settings. They share TLS sessions.
 #[derive(Debug)]
 pub(super) struct Clients {
     /// Tells its connections from those of others to the same target.
-    name: String,
+    number: u64,
     parts: Parts,
     /// They never use a connection twice.
-    fresh: Arc<Pair>,
-    kept: Mutex<Kept>,
+    fresh: Pair,
 }
 
 /// What clients are made of.
@@ -52,22 +51,13 @@ struct Parts {
     options: DeliverOptions,
     connector: Connector,
     clock: Arc<dyn Clock>,
-    entropy: Arc<dyn Entropy>,
-    slots: Arc<Slots>,
+    pool: Arc<Pool>,
 }
 
 #[derive(Debug)]
 struct Pair {
     plain: Client,
     racing: legacy::Client<Connector, Body>,
-}
-
-/// The clients that keep connections. They are replaced as a whole after a while, and their connections close: idle ones immediately,
-/// the others after their attempt.
-#[derive(Debug)]
-struct Kept {
-    pair: Arc<Pair>,
-    until: Duration,
 }
 
 impl Clients {
@@ -95,23 +85,21 @@ impl Clients {
         let parts = Parts {
             options: options.clone(),
             connector,
-            slots: Slots::new(clock.clone(), options.idle_total),
+            pool: Pool::new((options.idle_per_target, options.idle_total), clock.clone(), entropy),
             clock,
-            entropy,
         };
-        Self::build(String::new(), parts)
+        Self::build(parts)
     }
 
     /// Clients for a target that wants a certificate, or has one of its own authority. The rest is shared with these.
     pub(super) fn beside(
         &self,
-        name: String,
         roots_pem: Option<&[u8]>,
         identity: Option<Identity>,
     ) -> Result<Self, DeliverBuildError> {
         let mut parts = self.parts.clone();
         parts.connector.tls = tls([parts.options.extra_roots_pem.as_deref(), roots_pem], identity)?;
-        Self::build(name, parts)
+        Self::build(parts)
     }
 
     /// The same clients for a URL that the operator has chosen, and no task: it may have any address but a forbidden one.
@@ -121,14 +109,13 @@ impl Clients {
             allows_private: true,
             ..TargetRules::default()
         });
-        Self::build(self.name.clone(), parts)
+        Self::build(parts)
     }
 
-    fn build(name: String, parts: Parts) -> Result<Self, DeliverBuildError> {
+    fn build(parts: Parts) -> Result<Self, DeliverBuildError> {
         Ok(Self {
-            name,
-            fresh: pair(&parts.connector, 0).map_err(DeliverBuildError::Client)?,
-            kept: Mutex::new(Kept::new(&parts).map_err(DeliverBuildError::Client)?),
+            number: parts.pool.number(),
+            fresh: pair(&parts.connector).map_err(DeliverBuildError::Client)?,
             parts,
         })
     }
@@ -151,44 +138,38 @@ impl Clients {
         &self.parts.connector.names.names
     }
 
-    /// Sends the request. Only connecting has a timeout. `may_keep`: it may use a kept connection, whose slot must be held until the
-    /// response is read.
-    pub(super) async fn execute(
-        &self,
-        mut request: Request,
-        may_keep: bool,
-    ) -> Result<(Response, Option<Slot>), BoxError> {
-        let is_plain = self.is_plain(request.url());
-        let slot = may_keep.then(|| self.slot(request.url(), is_plain)).flatten();
-        let pair = if slot.is_some() {
-            self.kept()
-        } else {
-            let close = HeaderValue::from_static("close");
-            request.headers_mut().insert(CONNECTION, close);
-            self.fresh.clone()
-        };
-        if is_plain {
-            let response = pair.plain.execute(request);
-            return Ok((response.await.map_err(reqwest::Error::without_url)?, slot));
+    pub(super) fn pool(&self) -> &Arc<Pool> {
+        &self.parts.pool
+    }
+
+    pub(super) fn key(&self, site: &Site) -> Key {
+        (self.number, site.name.clone())
+    }
+
+    /// Opens a connection for this place in the pool.
+    pub(super) async fn open(&self, site: &Site, place: OwnedSemaphorePermit) -> Result<Kept, Failure> {
+        let began = self.now();
+        let connection = Box::pin(Connection::open(self.parts.connector.clone(), site.uri.clone())).await?;
+        Ok(self.parts.pool.adopt(&self.key(site), connection, place, began))
+    }
+
+    /// Sends the request on a connection of its own. Only connecting has a timeout.
+    pub(super) async fn execute(&self, mut request: Request) -> Result<Response, BoxError> {
+        let close = HeaderValue::from_static("close");
+        request.headers_mut().insert(CONNECTION, close);
+        if self.is_plain(request.url()) {
+            let response = self.fresh.plain.execute(request);
+            return Ok(response.await.map_err(reqwest::Error::without_url)?);
         }
-        for (name, value) in [(ACCEPT, "*/*"), (USER_AGENT, AGENT)] {
-            let entry = request.headers_mut().entry(name);
-            entry.or_insert(HeaderValue::from_static(value));
-        }
-        let response = pair.racing.request(request.try_into()?);
-        Ok((response.await?.map(Body::wrap).into(), slot))
+        add_defaults(request.headers_mut());
+        let response = self.fresh.racing.request(request.try_into()?);
+        Ok(response.await?.map(Body::wrap).into())
     }
 
     /// Whether there is no proxy, and the host is known to have one address.
     fn is_plain(&self, url: &Url) -> bool {
         let has_one = |name| matches!(self.names().addresses(name).now_or_never(), Some(Ok(all)) if all.len() == 1);
         self.parts.connector.proxy.is_none() && url.domain().is_none_or(has_one)
-    }
-
-    /// A slot for a kept connection to this target, unless all slots are taken.
-    fn slot(&self, url: &Url, is_plain: bool) -> Option<Slot> {
-        let client = if is_plain { "" } else { "racing " };
-        (self.parts.slots).take([client, &self.name, &url[..Position::BeforePath]].concat())
     }
 
     pub(super) fn peer_names(&self) -> PeerNames {
@@ -241,56 +222,22 @@ impl Clients {
         let is_port_allowed = url.port_or_known_default().is_none_or(|port| rules.permits_port(port));
         is_port_allowed && address.is_none_or(|address: IpAddr| rules.permits(host, address))
     }
-
-    /// The clients that keep connections. No connection is older than [`KEPT_CONNECTION_MS_MAX`].
-    fn kept(&self) -> Arc<Pair> {
-        let mut kept = self.kept.lock();
-        if self.now() >= kept.until {
-            match Kept::new(&self.parts) {
-                Ok(new) => *kept = new,
-                Err(error) => {
-                    tracing::warn!(error = %chain(&error), "cannot build a pooling HTTP client: each attempt will open a new connection");
-                    return self.fresh.clone();
-                }
-            }
-        }
-        kept.pair.clone()
-    }
-}
-
-impl Kept {
-    fn new(parts: &Parts) -> reqwest::Result<Self> {
-        Ok(Self {
-            pair: pair(&parts.connector, parts.options.idle_per_target)?,
-            until: end_of_life(parts.clock.as_ref(), parts.entropy.as_ref()),
-        })
-    }
 }
 
 /// The host name in a URL; `None` if the host is an IP address.
-fn name_in(url: &str) -> Option<String> {
+pub(super) fn name_in(url: &str) -> Option<String> {
     match origin_of(url).ok()?.host()? {
         Host::Domain(name) => Some(name.to_owned()),
         Host::Ipv4(_) | Host::Ipv6(_) => None,
     }
 }
 
-/// Until when a client that is built now may be used. The time is random, so that nodes that were started together do not
-/// reconnect to a target at the same moment.
-fn end_of_life(clock: &dyn Clock, entropy: &dyn Entropy) -> Duration {
-    let span_ms = KEPT_CONNECTION_MS_MAX - KEPT_CONNECTION_MS_MIN;
-    let life_ms = KEPT_CONNECTION_MS_MIN + entropy.next_u64() % (span_ms + 1);
-    clock.monotonic() + Duration::from_millis(life_ms)
-}
-
 /// Builds both clients with the same settings. It replaces all defaults that are wrong for callbacks.
-fn pair(connector: &Connector, idle_per_target: usize) -> reqwest::Result<Arc<Pair>> {
-    let idle_time = Duration::from_millis(KEPT_CONNECTION_IDLE_MS);
+fn pair(connector: &Connector) -> reqwest::Result<Pair> {
     let plain = Client::builder()
         .user_agent(AGENT)
         .connect_timeout(connector.time)
-        .pool_idle_timeout(idle_time)
-        .pool_max_idle_per_host(idle_per_target)
+        .pool_max_idle_per_host(0)
         // A redirect would turn the POST into a GET without a body, and its 200 would mean nothing.
         .redirect(redirect::Policy::none())
         // One attempt is one request. Only the retry policy repeats it.
@@ -308,13 +255,11 @@ fn pair(connector: &Connector, idle_per_target: usize) -> reqwest::Result<Arc<Pa
         .tls_backend_preconfigured(ClientConfig::clone(&connector.tls))
         .build()?;
     let racing = legacy::Client::builder(TokioExecutor::new())
-        .pool_timer(TokioTimer::new())
-        .pool_idle_timeout(idle_time)
-        .pool_max_idle_per_host(idle_per_target)
+        .pool_max_idle_per_host(0)
         .http1_max_headers(ANSWER_HEADERS_MAX)
         .http1_allow_obsolete_multiline_headers_in_responses(true)
         .http1_allow_spaces_after_header_name_in_responses(true)
         .http1_ignore_invalid_headers_in_responses(true)
         .build(connector.clone());
-    Ok(Arc::new(Pair { plain, racing }))
+    Ok(Pair { plain, racing })
 }

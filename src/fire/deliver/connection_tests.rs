@@ -4,11 +4,13 @@ use std::fs::File;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use super::last_look::{CheckedBody, LastCheck};
 use tokio::net::TcpSocket;
 
 use super::hostile_target::HostileTarget;
 use super::tests::{attempt, deliver, delivered, made, patient, resolving, run_in_shell, secret, sent, status, unsent};
 use super::*;
+use xcron_core::reason::NoAnswer;
 use xcron_runtime::clock::SystemClock;
 use xcron_runtime::entropy::SystemEntropy;
 use xcron_types::limits::{KEPT_CONNECTION_IDLE_MS, KEPT_CONNECTION_MS_MAX};
@@ -55,7 +57,6 @@ async fn the_last_check_comes_after_connecting_and_prevents_the_first_byte() {
         );
         let (count, seen) = (asked.count.load(Ordering::SeqCst), target.seen().len());
         asked.is_over.store(true, Ordering::SeqCst);
-        // The kept connection may be used, or a new one. The next attempt certainly needs a new one.
         for _ in 0..2 {
             let withdrawn = deliver.deliver(make(url()), asked.may_send()).await;
             assert_eq!(withdrawn, Delivered::Withdrawn);
@@ -70,7 +71,11 @@ async fn the_last_check_comes_after_connecting_and_prevents_the_first_byte() {
         deliver.deliver(make(url()), asked.may_send()).await;
         assert_eq!(target.seen().len(), seen + 1);
     }
-    assert_eq!(target.connections(), 3 + 4);
+    assert_eq!(
+        target.connections(),
+        1 + 4,
+        "a refusal does not cost the kept connection"
+    );
 }
 
 #[tokio::test]
@@ -137,7 +142,7 @@ async fn an_attempt_that_has_ended_as_unsent_sends_nothing_later() {
 }
 
 #[tokio::test]
-async fn a_host_with_several_addresses_is_treated_like_one_with_one() {
+async fn kept_connections_and_hosts_with_several_addresses_are_treated_as_reqwest_treats_one() {
     let target = HostileTarget::start().await;
     let port = target.address().port();
     let _first = refusing([127, 0, 0, 2], port);
@@ -151,16 +156,16 @@ async fn a_host_with_several_addresses_is_treated_like_one_with_one() {
     assert_eq!(sent(&one, to("/204")).await, status(204));
     let paths = "/204 /429 /continue /redirect /folded /bad-headers /200-headers /headers /not-http /half-head /half-body /huge /reset";
     for path in paths.split(' ') {
-        assert_eq!(
-            delivered(&two, to(path)).await,
-            delivered(&one, to(path)).await,
-            "{path}"
-        );
-        let mut seen = target.seen().into_iter().rev().map(|mut seen| {
+        let by_reqwest = delivered(&one, own(to(path).url)).await;
+        assert_eq!(delivered(&two, own(to(path).url)).await, by_reqwest, "{path}");
+        assert_eq!(delivered(&two, to(path)).await, by_reqwest, "{path}");
+        let seen = target.seen().into_iter().rev().take(3).map(|mut seen| {
+            seen.headers.retain(|(name, _)| name != "connection");
             seen.headers.sort();
             (seen.request_line, seen.headers, seen.body)
         });
-        assert_eq!(seen.next(), seen.next(), "{path}");
+        let seen: Vec<_> = seen.collect();
+        assert_eq!([&seen[0], &seen[1]], [&seen[2]; 2], "{path}");
     }
     let before = target.connections();
     for _ in 0..3 {
@@ -278,4 +283,35 @@ async fn without_a_free_file_there_is_no_attempt() {
     }
     let test = "deliver::connection_tests::without_a_free_file_there_is_no_attempt";
     run_in_shell("ulimit -n 64 && exec \"$@\"", test, marker, &[]);
+}
+
+#[tokio::test]
+async fn a_target_that_accepts_a_request_early_still_gets_all_of_it() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let url = format!("http://{}/", listener.local_addr().expect("it is bound"));
+    // More than the buffers of a socket hold.
+    let body = bytes::Bytes::from(vec![0; 32 << 20]);
+    let length = body.len();
+    let target = tokio::spawn(async move {
+        let (mut stream, mut request) = (listener.accept().await?.0, Vec::new());
+        request.push(stream.read_u8().await?);
+        stream
+            .write_all(b"HTTP/1.1 202 \r\nconnection: close\r\ncontent-length: 0\r\n\r\n")
+            .await?;
+        stream.read_to_end(&mut request).await?;
+        std::io::Result::Ok(request.iter().rev().take_while(|byte| **byte == 0).count())
+    });
+    assert_eq!(
+        sent(
+            &patient(),
+            Attempt {
+                body,
+                ..attempt(url.into())
+            }
+        )
+        .await,
+        status(202)
+    );
+    assert_eq!(target.await.expect("no panic").expect("the stream ends"), length);
 }

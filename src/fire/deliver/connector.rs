@@ -1,4 +1,4 @@
-//! Makes the connections that reqwest cannot make: to one of several addresses, or through the proxy. Name lookup, TCP, the tunnel and
+//! Makes the connections that reqwest cannot make: kept ones, and those to one of several addresses or through the proxy. Name lookup, TCP, the tunnel and
 //! TLS share the time to connect.
 
 use std::net::{IpAddr, SocketAddr};
@@ -55,7 +55,7 @@ impl Service<Uri> for Connector {
 }
 
 impl Connector {
-    async fn connect(self, uri: Uri) -> Result<MaybeHttpsStream<Stream>, Failure> {
+    pub(super) async fn connect(self, uri: Uri) -> Result<MaybeHttpsStream<Stream>, Failure> {
         let mut time = pin!(sleep(self.time));
         let is_https = uri.scheme() == Some(&Scheme::HTTPS);
         let host = uri.host().unwrap_or_default();

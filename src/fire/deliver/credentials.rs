@@ -17,6 +17,7 @@ use rustls::pki_types::pem::PemObject;
 use serde::Deserialize;
 use url::Url;
 
+pub(super) use self::oauth::Token;
 use self::oauth::{Grant, Tokens};
 use crate::deliver::clients::Clients;
 use crate::deliver::failure::chain;
@@ -244,10 +245,7 @@ impl ReadEntry {
         if needs_tls && !target.starts_with("https:") && oauth2.is_none() {
             return Err("certificates require https".to_owned());
         }
-        let own = needs_tls.then(|| {
-            let name = format!("{target} of {namespaces:?} ");
-            clients.beside(name, self.roots.as_deref(), identity)
-        });
+        let own = needs_tls.then(|| clients.beside(self.roots.as_deref(), identity));
         let own = own.transpose().map_err(|error| chain(&error))?;
         let headers = header_map(&headers)?;
         if oauth2.is_some() && headers.contains_key(AUTHORIZATION) {

@@ -2,83 +2,78 @@
 //!
 //! They are a public interface: a target may rely on each of them.
 
-use bytes::Bytes;
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use std::fmt::Write as _;
 
-use crate::deliver::{Attempt, ReportTo};
+use http::header::{ACCEPT, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
+
+use crate::deliver::{Attempt, Extras};
 use xcron_runtime::secret::ClusterSecret;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::webhook;
 
 /// The value of `User-Agent`.
 pub(super) const AGENT: &str = concat!("xcron/", env!("CARGO_PKG_VERSION"));
+/// The headers that reqwest adds, unless the task has its own.
+pub(super) const DEFAULTS: [(HeaderName, &str); 2] = [(ACCEPT, "*/*"), (USER_AGENT, AGENT)];
 
-const WEBHOOK_ID: HeaderName = HeaderName::from_static(webhook::ID);
-const WEBHOOK_TIMESTAMP: HeaderName = HeaderName::from_static(webhook::TIMESTAMP);
-const WEBHOOK_SIGNATURE: HeaderName = HeaderName::from_static(webhook::SIGNATURE);
-const TASK_ID: HeaderName = HeaderName::from_static(webhook::TASK_ID);
-const NAMESPACE: HeaderName = HeaderName::from_static(webhook::NAMESPACE);
-const DUE: HeaderName = HeaderName::from_static(webhook::DUE);
-const TRIGGER: HeaderName = HeaderName::from_static(webhook::TRIGGER);
-const ATTEMPT: HeaderName = HeaderName::from_static(webhook::ATTEMPT);
-const RUN: HeaderName = HeaderName::from_static(webhook::RUN);
-const GENERATION: HeaderName = HeaderName::from_static(webhook::GENERATION);
-const TRACEPARENT: HeaderName = HeaderName::from_static(webhook::TRACEPARENT);
-const REPORT_URL: HeaderName = HeaderName::from_static(webhook::REPORT_URL);
-const REPORT_ORIGINS: HeaderName = HeaderName::from_static(webhook::REPORT_ORIGINS);
-
-/// All headers of this attempt, except those that the client adds itself (host, length, user agent).
-pub(super) fn callback_headers(attempt: &Attempt, secret: &ClusterSecret) -> HeaderMap {
-    let fire_id = attempt.fire_id.to_string();
-    // Includes room for those that the HTTP client adds.
-    let mut headers = HeaderMap::with_capacity(16 + attempt.headers.len());
-    for (name, value) in attempt.headers.iter() {
-        // Both were checked when the task was created.
-        if let (Ok(name), Ok(value)) = (HeaderName::from_bytes(name.as_bytes()), HeaderValue::from_str(value)) {
-            headers.insert(name, value);
-        }
+/// The headers of the task. None has the name of one of [`own_headers`].
+pub(super) fn task_headers(attempt: &Attempt) -> HeaderMap {
+    // Both were checked when the task was created.
+    let parse = |(name, value): &(String, String)| Some((name.parse().ok()?, value.parse().ok()?));
+    let mut headers = HeaderMap::new();
+    for (name, value) in attempt.headers.iter().filter_map(parse) {
+        headers.insert::<HeaderName>(name, value);
     }
-    let timestamp = (attempt.now_ms / 1_000).to_string();
-    if let Some(name) = &attempt.sign_with {
-        // One for each key of the cluster's secret. So a receiver accepts the old and the new one while the key is changed.
-        let secrets = secret.signing_secrets(attempt.task_id.namespace(), name);
-        let signatures = secrets
-            .iter()
-            .map(|secret| secret.sign(&fire_id, &timestamp, &attempt.body));
-        headers.insert(WEBHOOK_SIGNATURE, text(signatures.collect::<Vec<_>>().join(" ")));
-    }
-    let (traceparent, due) = (traceparent(&fire_id, attempt.attempt), rfc3339_ms(attempt.due_ms));
-    let texts = [
-        (WEBHOOK_ID, fire_id.as_str()),
-        (WEBHOOK_TIMESTAMP, &timestamp),
-        (TASK_ID, attempt.task_id.id()),
-        (NAMESPACE, attempt.task_id.namespace()),
-        (DUE, &due),
-        (TRACEPARENT, &traceparent),
-    ];
-    // One block of memory for all values.
-    let mut all = Bytes::from(texts.each_ref().map(|(_, value)| *value).concat());
-    for (name, value) in texts {
-        headers.insert(name, text(all.split_to(value.len())));
-    }
-    headers.insert(TRIGGER, HeaderValue::from_static(attempt.trigger.name()));
-    headers.insert(ATTEMPT, HeaderValue::from(attempt.attempt));
-    headers.insert(RUN, HeaderValue::from(attempt.run));
-    headers.insert(GENERATION, HeaderValue::from(attempt.generation));
     headers
 }
 
-pub(super) fn add_report_headers(headers: &mut HeaderMap, to: &ReportTo) {
-    headers.insert(REPORT_URL, text(to.url.clone()));
-    headers.insert(REPORT_ORIGINS, text(to.origins.clone()));
-    for (name, value) in &to.others {
-        headers.insert(*name, text(value.clone()));
+/// Gives `put` the name and the value of each header that xcron sets for this attempt.
+pub(super) fn own_headers(
+    attempt: &Attempt,
+    extras: &Extras,
+    secret: &ClusterSecret,
+    mut put: impl FnMut(&'static str, &str),
+) {
+    let (mut fire_id, mut number) = (String::new(), itoa::Buffer::new());
+    attempt.fire_id.write_to(&mut fire_id);
+    let (timestamp, namespace) = (number.format(attempt.now_ms / 1_000), attempt.task_id.namespace());
+    if let Some(name) = &attempt.sign_with {
+        // One for each key of the cluster's secret. So a receiver accepts the old and the new one while the key is changed.
+        let secrets = secret.signing_secrets(namespace, name);
+        let signatures = (secrets.iter()).map(|secret| secret.sign(&fire_id, timestamp, &attempt.body));
+        put(webhook::SIGNATURE, &signatures.collect::<Vec<_>>().join(" "));
+    }
+    put(webhook::ID, &fire_id);
+    put(webhook::TIMESTAMP, timestamp);
+    put(webhook::NAMESPACE, namespace);
+    put(webhook::TRACEPARENT, &traceparent(&fire_id, attempt.attempt));
+    if let Some(batch) = &extras.reading.batch {
+        return put(webhook::BATCH, number.format(batch.runs.len()));
+    }
+    put(webhook::TASK_ID, attempt.task_id.id());
+    put(webhook::DUE, &rfc3339_ms(attempt.due_ms));
+    put(webhook::TRIGGER, attempt.trigger.name());
+    put(webhook::ATTEMPT, number.format(attempt.attempt));
+    put(webhook::RUN, number.format(attempt.run));
+    put(webhook::GENERATION, number.format(attempt.generation));
+    if let Some(to) = &extras.report_to {
+        put(webhook::REPORT_URL, &to.url);
+        put(webhook::REPORT_ORIGINS, &to.origins);
+        for (name, value) in &to.others {
+            put(name, value);
+        }
+    }
+}
+
+pub(super) fn add_defaults(headers: &mut HeaderMap) {
+    for (name, value) in DEFAULTS {
+        headers.entry(name).or_insert(HeaderValue::from_static(value));
     }
 }
 
 /// Text that is not valid in a header becomes empty. This never happens to a task id, which the API has checked.
-fn text(text: impl Into<Bytes>) -> HeaderValue {
-    HeaderValue::from_maybe_shared(text.into()).unwrap_or(HeaderValue::from_static(""))
+pub(super) fn text(text: &str) -> HeaderValue {
+    text.parse().unwrap_or(HeaderValue::from_static(""))
 }
 
 /// W3C trace context. The fire is the trace, and each attempt is a span of it. So the traces of a target can be found by fire id,
@@ -88,7 +83,9 @@ pub fn traceparent(fire_id: &str, attempt: u16) -> String {
     let low = u64::from_str_radix(low, 16).unwrap_or_default();
     let span = mix(low.wrapping_add(u64::from(attempt)));
     // Flag 01 means "sampled": without it, many targets would not record these requests.
-    ["00-", fire_id, "-", &format!("{span:016x}"), "-01"].concat()
+    let mut text = String::with_capacity(55);
+    write!(text, "00-{fire_id}-{span:016x}-01").expect("a string takes it");
+    text
 }
 
 /// Spreads similar values over all 64 bits (the finalizer of splitmix64). Never 0, which is not a valid span id.
@@ -125,7 +122,7 @@ mod tests {
 
     #[test]
     fn text_that_is_no_valid_header_becomes_empty() {
-        assert_eq!(text("a\r\nb: c".to_owned()), "");
-        assert_eq!(text("a".to_owned()), "a");
+        assert_eq!(text("a\r\nb: c"), "");
+        assert_eq!(text("a"), "a");
     }
 }

@@ -1,8 +1,10 @@
 //! The last check of an attempt: directly before the first byte, after name lookup, TCP and TLS, it asks whether the request may
 //! still be sent.
 //!
+//! On a kept connection the attempt asks, and then writes. The rest of this is about a connection of its own, which reqwest makes.
+//!
 //! hyper sends an HTTP/1 request in one step. It puts the head into the write buffer, asks the body for its first frame, and
-//! writes to the socket, all in one poll of the connection. This is so for new and for kept connections. So the check is in the
+//! writes to the socket, all in one poll of the connection. So the check is in the
 //! request's body: it runs once, directly before the write. If the answer is no, the body fails, and hyper closes the connection
 //! without sending the head.
 //!
@@ -47,7 +49,7 @@ impl LastCheck {
     }
 
     /// Whether the request may be sent. The first answer stays.
-    fn ask(&self) -> bool {
+    pub(super) fn ask(&self) -> bool {
         let seen = match self.0.seen.load(Ordering::SeqCst) {
             NOT_ASKED => self.settle(if (self.0.may_send)() { ALLOWED } else { REFUSED }),
             seen => seen,

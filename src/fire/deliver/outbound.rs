@@ -43,8 +43,8 @@ impl HttpDeliver {
         );
         let mut request = Request::new(Method::POST, url);
         (*request.headers_mut(), *request.body_mut()) = (headers, Some(json.into()));
-        let sent = self.0.clients.execute(request, false).await;
-        let (mut response, _) = sent.map_err(|error| not_sent(Failure::of(&*error, false)))?;
+        let sent = self.0.clients.execute(request).await;
+        let mut response = sent.map_err(|error| not_sent(Failure::of(&*error, false)))?;
         let mut body = Vec::new();
         // A body that breaks off is judged as far as it has come.
         while body.len() < CHANNEL_REPLY_BYTES_MAX

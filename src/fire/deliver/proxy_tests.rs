@@ -13,6 +13,7 @@ use super::tests::{attempt, delivered, resolving, sent, status, unsent};
 use super::tunnel::Proxy;
 use super::*;
 use crate::target_rules::ProxyUrl;
+use xcron_core::reason::{Cause, NoAnswer};
 use xcron_types::limits::PROXY_ANSWER_BYTES_MAX;
 
 pub(super) const ESTABLISHED: &str = "HTTP/1.1 200 Connection established\r\n\r\n";

@@ -6,6 +6,8 @@ use std::time::Duration;
 use super::hostile_target::HostileTarget;
 use super::names::{Asked, Found};
 use super::*;
+use xcron_core::origin::url_of;
+use xcron_core::reason::NoAnswer;
 use xcron_core::retry::Wish;
 use xcron_runtime::clock::SystemClock;
 use xcron_runtime::entropy::SystemEntropy;

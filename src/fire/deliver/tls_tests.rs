@@ -14,6 +14,7 @@ use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 use super::proxy_tests::{ESTABLISHED, TestProxy};
 use super::tests::{delivered, made, resolving, sent, status, unsent};
 use super::*;
+use xcron_core::reason::{Cause, NoAnswer};
 use xcron_core::release::FIRST;
 use xcron_core::retry::Wish;
 

@@ -1,22 +1,20 @@
-//! Makes the attempts of one task: reads what is due now, checks whether it may be sent, and sends it, one attempt after the
-//! other. `dispatch.rs` decides which fire starts when, and `record.rs` writes to the log.
+//! Makes the attempts of one task: checks whether what is due may be sent, and sends it, one attempt after the other. `slot.rs` decides
+//! which fire starts when, and `record.rs` writes to the log.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
-
-use crate::deliver::{Attempt, Delivered, Exchanged, Extras, LocalLimit, MaySend, Reading};
-use crate::dispatch::fired::{Ended, Fired, Settled};
+use crate::deliver::{Attempt, Delivered, Exchanged, Extras, LocalLimit, MaySend};
+use crate::dispatch::fired::{Fired, Settled};
+use crate::dispatch::made::{Blocked, Made, Requeue, Then};
+use crate::dispatch::read::Step;
 use crate::dispatch::record::is_acceptance;
 use crate::dispatch::{Dispatcher, Queued, REQUEUE_MS};
 use crate::window::Window;
-use xcron_cluster::raft::{FireGuard, Group};
-use xcron_core::apply::{DueEntry, TimerKind, View, timers_of};
-use xcron_core::due::{DueAttempt, DueNow, Rules, due_attempts, due_results};
+use xcron_cluster::raft::Group;
+use xcron_core::due::DueAttempt;
 use xcron_core::reason::NoAnswer;
 use xcron_core::retry::TargetAnswer;
-use xcron_core::task::{Delivery, JobTerms, MisfirePolicy, TaskState};
 use xcron_types::limits::LIVE_FIRES_MAX;
 
 /// How often a leader that has claimed a fire checks whether it may make the attempt.
@@ -32,37 +30,19 @@ const LOCAL_GRACE_MS: u64 = 60_000;
 impl Dispatcher {
     /// Makes the due attempts, one after the other: attempts of one task never overlap. Each outcome except the last is reported
     /// before the next attempt starts.
-    pub(super) async fn attempts(&self, group: &Group, fire: Queued) -> Result<Made, Requeue> {
+    pub(super) async fn attempts(&self, group: &Group, fire: Queued, first: Box<Fired>) -> Result<Made, Requeue> {
+        let mut first = Some(first);
         for _ in 0..=LIVE_FIRES_MAX {
-            // It was queued under a leadership that has ended: the task need not be read.
-            let Some(firing_since_ms) = self.firing_since_ms(fire) else {
+            let Some(task) = first
+                .take()
+                .map_or_else(|| self.read(group, fire), |task| Ok(Some(task)))?
+            else {
                 return Ok(Made::default());
             };
-            let Some((task, due)) = self.read(group, fire, firing_since_ms).await? else {
-                return Ok(Made::default());
-            };
-            if let Some(claim) = task.state.claimed().filter(|_| !fire.is_result) {
-                // The attempt of this claim has ended without a report: otherwise the task would be busy here.
-                return Ok(Made {
-                    settle: Some(self.unknown(fire, &task, claim).into()),
-                    then: Then::Requeue,
-                    _claim: None,
-                });
-            }
-            if !fire.is_result
-                && self
-                    .resume(group, fire, &task, self.0.parts.trusted_clock.wall_ms().unwrap_or(0))
-                    .await
-            {
-                continue;
-            }
-            let (due, waits_until_ms) = (due.attempts, due.waits_until_ms);
-            let Some(attempt) = due.first() else {
-                if let Some(at_ms) = waits_until_ms {
-                    return Ok(Made::nothing(Then::Defer(at_ms)));
-                }
-                // It was due when it was taken. Since then the clock was set back, or another node has recorded the outcome.
-                return Ok(Made::nothing(put_back(fire, &task.state)));
+            let (attempt, is_last) = match self.step(group, fire, &task).await {
+                Step::Due { attempt, is_last } => (attempt, is_last),
+                Step::Again => continue,
+                Step::Done(made) => return Ok(made),
             };
             let task = task.requesting(attempt.fire);
             let claim = if task.at_most_once && attempt.skip.is_none() {
@@ -72,14 +52,13 @@ impl Dispatcher {
                 None
             };
             let settle = match attempt.skip {
-                Some(reason) => self.skip(fire, &task, *attempt, reason).into(),
-                None => match self.attempt(group, fire, &task, *attempt).await {
+                Some(reason) => self.skip(fire, &task, attempt, reason).into(),
+                None => match self.attempt(group, fire, &task, attempt).await {
                     Ok(settle) => settle,
                     Err(then) => return Ok(Made::nothing(then)),
                 },
             };
             // The target may have ended the task. Then nothing else is due.
-            let is_last = due.len() == 1 && waits_until_ms.is_none() && !task.is_each;
             if is_last || settle.settle.result.ends_task() {
                 // The request counts for its flow's concurrency until the job does.
                 if settle.job.is_some() && self.0.queues.lock().needs_permit(fire.target) {
@@ -87,9 +66,10 @@ impl Dispatcher {
                     return is_recorded.then(Made::default).ok_or(Requeue);
                 }
                 return Ok(Made {
+                    may_wait: task.may_wait(&settle),
                     settle: Some(settle),
                     then: Then::Nothing,
-                    _claim: claim,
+                    claim,
                 });
             }
             if !self.report(group, fire, Some(&settle)).await {
@@ -141,22 +121,12 @@ impl Dispatcher {
     }
 
     fn may_start(&self, fire: Queued) -> bool {
-        self.firing_since_ms(fire).is_some()
-    }
-
-    /// Since when this node could fire the task's group; `None` if an attempt of the task may not start.
-    fn firing_since_ms(&self, fire: Queued) -> Option<u64> {
-        let window = self.0.parts.windows.of(fire.group);
-        let now_ms = self.0.parts.trusted_clock.best_ms();
-        let look = |window: &mut Window| {
-            let may_start = window.may_start(&fire.ticket());
-            may_start.then(|| window.note_firing(now_ms))
-        };
-        window.with(look).flatten()
+        let shared = self.0.parts.windows.of(fire.group);
+        shared.with(|window| window.may_start(&fire.ticket())) == Some(true)
     }
 
     /// Checks whether an attempt may be made now. Returns the current time.
-    fn look(&self, fire: Queued, attempt: DueAttempt, may_lead: impl Fn() -> bool) -> Result<u64, Blocked> {
+    pub(super) fn look(&self, fire: Queued, attempt: DueAttempt, may_lead: impl Fn() -> bool) -> Result<u64, Blocked> {
         if !self.may_start(fire) {
             return Err(Blocked::Ended);
         }
@@ -201,21 +171,16 @@ impl Dispatcher {
         loop {
             let began = self.0.parts.clock.monotonic();
             let may_send = self.may_send(group, fire, task, attempt);
-            let (delivered, captured) = self.deliver(fire, task, attempt, now_ms, may_send).await;
+            let extras = Extras {
+                report_to: self.report_to(fire, task, attempt, now_ms),
+                ..self.extras(task)
+            };
+            let request = task.request(fire, attempt, now_ms);
+            let (delivered, captured) = self.deliver(fire, (task, attempt), request, extras, may_send).await;
             match delivered {
                 Delivered::Ended { answer, is_sent } => {
-                    let parts = &self.0.parts;
-                    let lateness_ms = now_ms.saturating_sub(attempt.since_ms(&task.state, now_ms));
-                    self.count(fire.target, attempt.attempt, began, lateness_ms, &answer, &task.success);
-                    // Not from the wall clock: it may have jumped since.
-                    let took = parts.clock.monotonic().saturating_sub(began);
-                    let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
-                    let ended = Ended {
-                        answer,
-                        is_sent,
-                        at_ms: now_ms + took_ms,
-                        took_ms,
-                    };
+                    let ended = self.count_request(fire.target, (task, attempt), (answer, is_sent), (began, now_ms), 1);
+                    self.count_run(fire.target, (task, attempt), ended);
                     let settle = self.settle(group, fire, task, attempt, ended);
                     let job = task.job.filter(|_| is_acceptance(&answer));
                     return Ok(Settled { settle, captured, job });
@@ -239,48 +204,23 @@ impl Dispatcher {
     }
 
     /// Sends the request. After a while, a missing port or route counts as a failure of the target.
-    async fn deliver(
+    pub(super) async fn deliver(
         &self,
         fire: Queued,
-        task: &Fired,
-        attempt: DueAttempt,
-        now_ms: u64,
+        (task, attempt): (&Fired, DueAttempt),
+        request: Attempt,
+        extras: Extras,
         may_send: MaySend,
     ) -> Exchanged {
-        let parts = &self.0.parts;
-        let request = Attempt {
-            url: task.url.clone(),
-            method: task.method,
-            headers: task.headers.clone(),
-            body: task.body.clone(),
-            task_id: task.id.clone(),
-            fire_id: attempt.fire.id(fire.key, task.state.revision),
-            due_ms: attempt.fire.due_ms,
-            trigger: attempt.fire.trigger,
-            attempt: attempt.attempt,
-            run: attempt.run,
-            generation: fire.generation,
-            now_ms,
-            timeout_ms: task.timeout_ms,
-            sign_with: task.sign_with.clone(),
-            needs_own_connection: task.at_most_once || attempt.attempt > 1,
-        };
-        let began = parts.clock.monotonic();
+        let (parts, now_ms) = (&self.0.parts, request.now_ms);
         self.0.recorder.lock().begin(now_ms, fire.target, || task.flow_key());
         self.0.calling.fetch_add(1, Ordering::SeqCst);
-        let extras = Extras {
-            report_to: self.report_to(fire, task, attempt, now_ms),
-            ..self.extras(task)
-        };
         let (delivered, captured) = parts.deliver.exchange(request, extras, may_send).await;
         self.0.calling.fetch_sub(1, Ordering::SeqCst);
-        parts
-            .metrics
-            .callback
-            .observe(parts.clock.monotonic().saturating_sub(began));
-        let waited_ms = (now_ms - attempt.not_before_ms).min(parts.clock.monotonic_ms() - self.0.started_ms);
+        let waited_ms =
+            || (now_ms.saturating_sub(attempt.not_before_ms)).min(parts.clock.monotonic_ms() - self.0.started_ms);
         let delivered = match delivered {
-            Delivered::NotTried(LocalLimit::Ports | LocalLimit::Route) if waited_ms >= LOCAL_GRACE_MS => {
+            Delivered::NotTried(LocalLimit::Ports | LocalLimit::Route) if waited_ms() >= LOCAL_GRACE_MS => {
                 Delivered::Ended {
                     answer: TargetAnswer::None {
                         kind: NoAnswer::Unreachable,
@@ -292,136 +232,4 @@ impl Dispatcher {
         };
         (delivered, captured)
     }
-
-    /// Reads the task and its due attempts; `None` if the task was deleted.
-    async fn read(
-        &self,
-        group: &Group,
-        fire: Queued,
-        firing_since_ms: u64,
-    ) -> Result<Option<(Fired, DueNow)>, Requeue> {
-        let parts = &self.0.parts;
-        let now_ms = parts.trusted_clock.wall_ms().ok_or(Requeue)?;
-        let fault = |error: xcron_storage::store::StoreError| {
-            parts.failure.report(error.to_string());
-            Requeue
-        };
-        let Some(state) = group.store().state(fire.key).map_err(fault)? else {
-            return Ok(None);
-        };
-        let Some(stored) = group.store().task(fire.key).map_err(fault)? else {
-            return Ok(None);
-        };
-        if stored.revision != state.revision {
-            // The task was updated between the two reads.
-            return Err(Requeue);
-        }
-        if stored.definition.callback.has_sealed() {
-            self.log_not_tried(LocalLimit::HeaderKey);
-            return Err(Requeue);
-        }
-        let rules = match Rules::of(&stored) {
-            Ok(rules) => rules,
-            Err(error) => {
-                tracing::error!(task = stored.id.as_str(), %error, "this release cannot read a stored schedule");
-                return Err(Requeue);
-            }
-        };
-        let due = if fire.is_result {
-            due_results(&state, now_ms)
-        } else {
-            let due = move |state: &TaskState, rules: &Rules| due_attempts(state, rules, firing_since_ms, now_ms);
-            let namespace = stored.id.namespace();
-            self.searches().patiently(namespace, (&state, &rules), due).await
-        };
-        let definition = stored.definition;
-        let mut headers = definition.callback.headers.clone();
-        if !definition.callback.body.is_empty() {
-            headers.push(("content-type".to_owned(), definition.callback.content_type().to_owned()));
-        }
-        let task = Fired {
-            id: stored.id,
-            reading: Reading::of(&definition.callback, parts.capture),
-            job: definition.callback.completion().map(JobTerms::from),
-            is_each: rules.misfire.policy == MisfirePolicy::All,
-            overlap: rules.overlap,
-            timetable: rules.timetable,
-            retention_ms: definition.retention_ms.unwrap_or(parts.retention_ms),
-            url: definition.callback.url.into(),
-            flow: definition.flow,
-            method: definition.callback.method,
-            headers: headers.into(),
-            body: Bytes::from(definition.callback.body),
-            timeout_ms: definition.callback.timeout_ms,
-            success: definition.callback.success,
-            retry: definition.retry.unwrap_or(parts.retry),
-            at_most_once: definition.delivery == Delivery::AtMostOnce,
-            sign_with: definition.callback.sign_with.map(Into::into),
-            on_result: definition.callback.on_result.map(|told| told.url.into()),
-            state,
-        };
-        Ok(Some((task, due)))
-    }
-}
-
-/// The task cannot be fired now: try it again later.
-pub(super) struct Requeue;
-
-/// What remains to be done after the attempts of one task.
-#[derive(Default)]
-pub(super) struct Made {
-    /// The last outcome, which is not reported yet.
-    pub(super) settle: Option<Settled>,
-    pub(super) then: Then,
-    /// Held until the outcome is recorded.
-    _claim: Option<FireGuard>,
-}
-
-impl Made {
-    fn nothing(then: Then) -> Self {
-        Self {
-            then,
-            ..Self::default()
-        }
-    }
-}
-
-/// What happens to the task after its outcome is recorded.
-#[derive(Default)]
-pub(super) enum Then {
-    #[default]
-    Nothing,
-    /// It is not due yet: these are its entries in the index.
-    PutBack(Vec<(u64, DueEntry)>),
-    /// It has further due attempts.
-    Requeue,
-    /// It waits for an earlier fire, which has something to do at this instant.
-    Defer(u64),
-}
-
-enum Blocked {
-    /// The leadership has ended, or the task was deleted or updated.
-    Ended,
-    /// The attempt is not due yet.
-    Early,
-    /// This node does not know the time or whether it leads, or it is transferring leadership.
-    Unsure,
-}
-
-impl Blocked {
-    /// What happens to a task that is not claimed.
-    fn then(self, fire: Queued, state: &TaskState) -> Then {
-        match self {
-            Self::Ended => Then::Nothing,
-            Self::Early => put_back(fire, state),
-            Self::Unsure => Then::Requeue,
-        }
-    }
-}
-
-/// The entries of the task in the index that are for the same work.
-fn put_back(fire: Queued, state: &TaskState) -> Then {
-    let is_its = |entry: &DueEntry| entry.kind != TimerKind::Job && fire.is_result == (entry.kind == TimerKind::Result);
-    let entries = timers_of(state).into_iter().filter(|(_, entry)| is_its(entry));
-    Then::PutBack(entries.collect())
 }

@@ -3,39 +3,75 @@
 use std::time::Duration;
 
 use crate::dispatch::Dispatcher;
+use crate::dispatch::fired::{Ended, Fired};
 use crate::metrics::AnswerClass;
 use crate::queues::Reaction;
+use crate::speeds::Responded;
+use xcron_core::due::DueAttempt;
 use xcron_core::reason::{NoAnswer, Reason};
 use xcron_core::retry::TargetAnswer;
 use xcron_core::target::Target;
-use xcron_core::task::Success;
 
 impl Dispatcher {
-    /// `attempt` counts from 1. `began` is its monotonic time.
-    pub(super) fn count(
+    /// Counts a request with so many `runs`, of which this is one. It began at this time of the monotonic clock and of the wall clock.
+    pub(super) fn count_request(
         &self,
         target: Target,
-        attempt: u16,
-        began: Duration,
-        lateness_ms: u64,
-        answer: &TargetAnswer,
-        success: &Success,
-    ) {
-        let parts = &self.0.parts;
-        parts.metrics.attempted(lateness_ms, attempt);
-        parts.metrics.answers.inc(class(answer));
-        if let Some(reaction) = reaction(answer, attempt) {
-            self.0.queues.lock().record_reaction(target, reaction, began);
+        (task, attempt): (&Fired, DueAttempt),
+        (answer, is_sent): (TargetAnswer, bool),
+        (began, began_ms): (Duration, u64),
+        runs: u64,
+    ) -> Ended {
+        // Not from the wall clock: it may have jumped since.
+        let took = self.0.parts.clock.monotonic().saturating_sub(began);
+        self.0.parts.metrics.callback.observe(took);
+        let mut queues = self.0.queues.lock();
+        if let Some(reaction) = reaction(&answer, attempt.attempt) {
+            queues.record_reaction(target, reaction, began);
         }
-        let reason = match *answer {
+        let (waiting, in_flight) = queues.counts(target);
+        // Batches take all that waits.
+        let is_saturated = (waiting > 0 || runs > 1 && in_flight > 1) && !queues.is_metered(target);
+        drop(queues);
+        if !matches!(answer, TargetAnswer::None { .. }) {
+            let response = Responded {
+                began,
+                took,
+                runs,
+                is_saturated,
+            };
+            self.0
+                .speeds
+                .lock()
+                .note_response(target, task.id.namespace(), response);
+        }
+        let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+        Ended {
+            answer,
+            is_sent,
+            at_ms: began_ms + took_ms,
+            took_ms,
+        }
+    }
+
+    /// Counts the attempt of one run.
+    pub(super) fn count_run(&self, target: Target, (task, attempt): (&Fired, DueAttempt), ended: Ended) {
+        let (parts, began_ms) = (&self.0.parts, ended.at_ms - ended.took_ms);
+        let lateness_ms = began_ms.saturating_sub(attempt.since_ms(&task.state, began_ms));
+        parts.metrics.attempted(lateness_ms, attempt.attempt);
+        parts.metrics.answers.inc(class(&ended.answer));
+        let reason = match ended.answer {
             TargetAnswer::Status { code, .. } => Reason::Http(code),
             TargetAnswer::None { kind } => Reason::None(kind),
             TargetAnswer::Rejected { code, .. } => Reason::Rejected(code),
         };
-        let (now_ms, lateness_ms) = (parts.trusted_clock.best_ms(), (attempt == 1).then_some(lateness_ms));
+        let lateness_ms = (attempt.attempt == 1).then_some(lateness_ms);
         let mut recorder = self.0.recorder.lock();
-        recorder.note_result(target, !matches!(reason, Reason::Http(code) if success.includes(code)));
-        recorder.end(now_ms, reason.label(), lateness_ms);
+        recorder.note_result(
+            target,
+            !matches!(reason, Reason::Http(code) if task.success.includes(code)),
+        );
+        recorder.end(ended.at_ms, reason.label(), lateness_ms);
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+use crate::dispatch::batch::Waiting;
 use crate::dispatch::{Dispatcher, Queued};
 use crate::queues::FlowOwner;
 use crate::window::Next;
@@ -55,8 +56,12 @@ impl Dispatcher {
         self.push(&fires, &owners);
         self.start_allowed();
         for (target, owner) in crowded.unwrap_or_default() {
-            let waiting = self.0.queues.lock().withdraw(*target, |fire| fire.group == group.id());
-            for fire in waiting {
+            let waiting = self
+                .0
+                .queues
+                .lock()
+                .withdraw(*target, |waiting| waiting.fire.group == group.id());
+            for Waiting { fire, .. } in waiting {
                 window.with(|window| window.drop_waiting(&fire.ticket(), &owner.namespace));
                 window.released(&fire.ticket(), Next::Nothing, now_ms);
             }
@@ -69,7 +74,7 @@ impl Dispatcher {
         let mut throttled = 0;
         for &fire in fires {
             let (target, owner) = (fire.target, &owners[&fire.target]);
-            queues.push_for(target, owner, fire);
+            queues.push_for(target, owner, fire.into());
             throttled += u64::from(queues.needs_permit(target));
         }
         if throttled > 0 {

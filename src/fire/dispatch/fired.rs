@@ -4,24 +4,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::deliver::Reading;
-use xcron_core::due::DueAttempt;
+use crate::deliver::{Attempt, Reading};
+use crate::dispatch::Queued;
+use xcron_core::due::{DueAttempt, Rules};
 use xcron_core::flow::flow_key_of;
 use xcron_core::form::result_body;
-use xcron_core::op::Settle;
+use xcron_core::op::{AttemptResult, Settle};
 use xcron_core::retry::{RetryPolicy, TargetAnswer};
-use xcron_core::schedule::Timetable;
 use xcron_core::task::{Captured, FireKey, JobTerms, Method, Overlap, Success, TaskState, Trigger};
 use xcron_types::id::TaskId;
 
 /// A task that is being fired: the parts of its definition that this needs, and its state.
+#[derive(Clone)]
 pub(super) struct Fired {
     pub(super) id: TaskId,
-    /// Each missed due time is fired: after one there may be another.
-    pub(super) is_each: bool,
-    pub(super) overlap: Overlap,
-    /// `None` for a one-shot.
-    pub(super) timetable: Option<Timetable>,
+    pub(super) rules: Rules,
     /// How long the task is kept after its end, in milliseconds.
     pub(super) retention_ms: u64,
     pub(super) url: Arc<str>,
@@ -34,6 +31,8 @@ pub(super) struct Fired {
     pub(super) reading: Reading,
     /// Set if a 202 starts a long job.
     pub(super) job: Option<JobTerms>,
+    /// The most runs in one request, if they are sent in batches.
+    pub(super) batch_max: Option<u16>,
     pub(super) retry: RetryPolicy,
     pub(super) at_most_once: bool,
     /// The name of the secret that signs the requests.
@@ -45,14 +44,14 @@ pub(super) struct Fired {
 
 impl Fired {
     /// The task with the request of this fire: that of its callback, or that which tells `on_result` of an outcome.
-    pub(super) fn requesting(self, fire: FireKey) -> Self {
+    pub(super) fn requesting(self: Box<Self>, fire: FireKey) -> Box<Self> {
         if fire.trigger != Trigger::Result {
             return self;
         }
         let told = self.state.results.iter().find(|(number, _)| *number == fire.number);
         let body = told.map(|(_, outcome)| result_body(&self.id, outcome));
         let json = ("content-type".to_owned(), "application/json".to_owned());
-        Self {
+        Box::new(Self {
             url: self.on_result.clone().unwrap_or_default(),
             flow: None,
             method: Method::Post,
@@ -66,8 +65,36 @@ impl Fired {
             retry: RetryPolicy::QUICK,
             at_most_once: false,
             job: None,
-            ..self
+            ..*self
+        })
+    }
+
+    /// The request of an attempt that starts at `now_ms`.
+    pub(super) fn request(&self, fire: Queued, attempt: DueAttempt, now_ms: u64) -> Attempt {
+        Attempt {
+            url: self.url.clone(),
+            method: self.method,
+            headers: self.headers.clone(),
+            body: self.body.clone(),
+            task_id: self.id.clone(),
+            fire_id: attempt.fire.id(fire.key, self.state.revision),
+            due_ms: attempt.fire.due_ms,
+            trigger: attempt.fire.trigger,
+            attempt: attempt.attempt,
+            run: attempt.run,
+            generation: fire.generation,
+            now_ms,
+            timeout_ms: self.timeout_ms,
+            sign_with: self.sign_with.clone(),
+            needs_own_connection: self.at_most_once || attempt.attempt > 1,
         }
+    }
+
+    /// Whether the outcome of an attempt may wait for the end of a burst: it is that of a plain one-shot that was delivered. Nothing but
+    /// a reader waits for it, and a crash only repeats the request.
+    pub(super) fn may_wait(&self, settled: &Settled) -> bool {
+        let is_plain = self.rules.timetable.is_none() && self.on_result.is_none() && !self.at_most_once;
+        is_plain && settled.job.is_none() && settled.settle.result == AttemptResult::Delivered
     }
 
     pub(super) fn flow_key(&self) -> String {
@@ -79,7 +106,7 @@ impl Fired {
         let next_ms = attempt
             .next_due_ms
             .map(|due_ms| self.state.start_ms(FireKey::scheduled(due_ms)));
-        next_ms.filter(|_| self.overlap == Overlap::QueueOne && attempt.fire.trigger == Trigger::Schedule)
+        next_ms.filter(|_| self.rules.overlap == Overlap::QueueOne && attempt.fire.trigger == Trigger::Schedule)
     }
 }
 

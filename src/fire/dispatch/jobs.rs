@@ -12,6 +12,7 @@ use xcron_core::job::{JobDefaults, JobWatch, decide_overdue, reason_of};
 use xcron_core::op::job::{JobOp, JobTicket};
 use xcron_core::op::{Op, Reply};
 use xcron_core::reason::Reason;
+use xcron_core::target::Target;
 use xcron_core::task::{FireKey, Task, TaskView};
 use xcron_storage::store::StoreError;
 use xcron_types::id::TaskKey;
@@ -102,6 +103,10 @@ impl JobHost for Dispatcher {
         let callback = &task.definition.callback;
         let credentials = self.0.parts.deliver.credentials_for(&task.id, &callback.url);
         redact_report(callback, &credentials, text, bytes_max)
+    }
+
+    fn unreachable(&self, flow: Target) -> Option<(u64, Reason)> {
+        self.unreachable(flow)
     }
 
     fn recorded(&self, group: &Group, op: &JobOp) {

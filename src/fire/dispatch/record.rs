@@ -7,13 +7,15 @@ use url::Url;
 
 use crate::deliver::{LocalLimit, traceparent};
 use crate::dispatch::fired::{Ended, Fired, Settled};
+use crate::dispatch::responses::attempted;
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::{Group, ProposeError};
 use xcron_core::apply::View;
+use xcron_core::batch;
 use xcron_core::due::DueAttempt;
 use xcron_core::intent::passed;
 use xcron_core::job::ACCEPTED;
-use xcron_core::op::{AttemptResult, Claim, FireRef, Op, Reply, Resume, Settle, Stamp};
+use xcron_core::op::{AttemptResult, Claim, EncodedOps, FireRef, Op, Reply, Resume, Settle, Stamp};
 use xcron_core::reason::Reason;
 use xcron_core::retry::{TargetAnswer, Tried};
 use xcron_core::schedule::Timetable;
@@ -50,7 +52,18 @@ impl Dispatcher {
             next_from_ms: task.next_from_ms(attempt),
             success: &task.success,
         };
-        let decided = task.retry.decide(tried, &answer, at_ms, parts.entropy.next_u64());
+        let is_delivered = matches!(answer, TargetAnswer::Status { code, .. } if task.success.includes(code));
+        let random = match task.batch_max {
+            _ if is_delivered => 0,
+            // The runs of one request get the same delay, so that they can share the next.
+            Some(_) => at_ms.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16,
+            None => parts.entropy.next_u64(),
+        };
+        let judged = match task.batch_max {
+            Some(_) => batch::without_end(answer, |code| task.success.includes(code)),
+            None => answer,
+        };
+        let decided = task.retry.decide(tried, &judged, at_ms, random);
         let result = match decided {
             // Whatever `success` lists.
             _ if task.job.is_some() && is_acceptance(&answer) && decided.ends_task() => AttemptResult::DeliveredLast,
@@ -63,10 +76,8 @@ impl Dispatcher {
             decided => decided,
         };
         let reason = match answer.reason() {
-            // The task counts this status as a success.
-            Reason::Gone if matches!(result, AttemptResult::Delivered | AttemptResult::DeliveredLast) => {
-                Reason::Http(GONE)
-            }
+            // The task counts this status as a success, or it concerns a whole batch.
+            Reason::Gone if is_delivered || task.batch_max.is_some() => Reason::Http(GONE),
             reason => reason,
         };
         let mut settle = Settle {
@@ -178,15 +189,19 @@ impl Dispatcher {
     /// fire that is still open is repeated with the same id.
     pub(super) async fn report(&self, group: &Group, fire: Queued, settled: Option<&Settled>) -> bool {
         let Some(settled) = settled else { return true };
-        let is_recorded = self
-            .record(group, fire, &self.attempted(group, settled))
-            .await
-            .is_some();
-        if is_recorded && self.0.events.is_heard() {
+        let op = attempted(settled, self.0.parts.nodes.may_record(group));
+        let is_recorded = self.record(group, fire, &op).await.is_some();
+        if is_recorded {
+            self.tell_settled(group, settled);
+        }
+        is_recorded
+    }
+
+    pub(super) fn tell_settled(&self, group: &Group, settled: &Settled) {
+        if self.0.events.is_heard() {
             let Settle { of, at_ms, reason, .. } = settled.settle;
             self.tell(group, (of.key, of.fire), of.expected_ms, (at_ms, Some(reason)));
         }
-        is_recorded
     }
 
     /// Tells those who listen of the outcomes that an operation has made: of its fire, if it has ended that for `reason`, and of the due
@@ -243,7 +258,7 @@ impl Dispatcher {
             return false;
         }
         let search = move |table: &Option<Timetable>, state: &TaskState| passed(table.as_ref()?, state, now_ms);
-        let input = (&task.timetable, &task.state);
+        let input = (&task.rules.timetable, &task.state);
         let passed = self.searches().patiently(task.id.namespace(), input, search).await;
         let op = Op::Resume(Resume {
             key: fire.key,
@@ -258,22 +273,30 @@ impl Dispatcher {
         self.record(group, fire, &op).await.is_some()
     }
 
-    /// Repeats the proposal while the leadership lasts. Otherwise a leader that cannot reach the others for a moment would make
-    /// one attempt more than the policy allows, only because it could not report the first one. A repeated report changes
-    /// nothing. `None` if the operation may not be in the log.
+    /// `None` if the operation may not be in the log.
     async fn record(&self, group: &Group, fire: Queued, op: &Op<'_>) -> Option<Reply> {
+        let reply = self.record_all(group, fire, &EncodedOps::one(op)).await?.pop()?;
+        self.note_reply(fire, reply);
+        Some(reply)
+    }
+
+    pub(super) fn note_reply(&self, fire: Queued, reply: Reply) {
+        if reply == Reply::Stale {
+            self.0.parts.metrics.stale.inc();
+        }
+        if reply != Reply::Done {
+            let shared = self.0.parts.windows.of(fire.group);
+            shared.with(|window| window.note_unrecorded(&fire.ticket()));
+        }
+    }
+
+    /// Repeats the proposal while the leadership of `fire` lasts. Otherwise a leader that cannot reach the others for a moment would make
+    /// one attempt more than the policy allows, only because it could not report the first one. A repeated report changes
+    /// nothing. `None` if the operations may not be in the log.
+    pub(super) async fn record_all(&self, group: &Group, fire: Queued, ops: &EncodedOps) -> Option<Vec<Reply>> {
         loop {
-            match group.propose_waiting(op).await {
-                Ok(reply) => {
-                    if reply == Reply::Stale {
-                        self.0.parts.metrics.stale.inc();
-                    }
-                    if reply != Reply::Done {
-                        let shared = self.0.parts.windows.of(fire.group);
-                        shared.with(|window| window.note_unrecorded(&fire.ticket()));
-                    }
-                    return Some(reply);
-                }
+            match group.propose_all_waiting(ops.clone()).await {
+                Ok(replies) => return Some(replies),
                 Err(error @ (ProposeError::NotLeader | ProposeError::Unknown | ProposeError::Overloaded)) => {
                     tracing::debug!(task = ?fire.key, %error, "failed to record a claim or an outcome");
                 }

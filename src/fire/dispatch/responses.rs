@@ -3,7 +3,6 @@
 use crate::deliver::{Extras, Reading};
 use crate::dispatch::Dispatcher;
 use crate::dispatch::fired::{Fired, Settled};
-use xcron_cluster::raft::Group;
 use xcron_core::op::job::JobOp;
 use xcron_core::op::{Op, Settle};
 use xcron_core::reason::Reason;
@@ -22,28 +21,28 @@ impl Dispatcher {
             report_to: None,
         }
     }
+}
 
-    /// The operation that records an attempt, in a form that every node can read.
-    pub(super) fn attempted(&self, group: &Group, Settled { settle, captured, job }: &Settled) -> Op<'static> {
-        // A task with `completion` exists only if every node can read this.
-        if let Some(terms) = *job {
-            let (settle, captured) = (settle.clone(), captured.clone());
-            return Op::Job(Box::new(JobOp::Accept {
-                settle,
-                captured,
-                terms,
-            }));
-        }
-        if self.0.parts.nodes.may_record(group) {
-            return Op::Attempted(settle.clone(), captured.clone());
-        }
-        let reason = match settle.reason {
-            Reason::Rejected(status) => Reason::Http(status),
-            reason => reason,
-        };
-        Op::Settle(Settle {
-            reason,
-            ..settle.clone()
-        })
+/// The operation that records an attempt, in a form that every node can read. `may_record`: none has release 0.1.0.
+pub(super) fn attempted(Settled { settle, captured, job }: &Settled, may_record: bool) -> Op<'static> {
+    // A task with `completion` exists only if every node can read this.
+    if let Some(terms) = *job {
+        let (settle, captured) = (settle.clone(), captured.clone());
+        return Op::Job(Box::new(JobOp::Accept {
+            settle,
+            captured,
+            terms,
+        }));
     }
+    if may_record {
+        return Op::Attempted(settle.clone(), captured.clone());
+    }
+    let reason = match settle.reason {
+        Reason::Rejected(status) => Reason::Http(status),
+        reason => reason,
+    };
+    Op::Settle(Settle {
+        reason,
+        ..settle.clone()
+    })
 }

@@ -29,6 +29,10 @@ impl Allowance {
         }
     }
 
+    pub(super) fn in_flight_max(self) -> Option<usize> {
+        self.in_flight_max
+    }
+
     pub(super) fn has_permit(self, in_flight: usize) -> bool {
         self.in_flight_max.is_none_or(|most| in_flight < most)
     }

@@ -1,10 +1,11 @@
 //! The permits of one namespace, and which of its flows gets the next one: the host with the fewest permits, then its flow with the
 //! fewest. The rules are in doc/decisions/018-targets.md.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::hash::Hash;
 
 use crate::queues::health::Health;
+use xcron_runtime::fast_map::FastMap;
 
 /// A namespace, and a host within it, takes at most so many permits for each one that it leaves free.
 const TAKEN_PER_FREE: usize = 3;
@@ -37,7 +38,7 @@ struct Host<K> {
 #[derive(Debug)]
 pub(super) struct Share<K> {
     permits: [usize; Health::ALL.len()],
-    hosts: HashMap<K, Host<K>>,
+    hosts: FastMap<K, Host<K>>,
     lines: Lines<K>,
 }
 
@@ -45,7 +46,7 @@ impl<K> Default for Share<K> {
     fn default() -> Self {
         Self {
             permits: Default::default(),
-            hosts: HashMap::new(),
+            hosts: FastMap::default(),
             lines: Default::default(),
         }
     }

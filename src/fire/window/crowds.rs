@@ -3,13 +3,14 @@
 //! A lane whose fires wait takes memory, so one namespace with very many hanging or paused flows could fill the window. Fires of its
 //! further lanes are dropped unless they start at once. They stay in the index, and are read again from the namespace's mark.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::window::scan::{Refill, after};
 use crate::window::{DuePosition, Phase, Ticket, Window, Work};
 use xcron_core::apply::DueEntry;
 use xcron_core::target::Target;
+use xcron_runtime::fast_map::FastMap;
 use xcron_types::id::TaskKey;
 
 /// Lanes that a namespace may always have.
@@ -23,8 +24,8 @@ const PROBE_ROWS: usize = 16;
 #[derive(Debug, Default)]
 pub(super) struct Crowds {
     /// The namespaces of the lanes that are counted.
-    admitted: HashMap<Target, Arc<str>>,
-    lanes: HashMap<Arc<str>, usize>,
+    admitted: FastMap<Target, Arc<str>>,
+    lanes: FastMap<Arc<str>, usize>,
     dropped: BTreeMap<Arc<str>, Dropped>,
     /// When dropped fires were last read. Those that are dropped again after the end of a pass must wait too.
     read_ms: u64,

@@ -3,11 +3,12 @@
 //! A lane may hold only the first part of its entries. The rest is in the index, from the lane's mark on, and is read when the
 //! part in memory is empty. So a long backlog of one target leaves room for the others (doc/decisions/018-targets.md).
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::window::DuePosition;
 use xcron_core::apply::{DueEntry, TimerKind};
 use xcron_core::target::Target;
+use xcron_runtime::fast_map::FastMap;
 use xcron_types::id::TaskKey;
 
 /// The lane of expired records. No URL has this digest.
@@ -40,6 +41,8 @@ struct Lane {
     mark: Option<DuePosition>,
     /// How many entries may be taken at the same time, as last asked; 0 before that.
     quota: usize,
+    /// Its first entry in memory.
+    first: Option<DuePosition>,
     /// Its current keys in `Lanes::heads` and `Lanes::wanting`.
     head: Option<DuePosition>,
     wants: Option<DuePosition>,
@@ -59,7 +62,7 @@ impl Lane {
 #[derive(Debug, Default)]
 pub(super) struct Lanes {
     due: BTreeMap<(Target, DuePosition), DueEntry>,
-    by_target: HashMap<Target, Lane>,
+    by_target: FastMap<Target, Lane>,
     /// The first entry of each lane that may be taken, without expired records.
     heads: BTreeSet<(DuePosition, Target)>,
     /// The marks of the lanes that have no entry left in memory.
@@ -95,7 +98,10 @@ impl Lanes {
     pub(super) fn insert(&mut self, at: DuePosition, entry: DueEntry) {
         let target = lane_of(entry);
         let is_new = self.due.insert((target, at), entry).is_none();
-        self.change(target, |lane| lane.held += usize::from(is_new));
+        self.change(target, |lane| {
+            lane.held += usize::from(is_new);
+            lane.first = Some(lane.first.map_or(at, |first| first.min(at)));
+        });
     }
 
     pub(super) fn remove(&mut self, at: DuePosition, target: Target) {
@@ -109,15 +115,43 @@ impl Lanes {
     pub(super) fn take(&mut self, now_ms: u64, quota: impl Fn(Target) -> usize) -> Option<(DuePosition, DueEntry)> {
         loop {
             let (at, target) = *self.heads.first().filter(|(at, _)| at.0 <= now_ms)?;
-            let (quota, mut is_full) = (quota(target).max(1), false);
-            self.change(target, |lane| {
-                lane.quota = quota;
-                is_full = lane.is_full();
-            });
-            if !is_full {
-                return Some((at, self.take_from(target, at)));
+            if let Some(taken) = self.take_of(target, at.0, quota(target)) {
+                return Some(taken);
             }
         }
+    }
+
+    /// Takes the first entry of this lane if it is due, and fewer than `quota` are taken.
+    pub(super) fn take_of(&mut self, target: Target, now_ms: u64, quota: usize) -> Option<(DuePosition, DueEntry)> {
+        if self.by_target.get(&target)?.quota != quota.max(1) {
+            self.change(target, |lane| lane.quota = quota.max(1));
+        }
+        self.take_aside(target, now_ms)
+    }
+
+    pub(super) fn is_half_free(&self, target: Target) -> bool {
+        self.by_target
+            .get(&target)
+            .is_none_or(|lane| 2 * lane.taken <= lane.quota)
+    }
+
+    /// The lanes whose first entry may be taken, and is before this instant.
+    pub(super) fn before(&self, to_ms: u64) -> impl Iterator<Item = Target> {
+        let heads = self.heads.iter().take_while(move |(at, _)| at.0 < to_ms);
+        heads.map(|(_, target)| *target)
+    }
+
+    /// The entries of a lane from `from_ms` on and before `to_ms`.
+    pub(super) fn between(
+        &self,
+        lane: Target,
+        from_ms: u64,
+        to_ms: u64,
+    ) -> impl Iterator<Item = (DuePosition, DueEntry)> {
+        let entries = self.due.range((lane, (from_ms, LOWEST.1))..=(lane, HIGHEST));
+        entries
+            .map(|((_, at), entry)| (*at, *entry))
+            .take_while(move |(at, _)| at.0 < to_ms)
     }
 
     /// Takes the first expired record.
@@ -125,7 +159,7 @@ impl Lanes {
         self.take_aside(HOUSEKEEPING, now_ms)
     }
 
-    /// Takes the first entry of a lane without fires, if it is due.
+    /// Takes the first entry of a lane, if it is due and may be taken.
     pub(super) fn take_aside(&mut self, lane: Target, now_ms: u64) -> Option<(DuePosition, DueEntry)> {
         let at = self.by_target.get(&lane)?.head.filter(|at| at.0 <= now_ms)?;
         Some((at, self.take_from(lane, at)))
@@ -258,7 +292,7 @@ impl Lanes {
     /// The first position at which there is an entry in memory or a mark, without expired records.
     pub(super) fn oldest(&self) -> Option<DuePosition> {
         let lanes = self.by_target.iter().filter(|(target, _)| is_of_fires(**target));
-        let first = |(target, lane): (&Target, &Lane)| self.first_of(*target).into_iter().chain(lane.mark).min();
+        let first = |(_, lane): (&Target, &Lane)| lane.first.into_iter().chain(lane.mark).min();
         lanes.filter_map(first).min()
     }
 
@@ -268,25 +302,24 @@ impl Lanes {
         due.filter(|(target, at)| is_of_fires(*target) && at.0 < at_ms).count()
     }
 
-    fn first_of(&self, target: Target) -> Option<DuePosition> {
-        let mut of_lane = self.due.range((target, LOWEST)..=(target, HIGHEST));
-        of_lane.next().map(|((_, at), _)| *at)
-    }
-
     /// Changes a lane, and updates its keys in `heads` and `wanting`.
     fn change(&mut self, target: Target, change: impl FnOnce(&mut Lane)) {
-        let first = self.first_of(target);
         let lane = self.by_target.entry(target).or_insert(Lane {
             held: 0,
             taken: 0,
             mark: None,
             quota: 0,
+            first: None,
             head: None,
             wants: None,
         });
-        let was_marked = lane.mark.is_some();
+        let (was_marked, held) = (lane.mark.is_some(), lane.held);
         change(lane);
-        let head = first.filter(|_| !lane.is_full());
+        if lane.held < held {
+            let mut of_lane = self.due.range((target, LOWEST)..).map(|(key, _)| *key);
+            lane.first = of_lane.next().filter(|(of, _)| *of == target).map(|(_, at)| at);
+        }
+        let head = lane.first.filter(|_| !lane.is_full());
         if lane.head != head {
             if is_of_fires(target) {
                 lane.head.map(|at| self.heads.remove(&(at, target)));

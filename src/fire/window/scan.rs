@@ -185,7 +185,11 @@ impl Window {
         Some(Refill {
             from,
             to_ms: self.end.0 + u64::from(self.end.1 != LOWEST_KEY),
-            limit: ROWS_MAX,
+            // No more than a single lane keeps.
+            limit: match self.lanes.count() {
+                1 => (self.part(2).max(self.room() / 2)).clamp(ROWS_MAX / 4, ROWS_MAX),
+                _ => ROWS_MAX,
+            },
             stopped_at: None,
         })
     }

@@ -9,7 +9,7 @@ use crate::auth::access::party::Party;
 use crate::auth::access::{Identified, Unidentified, admit};
 use crate::auth::audit::Note;
 use crate::auth::audit::trail::{self, Trail};
-use crate::http::context::Context;
+use crate::http::context::{Context, Server};
 use crate::http::operation::Operation;
 use crate::http::signature::Endpoint;
 use xcron_core::access::Scope;
@@ -22,10 +22,10 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
     mut request: Request,
     next: impl FnOnce(Request) -> Fut,
 ) -> Response {
-    let (Context { audit, clock, .. }, operation) = (context, &endpoint.operation);
+    let (Server { audit, clock, .. }, operation) = (&*context.server, &endpoint.operation);
     if let Err(error) = admit(endpoint, &mut request) {
         let response = error.refusal(operation.path, context.id);
-        let note = note(endpoint, context, &mut request).await;
+        let note = Box::pin(note(endpoint, context, &mut request)).await;
         audit.record_refused(&note, response.status().as_u16(), error.code.name(), clock.wall_ms());
         return response;
     }
@@ -43,9 +43,10 @@ pub(crate) async fn pass<Fut: Future<Output = Response>>(
     } else {
         trail::DONE
     };
-    let note = note(endpoint, context, &mut request).await;
+    // Boxed, so that the future of a request without an entry, which is copied several times, stays small.
+    let note = Box::pin(note(endpoint, context, &mut request)).await;
     let trail = Trail::new(audit.clone(), clock.clone(), note);
-    trail.follow(success, next(request)).await
+    Box::pin(trail.follow(success, next(request))).await
 }
 
 /// The decoded value of a query parameter.

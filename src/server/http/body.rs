@@ -1,6 +1,8 @@
 //! Reads a request's body. The size of one body is bounded, and so is the memory of all bodies together (`bodies.rs`). A
 //! partial body is an error.
 
+use std::pin::pin;
+
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -74,7 +76,12 @@ pub(crate) async fn read_body(
     context: &Context,
 ) -> Result<WholeBody, ApiError> {
     let is_too_large = is_announced_too_large(&body, bytes_max);
-    let whole = read(body, bytes_max, headers.contains_key(EXPECT), context.bodies.begin());
+    let whole = pin!(read(
+        body,
+        bytes_max,
+        headers.contains_key(EXPECT),
+        context.bodies.begin()
+    ));
     match within(context.limit, whole).await {
         Some(whole) => Ok(whole?),
         // The body is over the limit already. A timeout of the rest does not change that.
@@ -115,7 +122,7 @@ pub(crate) async fn read(
             reservation,
         });
     }
-    match collect(&mut body, first, bytes_max, &mut reservation).await {
+    match Box::pin(collect(&mut body, first, bytes_max, &mut reservation)).await {
         Ok(bytes) => {
             reservation.set_complete();
             Ok(WholeBody { bytes, reservation })

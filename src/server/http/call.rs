@@ -1,5 +1,6 @@
 //! Reads and writes one task within the time limit of a request.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use crate::ApiState;
@@ -41,12 +42,17 @@ pub(crate) fn random_id(api: &ApiState, namespace: &Namespace) -> TaskId {
 
 /// Waits before so many items of a batch are created, if runs need the CPU.
 pub(crate) async fn throttle_creates(api: &ApiState, namespace: &str, items: usize) {
-    let wait = api.pace.wait_in(namespace, items, api.clock.monotonic());
-    // A timer cannot wait less than a millisecond. The time is not lost: later creates wait for it.
-    if let wait_ms @ 1.. = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX) {
-        api.metrics.give_way_ms.add(wait_ms);
+    if let Some(wait) = throttling(api, namespace, items) {
         tokio::time::sleep(wait).await;
     }
+}
+
+fn throttling(api: &ApiState, namespace: &str, items: usize) -> Option<Duration> {
+    let wait = api.pace.wait_in(namespace, items, api.clock.monotonic());
+    // A timer cannot wait less than a millisecond. The time is not lost: later creates wait for it.
+    let wait_ms = u64::try_from(wait.as_millis()).ok().filter(|ms| *ms > 0)?;
+    api.metrics.give_way_ms.add(wait_ms);
+    Some(wait)
 }
 
 /// Waits for `pause`, but leaves half of the request's time limit for its work.
@@ -71,12 +77,14 @@ pub(crate) async fn write(
         intent,
     };
     let write = async {
-        if matches!(request.intent, Intent::Create(_)) {
-            slowed_down(limit, throttle_creates(api, request.id.namespace(), ITEMS_PER_CREATE)).await;
+        if matches!(request.intent, Intent::Create(_))
+            && let Some(wait) = throttling(api, request.id.namespace(), ITEMS_PER_CREATE)
+        {
+            Box::pin(slowed_down(limit, tokio::time::sleep(wait))).await;
         }
         api.tasks.write(request).await
     };
-    let written = within(limit, write).await;
+    let written = within(limit, pin!(write)).await;
     let written = written.ok_or_else(|| {
         let what = format!("the task may or may not have been {}", words.done);
         timed_out(limit, &what, &words.if_unknown)

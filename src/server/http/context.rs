@@ -34,11 +34,28 @@ pub(crate) struct Context {
     pub(crate) limit: Option<Duration>,
     /// The memory for the bodies of all requests.
     pub(crate) bodies: Bodies,
+    pub(crate) server: Arc<Server>,
+}
+
+/// Each connection has a copy of its own, so that requests on different threads share no reference count.
+#[derive(Clone, Debug)]
+pub(crate) struct Server {
     /// Its sender is dropped when the server stops. `None` without a server.
     pub(crate) stopping: Option<watch::Receiver<()>>,
     /// Where changes and refusals are recorded.
     pub(crate) audit: Audit,
     pub(crate) clock: Arc<dyn Clock>,
+}
+
+impl Server {
+    /// For a router without a server, as in tests.
+    pub(crate) fn none() -> Self {
+        Self {
+            stopping: None,
+            audit: Audit::default(),
+            clock: Arc::new(SystemClock::default()),
+        }
+    }
 }
 
 impl Context {
@@ -53,26 +70,25 @@ impl Context {
             is_forwarded: false,
             limit: None,
             bodies: Bodies::new(Arc::new(SystemClock::default())),
-            stopping: None,
-            audit: Audit::default(),
-            clock: Arc::new(SystemClock::default()),
+            server: Arc::new(Server::none()),
         })
     }
 
     /// Completes when the server stops: a request that can go on for hours must end then.
     pub(crate) async fn stopped(&self) {
-        match self.stopping.clone() {
+        match self.server.stopping.clone() {
             Some(mut stopping) => while stopping.changed().await.is_ok() {},
             None => pending().await,
         }
     }
+}
 
-    /// Adds the id of the request to its response, and logs the response.
-    pub(crate) fn finish(&self, response: &mut Response) {
-        tracing::debug!(request = %self.id, client = ?self.client, status = response.status().as_u16(), "responded");
-        let id = HeaderValue::try_from(self.id.to_string()).expect("digits and hyphens");
-        response.headers_mut().insert(REQUEST_ID, id);
-    }
+/// Adds the id of a request to its response, and logs the response.
+pub(crate) fn finish(id: Uuid, client: Option<SocketAddr>, response: &mut Response) {
+    tracing::debug!(request = %id, ?client, status = response.status().as_u16(), "responded");
+    let id =
+        HeaderValue::from_str(id.hyphenated().encode_lower(&mut Uuid::encode_buffer())).expect("digits and hyphens");
+    response.headers_mut().insert(REQUEST_ID, id);
 }
 
 /// `None` if the work took longer than `limit`.

@@ -5,6 +5,7 @@
 //! reach. `Origin` and `Sec-Fetch-Site` identify such a page. If the page's owner lets a domain name resolve to this machine
 //! (DNS rebinding), the name in `Host` identifies it.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -84,26 +85,25 @@ impl Guard {
         if request.method() == Method::POST && request.uri().path().starts_with(REPORTS_PATH) {
             return Ok(());
         }
-        let host = request.uri().authority().map(ToString::to_string).or(host);
-        let host = host.map(|host| host.to_ascii_lowercase());
-        if is_foreign_page(headers, host.as_deref(), is_proxied) && !is_visit(request) {
+        let host = request.uri().authority().cloned().or(host);
+        let lower = host.as_ref().map(|host| lower_case(host.as_str()));
+        if is_foreign_page(headers, lower.as_deref(), is_proxied) && !is_visit(request) {
             return Err(Refused::Origin);
         }
         // Balancers send these with the name of the service, and the responses tell nothing of tasks.
         let is_probe = [ALIVE_PATH, READY_PATH].contains(&request.uri().path());
         match host {
-            Some(host) if self.is_loopback && !is_probe && !self.is_own(&host) => Err(Refused::Name(host)),
+            Some(host) if self.is_loopback && !is_probe && !self.is_own(&host) => {
+                Err(Refused::Name(host.as_str().to_ascii_lowercase()))
+            }
             _ => Ok(()),
         }
     }
 
-    /// Whether `host`, in lower case, is a name of a server on loopback. A name without a dot is accepted: no public name
+    /// Whether `host` is a name of a server on loopback. A name without a dot is accepted: no public name
     /// server has an address for it, so no page of the internet can use it.
-    fn is_own(&self, host: &str) -> bool {
-        let Ok(authority) = host.parse::<Authority>() else {
-            return false;
-        };
-        let name = authority.host();
+    fn is_own(&self, host: &Authority) -> bool {
+        let name = &*lower_case(host.host());
         let bare = name.trim_start_matches('[').trim_end_matches(']');
         if let Ok(address) = bare.parse::<IpAddr>() {
             return address.to_canonical().is_loopback();
@@ -116,7 +116,7 @@ impl Guard {
 }
 
 /// The header `Host`. HTTP/1.1 requires exactly one.
-fn host(headers: &HeaderMap, version: Version) -> Result<Option<String>, Refused> {
+fn host(headers: &HeaderMap, version: Version) -> Result<Option<Authority>, Refused> {
     let mut all = headers.get_all(HOST).iter();
     let (first, second) = (all.next(), all.next());
     let Some(first) = first else {
@@ -129,11 +129,17 @@ fn host(headers: &HeaderMap, version: Version) -> Result<Option<String>, Refused
     };
     let text = first.to_str().map_err(|_| Refused::Host)?;
     // A port without a host is refused too.
-    let is_host = |host: Authority| !host.host().is_empty() && !host.as_str().contains('@');
-    if second.is_some() || !text.parse().is_ok_and(is_host) {
-        return Err(Refused::Host);
+    let is_host = |host: &Authority| !host.host().is_empty() && !host.as_str().contains('@');
+    let host = text.parse().ok().filter(|host| second.is_none() && is_host(host));
+    host.map(Some).ok_or(Refused::Host)
+}
+
+fn lower_case(text: &str) -> Cow<'_, str> {
+    if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        text.to_ascii_lowercase().into()
+    } else {
+        text.into()
     }
-    Ok(Some(text.to_owned()))
 }
 
 fn knows_codings(headers: &HeaderMap) -> bool {

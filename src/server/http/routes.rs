@@ -104,8 +104,12 @@ impl<S: RouteState> Routes<S> {
 impl<S: RouteState> Route<S> {
     async fn serve(self: Arc<Self>, state: Arc<S>, request: Request) -> Response {
         let context = Context::of(&request, state.entropy());
-        let span = tracing::enabled!(target: "xcron::spans", tracing::Level::DEBUG)
-            .then(|| (context.clock.monotonic(), request.headers().get("traceparent").cloned()));
+        let span = tracing::enabled!(target: "xcron::spans", tracing::Level::DEBUG).then(|| {
+            (
+                context.server.clock.monotonic(),
+                request.headers().get("traceparent").cloned(),
+            )
+        });
         let next = |request| self.admitted(&state, &context, request);
         let response = gate::pass(&self.endpoint, &context, request, next).await;
         if let Some((began, parent)) = span {
@@ -115,7 +119,7 @@ impl<S: RouteState> Route<S> {
                 traceparent = parent.as_ref().and_then(|parent| parent.to_str().ok()),
                 status = response.status().as_u16(),
                 failed = response.status().is_server_error(),
-                took_us = u64::try_from(context.clock.monotonic().saturating_sub(began).as_micros()).ok(),
+                took_us = u64::try_from(context.server.clock.monotonic().saturating_sub(began).as_micros()).ok(),
                 "{}", self.endpoint.operation.id
             );
         }
@@ -144,27 +148,31 @@ impl<S: RouteState> Route<S> {
     }
 
     /// Runs the handler, renders its error, and records the metrics.
-    async fn handle(&self, state: &Arc<S>, request: Incoming) -> Response {
+    fn handle<'a>(&'a self, state: &'a Arc<S>, request: Incoming) -> impl Future<Output = Response> + 'a {
         let (operation, id) = (&self.endpoint.operation, request.context.id);
-        let is_original = operation.path.starts_with("/xcron/");
-        let meter = state.meter().filter(|_| operation.is_measured());
-        let start = meter.map(|(_, clock)| clock.monotonic());
-        let response = match (self.handler)(state.clone(), request).await {
-            Ok(response) => response,
-            Err(error) if is_original => error.into_envelope(id),
-            Err(error) => error.into_problem(),
-        };
-        if let Some(((metrics, clock), start)) = meter.zip(start)
-            && response.extensions().get::<CountedByHandler>().is_none()
-        {
-            let code = match response.extensions().get() {
-                Some(OriginalCode(code)) => *code,
-                None if is_original => 0,
-                None => response.status().as_u16(),
+        // Made here, so that the future below, which is copied several times, does not hold the request.
+        let handling = (self.handler)(state.clone(), request);
+        async move {
+            let is_original = operation.path.starts_with("/xcron/");
+            let meter = state.meter().filter(|_| operation.is_measured());
+            let start = meter.map(|(_, clock)| clock.monotonic());
+            let response = match handling.await {
+                Ok(response) => response,
+                Err(error) if is_original => error.into_envelope(id),
+                Err(error) => error.into_problem(),
             };
-            metrics.answered(operation.id, code, clock.monotonic().saturating_sub(start));
+            if let Some(((metrics, clock), start)) = meter.zip(start)
+                && response.extensions().get::<CountedByHandler>().is_none()
+            {
+                let code = match response.extensions().get() {
+                    Some(OriginalCode(code)) => *code,
+                    None if is_original => 0,
+                    None => response.status().as_u16(),
+                };
+                metrics.answered(operation.id, code, clock.monotonic().saturating_sub(start));
+            }
+            response
         }
-        response
     }
 }
 

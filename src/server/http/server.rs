@@ -7,10 +7,11 @@ use std::future::{Future, poll_fn};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -22,6 +23,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tracing::{debug, warn};
 
+use crate::http::context::Server;
 use crate::http::tls;
 use crate::{Access, Audit, Bodies, Certificate, Guard, Metrics};
 use door::Door;
@@ -87,6 +89,8 @@ pub struct ServeLimits {
 #[derive(Clone)]
 pub struct ServerParts {
     pub app: Router,
+    /// Once it is set, it answers all but `POST /v1/cluster/init` directly, which `app` would pass on to it.
+    pub whole: Arc<OnceLock<Router>>,
     pub guard: Guard,
     /// Knows who may do what.
     pub access: Access,
@@ -224,8 +228,13 @@ where
     Io: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let limits = door.parts.limits;
-    let (own_slot, own_stopping) = (slot.clone(), stopping.clone());
-    let service = service_fn(move |request| door.answer(request, client, &own_slot, &own_stopping));
+    let own_slot = slot.clone();
+    let server = Arc::new(Server {
+        stopping: Some(stopping.clone()),
+        audit: door.parts.audit.clone(),
+        clock: door.parts.clock.clone(),
+    });
+    let service = service_fn(move |request| door.answer(request, client, &own_slot, &server));
     let io = Stalling::new(
         io,
         slot.clone(),
@@ -245,8 +254,7 @@ where
     let ended = tokio::select! {
         biased;
         result = poll_fn(|context| http.poll_without_shutdown(context)) => Some(result),
-        () = slot.asked_to_close() => None,
-        _ = stopping.changed() => None,
+        () = told_to_close(&slot, &mut stopping) => None,
     };
     let is_told = ended.is_none();
     let result = if let Some(result) = ended {
@@ -284,10 +292,22 @@ where
         let io = http.into_parts().io.into_inner();
         tokio::select! {
             () = linger(io) => {}
+            () = told_to_close(&slot, &mut stopping) => {}
+        }
+    }
+}
+
+/// Completes when the connection must make room for another, or the server stops.
+async fn told_to_close(slot: &Slot, stopping: &mut watch::Receiver<()>) {
+    let either = async {
+        tokio::select! {
+            biased;
             () = slot.asked_to_close() => {}
             _ = stopping.changed() => {}
         }
-    }
+    };
+    // It polls them only when they have woken it. Otherwise each request would take locks that all connections share.
+    FuturesUnordered::from_iter([either]).next().await;
 }
 
 /// After the last response, reads and drops what the client still sends. Otherwise the connection would be reset, and the

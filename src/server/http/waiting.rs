@@ -29,7 +29,7 @@ use xcron_runtime::readiness::Readiness;
 use xcron_types::cluster::ClusterFounded;
 use xcron_types::problem::Code;
 
-static INIT: Operation = Operation {
+pub(super) static INIT: Operation = Operation {
     id: "init",
     summary: "Create the cluster",
     description: "Send it to one node that is waiting for a cluster. It also succeeds on a node that has created its cluster by itself \

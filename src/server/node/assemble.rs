@@ -408,6 +408,12 @@ fn dispatcher<P>(
             in_flight_max: config.fire.in_flight_max as usize,
             in_flight_per_target_max: config.fire.in_flight_per_target_max as usize,
         },
+        bursts: dispatch::BurstLimits {
+            prepare_ms: config.fire.prepare_ms,
+            prepared_bytes: usize::try_from(config.fire.prepared_bytes).unwrap_or(usize::MAX),
+            preconnect_ms: config.fire.preconnect_ms,
+            unrecorded_max: config.fire.unrecorded_max as usize,
+        },
         lacks_files: config.fire.in_flight_max > config.files.in_flight,
         deliver: world.deliver.clone(),
         capture: config.fire.capture,

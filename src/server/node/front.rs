@@ -87,6 +87,7 @@ impl ApiServer {
         let access = crate::Access::new(rules, Arc::new(is_operator), basics.clock.clone());
         let parts = crate::ServerParts {
             app: crate::app_until(state, whole.clone()),
+            whole: whole.clone(),
             guard: crate::Guard {
                 is_loopback,
                 hosts: config.allowed_hosts.0.clone().into(),
@@ -104,6 +105,7 @@ impl ApiServer {
         let monitoring = listeners.metrics.map(|listener| {
             let parts = crate::ServerParts {
                 app: crate::monitoring(&parts.app),
+                whole: Arc::default(),
                 guard: crate::Guard {
                     is_loopback: config
                         .metrics_listen

@@ -5,10 +5,12 @@ use serde_json::{Map, Value, json};
 
 use crate::http::signature::JSON;
 use xcron_types::alerts::AlertNotification;
-use xcron_types::webhook::{JOB_HEADERS, REQUEST_HEADERS, RESPONSE_HEADERS, ResultNotification, SIGNATURE};
+use xcron_types::webhook::{
+    BATCH_HEADERS, BatchReceipt, BatchedRun, JOB_HEADERS, REQUEST_HEADERS, RESPONSE_HEADERS, ResultNotification,
+    SIGNATURE,
+};
 
 pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
-    let parameter = |(name, description): &(&str, &str), is_required: bool| json!({"name": name, "in": "header", "required": is_required, "description": description, "schema": {"type": "string"}});
     let parameters = REQUEST_HEADERS
         .iter()
         .map(|header| parameter(header, header.0 != SIGNATURE));
@@ -35,6 +37,7 @@ pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
                 "default": {"description": "The attempt is retried, honouring `Retry-After`.", "headers": headers},
             },
         }},
+        "batch": batch(generator),
         "alert": {"post": {
             "operationId": "alert",
             "summary": "An alert rule has a message",
@@ -63,4 +66,31 @@ pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
             },
         }},
     })
+}
+
+fn batch(generator: &mut SchemaGenerator) -> Value {
+    json!({"post": {
+        "operationId": "callbackBatch",
+        "summary": "Several tasks are due",
+        "description": "Sent to `callback.url` instead of `callback` if the tasks have `callback.batch`.",
+        "parameters": [
+            parameter(&("webhook-id", "Identifies this request. Deduplicate on the `id` of each run instead."), true),
+            parameter(&("webhook-timestamp", "The start of the attempt, in Unix seconds."), true),
+            parameter(&(SIGNATURE, "Standard Webhooks signatures, separated by spaces. Only with `callback.sign_with`."), false),
+            parameter(&("xcron-namespace", "The namespace of the tasks."), true),
+            parameter(&BATCH_HEADERS[0], true),
+        ],
+        "requestBody": {"required": true, "content": {JSON: {"schema": generator.subschema_for::<Vec<BatchedRun>>()}}},
+        "responses": {
+            "2XX": {
+                "description": "The runs are delivered, except those that the optional body lists.",
+                "content": {JSON: {"schema": generator.subschema_for::<BatchReceipt>()}},
+            },
+            "default": {"description": "Each run is retried, honouring `Retry-After`. No response ends a task."},
+        },
+    }})
+}
+
+fn parameter((name, description): &(&str, &str), is_required: bool) -> Value {
+    json!({"name": name, "in": "header", "required": is_required, "description": description, "schema": {"type": "string"}})
 }

@@ -24,6 +24,7 @@ use crate::http::{
     self, ApiError, BodyStream, Context, CountedByHandler, IdempotencyKey, Incoming, NoConditions, Operation, Output,
     Routes, Signature,
 };
+use crate::v1::bursts::{self, Note};
 use crate::v1::writes::{id_from_key, request_key, words_with};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{CallResult, Failed, NotDone};
@@ -251,7 +252,13 @@ impl Batch {
             Ok(place) => self.write(&api, place, &requests, left).await,
             Err(why) => vec![Err(Failed::NotDone(why)); requests.len()],
         };
-        let results = self.results(&requests, written, refused);
+        // One note is enough for the items that are done together.
+        let mut notes = (0, Vec::new());
+        if let Some(place) = bursts::most_usual(&requests).filter(|place| written[*place].is_ok()) {
+            let intent::Request { id, intent, .. } = &requests[place];
+            notes = (place, Note::of(&api, id, intent).texts(&api, id).await);
+        }
+        let results = self.results(&requests, (written, notes), refused);
         Some((Ok(results.into()), self))
     }
 
@@ -347,7 +354,7 @@ impl Batch {
     fn results(
         &mut self,
         requests: &[intent::Request],
-        written: Vec<CallResult<Written>>,
+        (written, (noted, mut notes)): (Vec<CallResult<Written>>, (usize, Vec<String>)),
         refused: Vec<Option<ApiError>>,
     ) -> Vec<u8> {
         let mut json = Vec::with_capacity(refused.len() * 96);
@@ -365,7 +372,10 @@ impl Batch {
                 (Some(request), written.map_err(|failed| error(request, failed)))
             };
             let audited = trail::result(&result);
-            let result = item_result(self.index, id, &result);
+            let mut result = item_result(self.index, id, &result);
+            if id.is_some() && done.len() == requests.len() - noted - 1 {
+                result.notes = std::mem::take(&mut notes);
+            }
             if let Some(trail) = &self.trail {
                 let deed = Deed {
                     result: audited.to_owned(),
@@ -399,6 +409,7 @@ fn item_result(index: u64, request: Option<&intent::Request>, result: &Result<Wr
         revision: written.filter(|_| !is_delete).map(|written| written.revision),
         deleted: (is_delete && written.is_some()).then_some(true),
         fired: written.and_then(|written| written.fired),
+        notes: Vec::new(),
         problem: result.as_ref().err().map(ApiError::problem),
     }
 }

@@ -16,11 +16,12 @@ use xcron_core::explain::{explain, explain_due, schedule};
 use xcron_core::flow::{flow_key_of, parts_of};
 use xcron_core::form;
 use xcron_core::intent::first_due_of_new;
+use xcron_core::reason::Reason;
 use xcron_core::schedule::{Cron, CronError, Seed, Timetable, steps};
-use xcron_core::task::{AttemptRecord, Outcome, Schedule, TaskView};
+use xcron_core::task::{AttemptRecord, Life, Outcome, Schedule, TaskView, Trigger};
 use xcron_types::explain::{ExplainQuery, Explanation, Preview, PreviewQuery, PreviewRequest, ScheduledRun};
 use xcron_types::id::{Namespace, NodeHex, TaskId};
-use xcron_types::instant::duration;
+use xcron_types::instant::{duration, rfc3339_ms};
 use xcron_types::json::Timestamp;
 use xcron_types::language::Language;
 use xcron_types::limits::{LIST_TASKS_MAX, REQUEST_STEPS_MAX};
@@ -62,9 +63,19 @@ async fn explain_task(
         let attempts = fires.flat_map(|fire| &fire.attempts);
         first.extend(attempts.map(|attempt| who_made(attempt, language)));
     }
-    explanation(&api, &view, Some(&view.task.id), first, language)
-        .await
-        .map(Json)
+    let mut explained = explanation(&api, &view, Some(&view.task.id), first, language).await?;
+    if view.state.life == Life::Pending {
+        let asked = api
+            .tasks
+            .unreachable(view.task.id.clone(), view.state.lane(Trigger::Schedule));
+        let told = |(at_ms, reason): (u64, Reason)| {
+            let told =
+                language.t("Its target could not be reached at {}, when a connection was opened in advance ({}).");
+            String::from(told.with(rfc3339_ms(at_ms)).with(reason.with_cause()))
+        };
+        explained.text.extend(within(limit, asked).await.flatten().map(told));
+    }
+    Ok(Json(explained))
 }
 
 fn who_made(attempt: &AttemptRecord, language: Language) -> String {

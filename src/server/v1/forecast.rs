@@ -10,12 +10,15 @@ use parking_lot::Mutex;
 
 use crate::http::call::{timed_out, within};
 use crate::http::{ApiError, Context, Json, Operation, QueryFirst, READS, Routes};
+use crate::v1::bursts::{self, Bursts};
 use crate::v1::paging::incomplete;
 use crate::{ApiState, Shared};
 use xcron_cluster::router;
 use xcron_core::flow::parts_of;
 use xcron_core::forecast::FORECAST_MINUTES;
+use xcron_fire::dispatch::Dispatcher;
 use xcron_runtime::recent::Recent;
+use xcron_types::forecast::Burst;
 use xcron_types::forecast::{BusyMinute, Forecast, ForecastQuery, TargetForecast};
 use xcron_types::id::Namespace;
 use xcron_types::json::Timestamp;
@@ -36,26 +39,39 @@ pub(super) fn routes() -> Routes {
 static FORECAST: Operation = Operation {
     id: "forecast",
     summary: "Forecast the next 24 hours",
-    description: "Counts the runs of each minute, in total and for the busiest targets.",
+    description: "Counts the runs of each minute, in total and for the busiest targets, and says when their bursts will end.",
     problems: &[READS],
     ..Operation::get("/v1/forecast")
 };
 
-/// The recently requested forecasts of the cluster and of namespaces, the latest last.
 #[derive(Debug, Default)]
-pub struct Forecasts(Mutex<Vec<(Option<Namespace>, Arc<CacheEntry>)>>);
+pub struct Forecasts {
+    /// The recently requested forecasts of the cluster and of namespaces, the latest last.
+    recent: Mutex<Vec<(Option<Namespace>, Arc<CacheEntry>)>>,
+    pub(super) bursts: Bursts,
+}
+
+/// A forecast with its beginning, in milliseconds since the Unix epoch.
+type Counted = (u64, router::Outlook, Vec<Burst>);
 
 #[derive(Debug, Default)]
 struct CacheEntry {
-    /// With its beginning, in milliseconds since the Unix epoch.
-    recent: Recent<(u64, router::Outlook)>,
+    recent: Recent<Counted>,
     /// A namespace has one forecast counted at a time.
     turn: tokio::sync::Mutex<()>,
 }
 
 impl Forecasts {
+    /// The default knows nothing of bursts.
+    pub fn new(dispatcher: Dispatcher) -> Self {
+        Self {
+            recent: Mutex::default(),
+            bursts: Bursts::new(dispatcher),
+        }
+    }
+
     fn of(&self, namespace: Option<&Namespace>) -> Arc<CacheEntry> {
-        let mut all = self.0.lock();
+        let mut all = self.recent.lock();
         let found = all.iter().position(|(other, _)| other.as_ref() == namespace);
         let kept = found.map(|at| all.remove(at).1).unwrap_or_default();
         all.push((namespace.cloned(), kept.clone()));
@@ -83,10 +99,10 @@ async fn forecast(
     };
     let counting = async {
         let _turn = cache.turn.lock().await;
-        count(&api, only).await
+        Box::pin(count(&api, only)).await
     };
     let counted = within(limit, recent.get(api.clock.as_ref(), counting)).await;
-    let (from_ms, outlook) = &*counted.ok_or_else(|| timed_out(limit, "could not count the runs", "retry"))?;
+    let (from_ms, outlook, bursts) = &*counted.ok_or_else(|| timed_out(limit, "could not count the runs", "retry"))?;
     let start = |minute: u16| Timestamp::from_millis((from_ms / MINUTE_MS + u64::from(minute)) * MINUTE_MS);
     let minutes = &outlook.forecast.minutes;
     let mut busiest: Vec<_> = minutes
@@ -114,17 +130,19 @@ async fn forecast(
         minutes: all_minutes(minutes),
         busiest: busiest.collect(),
         targets: targets.collect(),
+        bursts: bursts.clone(),
         incomplete: incomplete(&outlook.missing),
     }))
 }
 
 /// The forecast from now on, and how long it may be cached.
-async fn count(api: &ApiState, only: Option<Namespace>) -> ((u64, router::Outlook), Duration) {
+async fn count(api: &ApiState, only: Option<Namespace>) -> (Counted, Duration) {
     let (from_ms, began) = (api.clock.wall_ms(), api.clock.monotonic());
     let outlook = match only {
         Some(namespace) => api.tasks.forecast_of(namespace, from_ms).await,
         None => api.tasks.forecast(from_ms).await,
     };
+    let bursts = bursts::largest(api, from_ms, &outlook).await;
     let took = api.clock.monotonic().saturating_sub(began);
     // With missing groups the time was spent waiting, and they may be back soon.
     let longest = if outlook.missing.is_empty() {
@@ -132,7 +150,10 @@ async fn count(api: &ApiState, only: Option<Namespace>) -> ((u64, router::Outloo
     } else {
         CACHED_MIN
     };
-    ((from_ms, outlook), (took * CACHED_FACTOR).clamp(CACHED_MIN, longest))
+    (
+        (from_ms, outlook, bursts),
+        (took * CACHED_FACTOR).clamp(CACHED_MIN, longest),
+    )
 }
 
 fn all_minutes(found: &BTreeMap<u16, u64>) -> Vec<u64> {
@@ -151,7 +172,7 @@ mod tests {
         for number in 0..10 * FORECASTS_KEPT {
             forecasts.of(Some(&Namespace::parse(&number.to_string()).expect("a name")));
         }
-        assert_eq!(forecasts.0.lock().len(), FORECASTS_KEPT);
+        assert_eq!(forecasts.recent.lock().len(), FORECASTS_KEPT);
         assert!(Arc::ptr_eq(&counted, &forecasts.of(None)));
     }
 }

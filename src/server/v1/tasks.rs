@@ -10,6 +10,7 @@ use crate::http::{
     ApiError, Conditions, Context, DEFINITIONS, IdempotencyKey, IfMatch, Incoming, Input, Json, JsonBytes, Operation,
     Query, QueryFirst, READS, Routes, Signature, Tagged, TaskInPath, Upserted, WRITES,
 };
+use crate::v1::bursts::Note;
 use crate::v1::writes::{id_from_key, location, request_key, words, words_with};
 use crate::{ApiState, Shared};
 use arming::ArmingOptions;
@@ -72,8 +73,9 @@ async fn create(
     }
     let id = id.unwrap_or_else(|| random_id(&api, &namespace));
     let words = words_with("created", format!("It is safe to retry with the id {}", id.id()));
+    let note = Note::of(&api, &id, &intent);
     let written = write(&api, limit, key, id.clone(), intent, &words).await?;
-    Ok(response(&id, written))
+    Ok(response(&id, written, note.texts(&api, &id).await))
 }
 
 static GET: Operation = Operation {
@@ -214,13 +216,21 @@ async fn change(
         ))
         .await;
     }
+    let note = Note::of(api, &id, &intent);
     let written = write(api, limit, key, id.clone(), intent, &words("updated")).await?;
-    Ok(response(&id, written))
+    Ok(response(&id, written, note.texts(api, &id).await))
 }
 
-fn response(id: &TaskId, Written { revision, is_new, .. }: Written) -> Tagged<Upserted<WriteResponse>> {
+fn response(
+    id: &TaskId,
+    Written { revision, is_new, .. }: Written,
+    notes: Vec<String>,
+) -> Tagged<Upserted<WriteResponse>> {
     let location = is_new.then(|| location("tasks", id.id(), id.namespace()));
     let id = id.id().to_owned();
-    let body = TaskRevision { id, revision }.into();
+    let body = WriteResponse {
+        notes,
+        ..TaskRevision { id, revision }.into()
+    };
     Tagged(revision, Upserted { body, location })
 }

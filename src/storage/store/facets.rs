@@ -33,9 +33,7 @@ pub struct FacetCount {
 
 impl FacetCount {
     fn encode(self) -> Vec<u8> {
-        let mut bytes = self.tasks.to_be_bytes().to_vec();
-        bytes.push(self.is_common.into());
-        bytes
+        [&self.tasks.to_be_bytes()[..], &[self.is_common.into()]].concat()
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {

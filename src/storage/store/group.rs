@@ -14,6 +14,7 @@ use crate::store::commits::{Commits, GroupMeta};
 use crate::store::error::StoreError;
 use crate::store::key::{self, Fact, Table};
 use crate::store::kv::{Kv, Row, Scanned, Write, lock_unless_stalled};
+use crate::store::prepared::Prepared;
 use xcron_core::apply::{Changes, DueChange, DueEntry, View};
 use xcron_core::auxiliary::AuxKey;
 use xcron_core::directory::Directory;
@@ -21,6 +22,8 @@ use xcron_core::secondary_index::Facet;
 use xcron_core::stored::{self, RecordError};
 use xcron_core::task::{HistoryPage, Task, TaskState};
 use xcron_types::id::{GroupCount, GroupId, TaskKey};
+
+mod prepare;
 
 const LOWEST_KEY: TaskKey = TaskKey([0; 16]);
 
@@ -45,6 +48,7 @@ pub struct GroupStore {
     low_water_ms: AtomicU64,
     /// Set once the row of `Recording` was found. It is never removed.
     pub(super) was_recording: AtomicBool,
+    prepared: Prepared,
 }
 
 /// The low-water mark, whether it may change, and what the writer knows about the stored rows.
@@ -93,6 +97,7 @@ impl GroupStore {
             header_keys: HeaderKeys::default(),
             low_water_ms: AtomicU64::new(at_ms),
             was_recording: AtomicBool::new(false),
+            prepared: Prepared::default(),
             mark: Mutex::new(Mark {
                 at_ms,
                 rows: Rows::Whole,
@@ -122,6 +127,8 @@ impl GroupStore {
     pub fn commit(&self, meta: &GroupMeta, changes: &mut Changes) -> Result<(), StoreError> {
         let rows = changes.tasks.len() + changes.states.len() + changes.dues.len() + changes.ids.len();
         let mut writes = Vec::with_capacity(8 + rows);
+        let written = changes.tasks.iter().chain(&changes.states);
+        let written: Vec<TaskKey> = written.map(|(key, _)| *key).collect();
         let mut task_rows = |table: Table, rows: &mut Vec<(TaskKey, Option<Vec<u8>>)>| {
             writes.extend(rows.drain(..).map(|(key, value)| Write {
                 table,
@@ -175,6 +182,7 @@ impl GroupStore {
         let rows = commits.rows(self.group, meta, &writes);
         writes.extend(rows);
         self.kv.commit(writes)?;
+        self.prepared.discard(written.into_iter());
         mark.commits = commits;
         if let Some(at_ms) = lowered {
             self.move_mark(&mut mark, at_ms);
@@ -350,6 +358,7 @@ impl GroupStore {
         writes.extend([self.low_water_write(0), self.fact_write(Fact::Installing, None)]);
         writes.push(self.fact_write(Fact::Damaged, None));
         self.kv.commit(writes)?;
+        self.expire_prepared(u64::MAX);
         mark.rows = Rows::Whole;
         Ok(())
     }
@@ -401,6 +410,9 @@ impl View for GroupStore {
     type Error = StoreError;
 
     fn state(&self, key: TaskKey) -> Result<Option<TaskState>, StoreError> {
+        if let Some(rows) = self.prepared.get(key) {
+            return self.decoded(stored::decode_state(rows.state())).map(Some);
+        }
         let bytes = self.kv.get(Table::State, &key::task(key))?;
         bytes
             .map(|bytes| self.decoded(stored::decode_state(&bytes)))

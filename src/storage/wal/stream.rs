@@ -296,7 +296,7 @@ impl LogStream {
             return Ok(());
         }
         let written = self.tail.file.write_at(u64::from(self.offset), &self.buffer);
-        written.map_err(WalError::failed("write", &segment::name(self.tail.number)))?;
+        written.map_err(|error| WalError::failed("write", &segment::name(self.tail.number))(error))?;
         self.offset += len32(self.buffer.len());
         self.bytes_unsynced += self.buffer.len();
         self.buffer.clear();
@@ -313,7 +313,7 @@ impl LogStream {
         self.tail
             .file
             .sync_data()
-            .map_err(WalError::failed("sync", &segment::name(self.tail.number)))?;
+            .map_err(|error| WalError::failed("sync", &segment::name(self.tail.number))(error))?;
         let duration = self.clock.monotonic().saturating_sub(start);
         self.durable = self.lsn;
         self.watermark.advance(self.durable, self.tail.number)?;

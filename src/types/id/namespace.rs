@@ -13,7 +13,7 @@ const CHARS_MAX: usize = 32;
 
 /// The name of a namespace: 1 to 32 characters of `[a-z0-9-]`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Namespace(Box<str>);
+pub struct Namespace(Cow<'static, str>);
 
 /// The text is not the name of a namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -25,7 +25,7 @@ impl Namespace {
     pub fn parse(text: &str) -> Result<Self, NamespaceError> {
         let allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
         let is_name = (1..=CHARS_MAX).contains(&text.len()) && text.bytes().all(allowed);
-        is_name.then(|| Self(text.into())).ok_or(NamespaceError)
+        is_name.then(|| Self(text.to_owned().into())).ok_or(NamespaceError)
     }
 
     /// The name.

@@ -54,6 +54,9 @@ object! {
         /// Makes each run a long job: the receiver responds with 202, and reports the result later. Cannot be combined with
         /// `at_most_once`.
         completion: Option<Completion> => CompletionPatch,
+        /// Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined with
+        /// `at_most_once`, `completion` or `success_if`.
+        batch: Option<Batching> => BatchingPatch,
         /// The name of the secret that signs each request, following Standard Webhooks. `xcron secret` prints it. Default: unsigned.
         #[schemars(pattern(ID_PATTERN))]
         sign_with: Option<String> => String,
@@ -120,6 +123,18 @@ object! {
 
     /// A merge patch of `callback.completion`.
     pub struct CompletionPatch {}
+}
+
+object! {
+    /// The limits of batch delivery.
+    pub struct Batching {
+        /// The most runs in one request, from 1 to 1,000. Default: 1,000.
+        #[schemars(range(min = 1, max = crate::limits::BATCHED_RUNS_MAX))]
+        max: Option<u32> => u32,
+    }
+
+    /// A merge patch of `callback.batch`.
+    pub struct BatchingPatch {}
 }
 
 // The ordinals are stored: append only.

@@ -32,6 +32,9 @@ pub struct BatchResult {
     /// After a successful delete: whether it came before the callback.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fired: Option<Fired>,
+    /// When the burst that the task has joined will end, if that takes a second or more. Only some items of a burst have it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     /// Why the item failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<Problem>,

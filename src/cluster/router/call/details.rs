@@ -5,7 +5,9 @@ use crate::router::details::{DetailsCall, DetailsReply, History};
 use crate::router::wire::{GroupCall, GroupReply};
 use crate::router::{CallResult, Consistency, Failed};
 use xcron_core::intent::Rejection;
+use xcron_core::reason::Reason;
 use xcron_core::release::SECOND;
+use xcron_core::target::Target;
 use xcron_types::id::TaskId;
 
 impl Router {
@@ -19,6 +21,17 @@ impl Router {
             GroupReply::Details(DetailsReply::History(Some(history))) => Ok(*history),
             GroupReply::Details(DetailsReply::History(None)) => Err(Failed::Rejected(Rejection::NotFound)),
             _ => Err(unavailable("unexpected response from the task's group")),
+        }
+    }
+
+    pub(super) async fn unreachable(&self, id: TaskId, flow: Target) -> Option<(u64, Reason)> {
+        let group = self.group_of(&id);
+        match self
+            .search(group, &GroupCall::Details(DetailsCall::Unreachable(id, flow)))
+            .await
+        {
+            Ok(GroupReply::Details(DetailsReply::Unreachable(failed))) => failed,
+            _ => None,
         }
     }
 

@@ -180,3 +180,11 @@ fn the_bytes_of_the_call_and_its_reply_are_frozen() {
     assert_eq!(postcard::to_stdvec(&reply).as_ref(), Ok(&bytes));
     assert_eq!(postcard::from_bytes(&bytes), Ok(reply));
 }
+
+#[test]
+fn the_bytes_of_the_question_about_a_target_are_frozen() {
+    let call = DetailsCall::Unreachable(TaskId::parse("a").expect("valid"), Target([7; 16]));
+    assert_eq!(postcard::to_stdvec(&call), Ok([&[1, 1, b'a'][..], &[7; 16]].concat()));
+    let reply = DetailsReply::Unreachable(Some((9, Reason::Http(202))));
+    assert_eq!(postcard::to_stdvec(&reply), Ok(vec![1, 1, 9, 0, 0xca, 1]));
+}

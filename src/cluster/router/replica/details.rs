@@ -9,7 +9,13 @@ use xcron_core::task::TaskView;
 
 impl Replicas {
     pub(super) async fn details(&self, call: &DetailsCall) -> Result<DetailsReply, Refusal> {
-        let DetailsCall::History { id, before, limit } = call;
+        let (id, before, limit) = match call {
+            DetailsCall::History { id, before, limit } => (id, before, limit),
+            DetailsCall::Unreachable(id, flow) => {
+                self.led(self.groups().group_of(id.key()))?;
+                return Ok(DetailsReply::Unreachable(self.0.jobs.unreachable(*flow)));
+            }
+        };
         let group = self.led(self.groups().group_of(id.key()))?;
         self.barrier(&group).await?;
         let Some(TaskView { state, .. }) = look_up(&group, id)? else {

@@ -1,4 +1,4 @@
-//! `capture`, `success_if` and `completion`: their checks, patches and stored bytes, and that the first release never gets them.
+//! `capture`, `success_if`, `completion` and `batch`: their checks, patches and stored bytes, and that the first release never gets them.
 
 use serde_json::{Value, json};
 
@@ -109,4 +109,37 @@ fn a_wrong_value_is_refused_with_its_field() {
 fn a_long_job_cannot_be_at_most_once() {
     let error = patched(&read(all()).expect("valid"), r#"{"delivery":"at_most_once"}"#, NOW).expect_err("a job");
     assert_eq!(error.field(), Some("callback.completion"));
+}
+
+#[test]
+fn a_batch_is_shown_with_its_maximum_and_stored_in_frozen_bytes() {
+    let definition = read(json!({"batch": {}})).expect("valid");
+    assert_eq!(shown(&definition)["batch"], json!({"max": 1_000}));
+    let task = task("t", definition);
+    let bytes = encode_task(&task);
+    assert!(bytes.ends_with(b"\x1a\x02\xe8\x07"), "{bytes:x?}");
+    assert_eq!(decode_task(&bytes).ok(), Some(task));
+}
+
+#[test]
+fn a_batch_waits_for_the_second_release() {
+    let definition = read(json!({"batch": {}})).expect("valid");
+    assert!(definition.callback.needs_second_release() && patch_needs_second_release(r#"{"callback":{"batch":{}}}"#));
+}
+
+#[test]
+fn a_batch_refuses_what_cannot_share_a_request() {
+    let batch = read(json!({"batch": {"max": 2}})).expect("valid");
+    for (patch, cause) in [
+        (json!({"delivery": "at_most_once"}), "at_most_once"),
+        (json!({"callback": {"completion": all()["completion"]}}), "completion"),
+        (json!({"callback": {"success_if": all()["success_if"]}}), "success_if"),
+        (json!({"callback": {"body_text": "1"}}), "not JSON"),
+        (json!({"callback": {"method": "DELETE"}}), "without a body"),
+        (json!({"callback": {"batch": {"max": 0}}}), "max"),
+        (json!({"callback": {"batch": {"max": 1_001}}}), "max"),
+    ] {
+        let error = patched(&batch, &patch.to_string(), NOW).expect_err(cause).to_string();
+        assert!(error.starts_with("`callback.batch") && error.contains(cause), "{error}");
+    }
 }

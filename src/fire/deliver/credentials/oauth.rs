@@ -211,7 +211,7 @@ impl Tokens {
         let mut request = Request::new(Method::POST, self.url.clone());
         *request.headers_mut() = self.headers.clone();
         *request.body_mut() = Some(self.form.clone().into());
-        let (mut response, _) = self.clients.execute(request, false).await?;
+        let mut response = self.clients.execute(request).await?;
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(reqwest::Error::without_url)? {
             if body.len() + chunk.len() > OAUTH_ANSWER_BYTES_MAX {

@@ -9,19 +9,20 @@ use axum::response::Response;
 use futures_util::future::BoxFuture;
 use hyper::Request;
 use hyper::body::Incoming;
-use tokio::sync::watch;
 use tower_service::Service as _;
 use tracing::warn;
 use uuid::Uuid;
 
 use crate::auth::access::party::Party;
-use crate::http::context::{Context, new_id};
+use crate::http::context::finish;
+use crate::http::context::{Context, Server, new_id};
 use crate::http::error::ApiError;
 use crate::http::server::ServerParts;
 use crate::http::server::forwarded::Source;
 use crate::http::server::shares::{NoPlace, Places, Shares};
 use crate::http::server::slots::Slot;
 use crate::http::server::streamed::{Busy, until_end};
+use crate::http::waiting::INIT;
 use xcron_runtime::log_limit::LogLimit;
 use xcron_types::problem::Code;
 
@@ -47,7 +48,7 @@ impl Door {
         mut request: Request<Incoming>,
         peer: SocketAddr,
         slot: &Arc<Slot>,
-        stopping: &watch::Receiver<()>,
+        server: &Arc<Server>,
     ) -> BoxFuture<'static, Result<Response, Infallible>> {
         slot.set_busy();
         let (parts, headers, uri) = (&self.parts, request.headers(), request.uri());
@@ -66,9 +67,7 @@ impl Door {
             // Each handler applies the limit itself, because the meaning of a timeout depends on the operation.
             limit: Some(parts.limits.request_timeout),
             bodies: parts.bodies.clone(),
-            stopping: Some(stopping.clone()),
-            audit: parts.audit.clone(),
-            clock: parts.clock.clone(),
+            server: server.clone(),
         };
         let (places, refused) = match parts.guard.refuse(&request, source.is_trusted, context.id) {
             Some(refused) => (Places::default(), Some(refused)),
@@ -89,15 +88,17 @@ impl Door {
             }
         };
         request.extensions_mut().insert(caller);
-        request.extensions_mut().insert(context.clone());
-        let (mut app, metrics) = (parts.app.clone(), parts.metrics.clone());
+        let (id, client) = (context.id, context.client);
+        request.extensions_mut().insert(context);
+        let whole = parts.whole.get().filter(|_| request.uri().path() != INIT.path);
+        let (mut app, metrics) = (whole.unwrap_or(&parts.app).clone(), parts.metrics.clone());
         Box::pin(async move {
             let _counted = metrics.in_flight.hold();
             let Ok(mut answer) = match refused {
                 Some(refused) => Ok(refused),
                 None => app.call(request.map(Body::new)).await,
             };
-            context.finish(&mut answer);
+            finish(id, client, &mut answer);
             metrics.note_status(answer.status());
             Ok(until_end(answer, busy, revoked))
         })

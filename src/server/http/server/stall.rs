@@ -50,11 +50,30 @@ pub(super) struct Stalling<Io> {
     /// Number of requests at the last read, to notice a new one.
     requests: u64,
     /// Set while a read waits for the client.
-    read_deadline: Option<Pin<Box<Sleep>>>,
+    read_deadline: Deadline,
     /// Set while a body waits for the client.
-    body_deadline: Option<Pin<Box<Sleep>>>,
+    body_deadline: Deadline,
     /// Set while a write waits for the client.
-    write_deadline: Option<Pin<Box<Sleep>>>,
+    write_deadline: Deadline,
+}
+
+/// A timer that is kept between requests: moving it to a later time needs neither an allocation nor the runtime's lock.
+#[derive(Debug, Default)]
+struct Deadline {
+    timer: Option<Pin<Box<Sleep>>>,
+    is_set: bool,
+}
+
+impl Deadline {
+    /// Sets it unless it is set, and waits for it.
+    #[expect(clippy::disallowed_methods, reason = "it only moves a timer of the runtime")]
+    fn poll(&mut self, limit: Duration, cx: &mut Context<'_>) -> Poll<()> {
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(limit)));
+        if !std::mem::replace(&mut self.is_set, true) {
+            timer.as_mut().reset(tokio::time::Instant::now() + limit);
+        }
+        timer.as_mut().poll(cx)
+    }
 }
 
 impl<Io> Stalling<Io> {
@@ -65,9 +84,9 @@ impl<Io> Stalling<Io> {
             limits,
             wait: Wait::Fresh,
             requests: 0,
-            read_deadline: None,
-            body_deadline: None,
-            write_deadline: None,
+            read_deadline: Deadline::default(),
+            body_deadline: Deadline::default(),
+            write_deadline: Deadline::default(),
         }
     }
 
@@ -75,7 +94,7 @@ impl<Io> Stalling<Io> {
     fn wait_for(&mut self, wait: Wait) {
         if self.wait != wait {
             self.wait = wait;
-            self.read_deadline = None;
+            self.read_deadline.is_set = false;
         }
     }
 
@@ -84,8 +103,7 @@ impl<Io> Stalling<Io> {
         if self.slot.is_busy() {
             // The handler has its own timeout for the body.
             if !self.slot.is_stalled() {
-                let deadline = self.body_deadline.get_or_insert_with(|| Box::pin(sleep(BODY_STALL)));
-                ready!(deadline.as_mut().poll(cx));
+                ready!(self.body_deadline.poll(BODY_STALL, cx));
                 self.slot.stall();
             }
             return Poll::Pending;
@@ -94,8 +112,7 @@ impl<Io> Stalling<Io> {
             Wait::Fresh | Wait::Head => self.limits.head,
             Wait::Kept => self.limits.idle,
         };
-        let deadline = self.read_deadline.get_or_insert_with(|| Box::pin(sleep(limit)));
-        ready!(deadline.as_mut().poll(cx));
+        ready!(self.read_deadline.poll(limit, cx));
         Poll::Ready(Err(io::Error::new(
             io::ErrorKind::TimedOut,
             "the client sent no request",
@@ -105,12 +122,11 @@ impl<Io> Stalling<Io> {
     /// Returns `written`, or an error if the client has not read for too long.
     fn write_bound<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if written.is_ready() {
-            self.write_deadline = None;
+            self.write_deadline.is_set = false;
             return written;
         }
         let limit = self.limits.write;
-        let deadline = self.write_deadline.get_or_insert_with(|| Box::pin(sleep(limit)));
-        ready!(deadline.as_mut().poll(cx));
+        ready!(self.write_deadline.poll(limit, cx));
         Poll::Ready(Err(io::Error::new(
             io::ErrorKind::TimedOut,
             "the client is not reading its responses",
@@ -125,13 +141,13 @@ impl<Io: AsyncRead + Unpin> AsyncRead for Stalling<Io> {
             // A new request has begun, so its header is complete. The next bytes belong to another one.
             self.requests = requests;
             self.wait = Wait::Kept;
-            self.read_deadline = None;
+            self.read_deadline.is_set = false;
         }
         let before = into.filled().len();
         match read_part(Pin::new(&mut self.io), cx, into) {
             Poll::Pending => self.read_bound(cx),
             Poll::Ready(read) => {
-                self.body_deadline = None;
+                self.body_deadline.is_set = false;
                 if self.slot.is_stalled() {
                     self.slot.go_on();
                 }

@@ -149,6 +149,7 @@ fn status(answer: &str) -> &str {
 fn parts(app: Router, limits: ServeLimits, seen: &Seen) -> ServerParts {
     ServerParts {
         app,
+        whole: Arc::default(),
         guard: Guard {
             is_loopback: false,
             hosts: Arc::default(),

@@ -104,6 +104,18 @@ HELP xcron_stale_reports Claims and outcomes rejected because the leader had cha
 TYPE xcron_stale_reports counter
 HELP xcron_window_entries Upcoming runs held in memory.
 TYPE xcron_window_entries gauge
+HELP xcron_prepared_bytes Memory of the tasks that were read before their due time, or are kept until their outcome is recorded.
+TYPE xcron_prepared_bytes gauge
+HELP xcron_fires_prepared Due tasks that had been read in advance.
+TYPE xcron_fires_prepared counter
+HELP xcron_outcomes_unrecorded Outcomes of delivered runs that were held back during a burst, and are not recorded yet. A crash would repeat these runs.
+TYPE xcron_outcomes_unrecorded gauge
+HELP xcron_callback_batches Callback requests that carried a batch. The metrics of attempts count each of their runs.
+TYPE xcron_callback_batches counter
+HELP xcron_targets_unreachable Flows whose target could not be reached before a due time in the last minute, and has not been reached since.
+TYPE xcron_targets_unreachable gauge
+HELP xcron_preconnect_failures Times that a target could not be reached before a due time, by reason.
+TYPE xcron_preconnect_failures counter
 HELP xcron_tasks_paused Paused tasks. The count is capped at a few thousand.
 TYPE xcron_tasks_paused gauge
 HELP xcron_jobs_running Long jobs that are running, in groups led by this node.
@@ -222,6 +234,7 @@ fn names_types_and_help_are_stable() {
     metrics.net.refusals.inc("secret");
     metrics.membership.dropped.inc("magic");
     metrics.trusted_clock.accepted.inc("time");
+    metrics.fire.preconnect_failures.inc("refused");
     let text = metrics.encode();
     let described: Vec<&str> = text
         .lines()

@@ -1,7 +1,7 @@
 //! Many tasks in one request.
 
 use super::*;
-use crate::http::context::Context;
+use crate::http::context::{Context, Server};
 use xcron_types::limits::BATCH_ITEMS_AT_ONCE;
 
 const CREATE: &str = r#"{"id":"a","schedule":{"after":"1h"},"callback":{"url":"http://127.0.0.1:9/"}}"#;
@@ -114,7 +114,10 @@ async fn a_stopping_node_refuses_the_rest_of_an_array() {
     let request = request(Method::POST, "/v1/tasks:batch").body(Body::from(format!("[{CREATE}]")));
     let mut request = request.expect("a request");
     let context = Context {
-        stopping: Some(tokio::sync::watch::channel(()).1),
+        server: std::sync::Arc::new(Server {
+            stopping: Some(tokio::sync::watch::channel(()).1),
+            ..Server::none()
+        }),
         ..Context::of(&request, &xcron_runtime::entropy::SystemEntropy::default())
     };
     request.extensions_mut().insert(context);

@@ -179,3 +179,33 @@ fn a_table_that_lacks_a_commit_is_refused() {
 }
 
 mod stress;
+
+#[test]
+fn exactly_the_tasks_that_are_asked_for_are_prepared_however_dense_they_are() {
+    let fixture = Fixture::new();
+    let (store, mut meta) = fixture.open();
+    let ids = (0..1_000_000).map(|number| format!("t{number}"));
+    let ids: Vec<String> = ids.filter(|id| key_of(id).shard().0 < 2).take(60).collect();
+    for id in &ids[..50] {
+        create(&store, &mut meta, id, 50);
+    }
+    for step in [1, 2, 5, 20] {
+        store.expire_prepared(u64::MAX);
+        let reserve = crate::store::Reserve {
+            namespace: "default",
+            until_ms: 0,
+            bytes_max: 1 << 20,
+        };
+        let keys = ids.iter().step_by(step).map(|id| key_of(id)).collect();
+        store.prepare(keys, reserve).expect("readable");
+        for (place, id) in ids.iter().enumerate() {
+            let read = store.for_attempt(key_of(id), 0).expect("readable");
+            let read = read.map(|(task, _, is_prepared)| (task.id.as_str().to_owned(), is_prepared));
+            assert_eq!(
+                read,
+                (place < 50).then(|| (id.clone(), place % step == 0)),
+                "every {step}th"
+            );
+        }
+    }
+}

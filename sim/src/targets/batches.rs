@@ -1,0 +1,76 @@
+//! A request with several runs: each is recorded as an attempt of its own, and the response may list some as failed.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+use xcron::fire::deliver::{Attempt, Reading};
+use xcron::id::{FireId, Namespace, TaskId};
+use xcron::webhook::BatchedRun;
+
+use crate::dice::Dice;
+use crate::history::Answered;
+use crate::targets::plan::{Plan, status};
+
+/// The runs of batches that the last check has stopped. Those that are sent again at once have been on their way since the first time.
+#[derive(Default)]
+pub(super) struct Withdrawn(BTreeMap<(String, u64), u64>);
+
+impl Withdrawn {
+    pub(super) fn note(&mut self, runs: &[Attempt], decided_us: &[u64], now_us: u64) {
+        let keys = runs.iter().map(|run| (run.fire_id.to_string(), now_us));
+        self.0.extend(keys.zip(decided_us.iter().copied()));
+    }
+
+    /// When each run of a request that begins now was decided.
+    pub(super) fn decided_us(&mut self, runs: &[Attempt], now_us: u64) -> Vec<u64> {
+        let since_us = |run: &Attempt| self.0.remove(&(run.fire_id.to_string(), now_us)).unwrap_or(now_us);
+        runs.iter().map(since_us).collect()
+    }
+}
+
+/// The runs in a request, as its body has them.
+pub(super) fn runs(request: &Attempt, reading: &Reading) -> Vec<Attempt> {
+    let Some(batch) = &reading.batch else {
+        return vec![request.clone()];
+    };
+    let items: Vec<BatchedRun> = serde_json::from_slice(&request.body).expect("a batch is an array of runs");
+    assert_eq!(items.len(), batch.runs.len(), "the header counts the runs");
+    let namespace = Namespace::parse(request.task_id.namespace()).expect("a name");
+    let run = |(item, &(_, trigger, run)): (BatchedRun, _)| Attempt {
+        body: item.body.into_string().into(),
+        task_id: TaskId::parse(&item.task).expect("an id").within(&namespace),
+        fire_id: FireId::parse(&item.id).expect("an id"),
+        due_ms: item.due.as_millis(),
+        trigger,
+        attempt: item.attempt,
+        run,
+        generation: item.generation,
+        ..request.clone()
+    };
+    items.into_iter().zip(&batch.runs).map(run).collect()
+}
+
+/// The reaction to each run. A target that would reject a request by its body lists some runs of a batch instead.
+pub(super) fn plans(runs: &[Attempt], whole: &mut Plan, reading: &Reading, dice: &mut Dice) -> Vec<Plan> {
+    let Some(batch) = &reading.batch else {
+        return vec![*whole];
+    };
+    let lists = whole.answered == Answered::Rejected;
+    if lists {
+        *whole = status(whole.after, 200);
+    }
+    let mut failed = Vec::new();
+    let plan = |run: &Attempt| {
+        if !lists || dice.chance(500) {
+            return *whole;
+        }
+        failed.push(run.fire_id.to_string());
+        Plan {
+            answered: Answered::Rejected,
+            ..*whole
+        }
+    };
+    let plans = runs.iter().map(plan).collect();
+    batch.receive(Ok(json!({ "failed": failed }).to_string().as_bytes()));
+    plans
+}

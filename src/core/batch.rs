@@ -1,0 +1,200 @@
+//! The body of a request with several runs, and what its response says about each of them.
+//!
+//! The body is a public interface: `xcron_types::webhook::BatchedRun` describes its items.
+
+use std::collections::HashSet;
+use std::fmt::Write as _;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::retry::{TargetAnswer, Wish};
+use crate::task::{BYTE_ORDER_MARK, BodyFault};
+use xcron_types::id::{FireId, TaskId};
+use xcron_types::instant::rfc3339_ms;
+
+/// The most bytes of an item besides its task's id and its body.
+const ITEM_BYTES: usize = 160;
+
+/// One run of a batch.
+#[derive(Clone, Copy, Debug)]
+pub struct Item<'a> {
+    pub id: FireId,
+    pub task: &'a TaskId,
+    pub due_ms: u64,
+    pub attempt: u16,
+    pub generation: u64,
+    /// Valid JSON.
+    pub body: &'a [u8],
+}
+
+/// The most bytes that a run of this task adds to a body.
+pub fn item_bytes(task: &TaskId, body: &[u8]) -> usize {
+    ITEM_BYTES + task.id().len() + body.len()
+}
+
+/// The JSON array of these runs. Their bodies stay as they are, byte for byte.
+pub fn body<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Vec<u8> {
+    let mut json = Vec::with_capacity(items.clone().map(|item| item_bytes(item.task, item.body)).sum());
+    let (mut due, mut head) = (None, String::new());
+    json.push(b'[');
+    for item in items {
+        due.take_if(|(due_ms, _)| *due_ms != item.due_ms);
+        let (_, due) = due.get_or_insert_with(|| (item.due_ms, rfc3339_ms(item.due_ms)));
+        head.clear();
+        head.push_str(if json.len() > 1 { r#",{"id":""# } else { r#"{"id":""# });
+        item.id.write_to(&mut head);
+        // No character of a task's id needs an escape.
+        head.extend([r#"","task":""#, item.task.id(), r#"","due":""#, due]);
+        let (attempt, generation) = (item.attempt, item.generation);
+        write!(head, r#"","attempt":{attempt},"generation":{generation},"body":"#).expect("a string takes it");
+        json.extend_from_slice(head.as_bytes());
+        json.extend_from_slice(item.body);
+        json.push(b'}');
+    }
+    json.push(b']');
+    json
+}
+
+/// The runs that the whole body of a successful response lists as failed. `sent` are those of the request.
+///
+/// Whatever might be a list that cannot be used is an error, after which all runs are retried: a receiver that lists task ids by mistake
+/// must not lose its failures silently.
+pub fn failed(response: &[u8], sent: impl IntoIterator<Item = FireId>) -> Result<HashSet<FireId>, BodyFault> {
+    #[derive(Deserialize)]
+    struct Receipt {
+        failed: Option<Value>,
+    }
+    let response = response.strip_prefix(BYTE_ORDER_MARK).unwrap_or(response);
+    if !response.trim_ascii_start().starts_with(b"{") {
+        return Ok(HashSet::new());
+    }
+    let receipt: Receipt = serde_json::from_str(&String::from_utf8_lossy(response)).map_err(|_| BodyFault::NotJson)?;
+    let listed = match receipt.failed {
+        None => return Ok(HashSet::new()),
+        Some(Value::Array(listed)) => listed,
+        Some(_) => return Err(BodyFault::BadList),
+    };
+    let failed: Option<HashSet<FireId>> = listed.iter().map(|id| FireId::parse(id.as_str()?)).collect();
+    let is_of_sent =
+        |failed: &HashSet<FireId>| sent.into_iter().filter(|id| failed.contains(id)).count() >= failed.len();
+    failed.filter(is_of_sent).ok_or(BodyFault::BadList)
+}
+
+/// What the retry policy is told of the response to a batch: it concerns many tasks, so it ends none.
+pub fn without_end(answer: TargetAnswer, is_success: impl Fn(u16) -> bool) -> TargetAnswer {
+    let kept = |wish| if wish == Wish::EndTask { Wish::Nothing } else { wish };
+    match answer {
+        TargetAnswer::Status {
+            code,
+            retry_after_ms,
+            wish,
+        } if is_success(code) => TargetAnswer::Status {
+            code,
+            retry_after_ms,
+            wish: kept(wish),
+        },
+        // Unlike a plain 410, a rejected one is retried.
+        TargetAnswer::Status {
+            code,
+            retry_after_ms,
+            wish,
+        }
+        | TargetAnswer::Rejected {
+            code,
+            retry_after_ms,
+            wish,
+        } => TargetAnswer::Rejected {
+            code,
+            retry_after_ms,
+            wish: kept(wish),
+        },
+        TargetAnswer::None { .. } => answer,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use xcron_types::id::Namespace;
+    use xcron_types::limits::INSTANT_MS_MAX;
+    use xcron_types::webhook::BatchedRun;
+
+    fn id(byte: u8) -> FireId {
+        [byte; 16].into()
+    }
+
+    fn item<'a>(task: &'a TaskId, byte: u8, due_ms: u64, body: &'a str) -> Item<'a> {
+        Item {
+            id: id(byte),
+            task,
+            due_ms,
+            attempt: 1,
+            generation: 7,
+            body: body.as_bytes(),
+        }
+    }
+
+    #[test]
+    fn the_body_is_frozen() {
+        let namespace = Namespace::parse("shop").expect("a name");
+        let task = TaskId::parse("price:1").expect("an id").within(&namespace);
+        let items = [item(&task, 1, 0, r#"{"a": 1.50}"#), item(&task, 0xab, 1_001, "null")];
+        let json = String::from_utf8(body(items.into_iter())).expect("text");
+        let first = r#"{"id":"01010101010101010101010101010101","task":"price:1","due":"1970-01-01T00:00:00.000Z","attempt":1,"generation":7,"body":{"a": 1.50}}"#;
+        let second = r#"{"id":"abababababababababababababababab","task":"price:1","due":"1970-01-01T00:00:01.001Z","attempt":1,"generation":7,"body":null}"#;
+        assert_eq!(json, format!("[{first},{second}]"));
+        let runs: Vec<BatchedRun> = serde_json::from_str(&json).expect("the documented form");
+        assert_eq!(runs[1].id, id(0xab).to_string());
+    }
+
+    #[test]
+    fn the_largest_item_is_within_its_bound() {
+        let task = TaskId::parse("t").expect("an id");
+        let largest = Item {
+            attempt: u16::MAX,
+            generation: u64::MAX,
+            ..item(&task, 1, INSTANT_MS_MAX, "1")
+        };
+        assert!(body([largest].into_iter()).len() <= item_bytes(&task, b"1"));
+    }
+
+    #[test]
+    fn a_response_without_a_list_delivers_all() {
+        for response in [
+            "",
+            "OK",
+            "[1]",
+            "<html>",
+            "{}",
+            r#"{"failed":null}"#,
+            r#"{"failed":[],"n":2}"#,
+        ] {
+            assert_eq!(failed(response.as_bytes(), [id(1)]), Ok(HashSet::new()), "{response}");
+        }
+    }
+
+    #[test]
+    fn listed_runs_have_failed() {
+        let response = format!("\u{feff} {{\"failed\": [\"{0}\", \"{0}\"]}}\r\n", id(2));
+        assert_eq!(failed(response.as_bytes(), [id(1), id(2)]), Ok([id(2)].into()));
+    }
+
+    #[test]
+    fn a_list_that_cannot_be_used_is_an_error() {
+        let unknown = format!(r#"{{"failed":["{}"]}}"#, id(3));
+        for response in [
+            r#"{"failed":["price:1"]}"#,
+            r#"{"failed":[0]}"#,
+            r#"{"failed":2}"#,
+            &unknown,
+        ] {
+            assert_eq!(
+                failed(response.as_bytes(), [id(1)]),
+                Err(BodyFault::BadList),
+                "{response}"
+            );
+        }
+        assert_eq!(failed(br#"{"failed":["01"#, [id(1)]), Err(BodyFault::NotJson));
+    }
+}

@@ -1,0 +1,296 @@
+//! When a burst will end: from the limits of its flow and its namespace, and from the measured speed of its target.
+
+use std::collections::BTreeMap;
+
+use crate::flow::{Pace, parts_of};
+use crate::quota::FireQuota;
+use xcron_types::forecast::{Burst, BurstLimit};
+use xcron_types::instant::rfc3339_ms;
+use xcron_types::json::Timestamp;
+use xcron_types::language::Language;
+
+const SECOND_NS: u64 = 1_000_000_000;
+/// Until a burst has been measured, a node is expected to send at most so many runs a second, however fast the target responds.
+const UNMEASURED_RUNS_PER_S: u64 = 50_000;
+
+/// How fast a target is, as one node has seen it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Speed {
+    /// The recent time of one request.
+    pub response_us: u64,
+    /// Runs a second in the latest burst that no limit slowed down.
+    pub runs_per_s: Option<u64>,
+}
+
+/// What decides how fast the runs of a flow are sent.
+#[derive(Clone, Copy, Debug)]
+pub struct Capacity {
+    /// `None`: the flow is paused.
+    pub pace: Option<Pace>,
+    pub quota: FireQuota,
+    pub speed: Option<Speed>,
+    /// The nodes that send them, and how many requests each may have in flight.
+    pub nodes: u64,
+    pub in_flight_per_node: u64,
+    /// The most runs in one request.
+    pub batch_max: u16,
+}
+
+impl Capacity {
+    /// The time that each run adds to a burst, in nanoseconds, and the limit that decides it. `None` if that is unknown.
+    pub fn run_ns(&self) -> Option<(u64, BurstLimit)> {
+        let (pace, nodes) = (self.pace?, self.nodes.max(1));
+        let at_once = |most: u64| Some(self.speed?.response_us.saturating_mul(1_000) / most.max(1));
+        let per_second = |rate: u64| SECOND_NS / rate.max(1);
+        let (quota_rate, quota_in_flight) = (self.quota.attempts_per_second, self.quota.callbacks_in_flight);
+        let of_requests = [
+            (pace.rate.map(|rate| rate.interval_us() * 1_000), BurstLimit::Rate),
+            (
+                pace.concurrency.and_then(|most| at_once(most.into())),
+                BurstLimit::Concurrency,
+            ),
+            (quota_rate.map(|rate| per_second(rate.into())), BurstLimit::Quota),
+            (quota_in_flight.and_then(|most| at_once(most.into())), BurstLimit::Quota),
+            (at_once(nodes * self.in_flight_per_node), BurstLimit::Target),
+        ];
+        let of_runs =
+            (of_requests.into_iter()).filter_map(|(ns, limit)| Some((ns? / u64::from(self.batch_max.max(1)), limit)));
+        let drained = self
+            .speed
+            .map(|speed| speed.runs_per_s.unwrap_or(UNMEASURED_RUNS_PER_S));
+        let drained = drained.map(|rate| (per_second(rate * nodes), BurstLimit::Target));
+        of_runs.chain(drained).max_by_key(|(ns, _)| *ns)
+    }
+}
+
+/// The runs of one flow in each second, by its start in milliseconds since the Unix epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Counted {
+    pub seconds: BTreeMap<u64, u64>,
+    pub is_estimate: bool,
+}
+
+/// Which of several bursts is wanted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WhichBurst {
+    Largest,
+    Last,
+}
+
+/// One burst among these runs. A second belongs to the burst before it if that has not ended yet.
+pub fn pick(
+    which: WhichBurst,
+    flow_key: &str,
+    counted: &Counted,
+    capacity: &Capacity,
+    language: Language,
+) -> Option<Burst> {
+    let run_ns = capacity.run_ns();
+    let took_ms = |runs: u64| run_ns.map(|(ns, _)| runs.saturating_mul(ns) / 1_000_000);
+    let mut bursts: Vec<(u64, u64)> = Vec::new();
+    for (&at_ms, &runs) in &counted.seconds {
+        match bursts.last_mut() {
+            Some((from_ms, all)) if from_ms.saturating_add(took_ms(*all).unwrap_or(0)) > at_ms => *all += runs,
+            _ => bursts.push((at_ms, runs)),
+        }
+    }
+    let (at_ms, runs) = match which {
+        WhichBurst::Largest => bursts.into_iter().rev().max_by_key(|(_, runs)| *runs)?,
+        WhichBurst::Last => bursts.pop()?,
+    };
+    let is_one_second = counted.seconds[&at_ms] == runs;
+    let runs = if counted.is_estimate { rounded(runs) } else { runs };
+    let (namespace, target) = parts_of(flow_key);
+    let mut burst = Burst {
+        at: Timestamp::from_millis(at_ms),
+        namespace: namespace.to_owned(),
+        target: target.to_owned(),
+        fires: runs,
+        estimated: counted.is_estimate,
+        ends_at: took_ms(runs).map(|ms| Timestamp::from_millis(at_ms.saturating_add(ms))),
+        limited_by: (capacity.pace).map_or(Some(BurstLimit::Pause), |_| run_ns.map(|(_, limit)| limit)),
+        text: String::new(),
+    };
+    burst.text = in_words(&burst, is_one_second, capacity, language);
+    Some(burst)
+}
+
+/// To two significant digits.
+fn rounded(number: u64) -> u64 {
+    let unit = 10_u64.pow(number.max(10).ilog10() - 1);
+    (number + unit / 2) / unit * unit
+}
+
+fn in_words(burst: &Burst, is_one_second: bool, capacity: &Capacity, language: Language) -> String {
+    let second = |ms: u64| format!("{}Z", &rfc3339_ms(ms)[..19]);
+    let due = match (burst.estimated, is_one_second) {
+        (true, true) => language.t("About {} runs for {} are due at {}."),
+        (false, true) => language.t("{} runs for {} are due at {}."),
+        (true, false) => language.t("About {} runs for {} are due, the first at {}."),
+        (false, false) => language.t("{} runs for {} are due, the first at {}."),
+    };
+    let due = (due.with(grouped(burst.fires)).with(&burst.target)).with(second(burst.at.as_millis()));
+    let limit = match burst.limited_by {
+        None => {
+            return language
+                .t("{} The target's speed has not been measured yet.")
+                .with(due)
+                .into();
+        }
+        Some(BurstLimit::Pause) => return language.t("{} They wait until the flow is resumed.").with(due).into(),
+        Some(BurstLimit::Rate) => language.t("the flow's rate"),
+        Some(BurstLimit::Concurrency) => language.t("the flow's concurrency"),
+        Some(BurstLimit::Quota) => language.t("the namespace's quota"),
+        Some(BurstLimit::Target) => language.t("the target's measured speed"),
+    };
+    let limit = match capacity.batch_max {
+        ..=1 => limit.to_string(),
+        max => language.t("{}, in batches of {}").with(limit).with(max).into(),
+    };
+    let run_ns = capacity.run_ns().map_or(0, |(ns, _)| ns);
+    let end_ms = burst.ends_at.unwrap_or(burst.at).as_millis();
+    let told = language
+        .t("{} At {} ({}), they end at {}.")
+        .with(due)
+        .with(rate(run_ns));
+    told.with(limit).with(second(end_ms.saturating_add(500))).into()
+}
+
+/// Runs in the shortest unit that has at least ten, or exactly a whole number of them.
+fn rate(run_ns: u64) -> String {
+    let (units, run_ns) = ([("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)], run_ns.max(1));
+    let fits = |(_, secs): &(&str, u64)| match secs * SECOND_NS / run_ns {
+        0 => false,
+        1..10 => secs * SECOND_NS % run_ns < run_ns / 1_000,
+        _ => true,
+    };
+    let (unit, secs) = units.into_iter().find(fits).unwrap_or(units[3]);
+    format!("{}/{unit}", grouped((secs * SECOND_NS + run_ns / 2) / run_ns))
+}
+
+fn grouped(number: u64) -> String {
+    match number {
+        ..1_000 => number.to_string(),
+        _ => format!("{},{:03}", grouped(number / 1_000), number % 1_000),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const EIGHT_MS: u64 = 8 * 3_600_000;
+
+    fn limited(rate: Option<&str>, concurrency: Option<u32>, speed: Option<Speed>) -> Capacity {
+        let rate = rate.map(|rate| rate.parse().expect("a rate"));
+        Capacity {
+            pace: Some(Pace { rate, concurrency }),
+            quota: FireQuota::default(),
+            speed,
+            nodes: 1,
+            in_flight_per_node: 256,
+            batch_max: 1,
+        }
+    }
+
+    fn responding_in(ms: u64) -> Speed {
+        Speed {
+            response_us: ms * 1_000,
+            runs_per_s: None,
+        }
+    }
+
+    fn burst(seconds: &[(u64, u64)], capacity: &Capacity) -> Burst {
+        let seconds = seconds.iter().map(|(second, runs)| (EIGHT_MS + second * 1_000, *runs));
+        let counted = Counted {
+            seconds: seconds.collect(),
+            is_estimate: false,
+        };
+        pick(
+            WhichBurst::Largest,
+            "default/prices",
+            &counted,
+            capacity,
+            Language::default(),
+        )
+        .expect("a burst")
+    }
+
+    fn took(capacity: &Capacity) -> (Option<u64>, Option<BurstLimit>) {
+        let burst = burst(&[(0, 20_000)], capacity);
+        (burst.ends_at.map(|end| end.as_millis() - EIGHT_MS), burst.limited_by)
+    }
+
+    #[test]
+    fn a_rate_gives_the_end() {
+        assert_eq!(
+            burst(&[(0, 20_000)], &limited(Some("100/s"), None, None)).text,
+            "20,000 runs for prices are due at 1970-01-01T08:00:00Z. At 100/s (the flow's rate), they end at 1970-01-01T08:03:20Z."
+        );
+    }
+
+    #[test]
+    fn the_tightest_limit_decides() {
+        let slow = Some(responding_in(100));
+        assert_eq!(
+            took(&limited(Some("100/s"), Some(5), slow)),
+            (Some(400_000), Some(BurstLimit::Concurrency))
+        );
+        assert_eq!(
+            took(&limited(Some("9000/s"), None, slow)),
+            (Some(7_812), Some(BurstLimit::Target))
+        );
+        let mut capped = limited(Some("100/s"), None, slow);
+        capped.quota.attempts_per_second = Some(10);
+        assert_eq!(took(&capped), (Some(2_000_000), Some(BurstLimit::Quota)));
+    }
+
+    #[test]
+    fn a_measured_burst_outranks_the_response_time() {
+        let speed = Speed {
+            runs_per_s: Some(1_000),
+            ..responding_in(1)
+        };
+        let two_nodes = Capacity {
+            nodes: 2,
+            ..limited(None, None, Some(speed))
+        };
+        assert_eq!(took(&two_nodes), (Some(10_000), Some(BurstLimit::Target)));
+    }
+
+    #[test]
+    fn a_rate_counts_batches() {
+        let batched = Capacity {
+            batch_max: 100,
+            ..limited(Some("100/s"), None, None)
+        };
+        assert_eq!(took(&batched), (Some(2_000), Some(BurstLimit::Rate)));
+    }
+
+    #[test]
+    fn no_end_is_given_without_a_rate_or_a_measurement_or_during_a_pause() {
+        assert_eq!(took(&limited(None, Some(5), None)), (None, None));
+        let paused = Capacity {
+            pace: None,
+            ..limited(None, None, Some(responding_in(1)))
+        };
+        assert_eq!(took(&paused), (None, Some(BurstLimit::Pause)));
+    }
+
+    #[test]
+    fn later_seconds_join_a_burst_until_it_has_ended() {
+        let found = burst(
+            &[(0, 5), (1, 250), (3, 100), (9, 300)],
+            &limited(Some("100/s"), None, None),
+        );
+        assert_eq!((found.at.as_millis() - EIGHT_MS, found.fires), (1_000, 350));
+    }
+
+    #[test]
+    fn rates_and_estimates_are_rounded() {
+        let rates = ["100/s", "3/s", "1/s", "90/m", "5/h", "1/d"];
+        let shown = rates.map(|text| rate(text.parse::<crate::flow::Rate>().expect("a rate").interval_us() * 1_000));
+        assert_eq!(shown, rates);
+        assert_eq!([7, 94, 996, 20_349].map(rounded), [7, 94, 1_000, 20_000]);
+    }
+}

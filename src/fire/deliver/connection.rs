@@ -1,0 +1,170 @@
+//! One HTTP/1.1 connection that is kept between attempts (doc/decisions/058-callback-client.md). `request.rs` and `response.rs` have
+//! the format.
+//!
+//! It has no task of its own: the attempt that holds it does its I/O. So a request is written in the same poll as its last check, and a
+//! response wakes nobody else.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt;
+use http::{Response, Uri};
+use hyper::body::{Body, Frame};
+use hyper_rustls::MaybeHttpsStream;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::task::unconstrained;
+use tokio::time::{Instant, Sleep, sleep};
+
+use crate::deliver::connector::Connector;
+use crate::deliver::failure::Failure;
+use crate::deliver::response::{Decoder, Malformed};
+use crate::deliver::tunnel::Stream;
+use xcron_core::reason::NoAnswer;
+use xcron_types::limits::ANSWER_WIRE_BYTES_MAX;
+
+/// The least room for one read.
+const READ_BYTES: usize = 4 << 10;
+
+/// After [`Self::send`], it is the body of the response.
+pub(super) struct Connection {
+    io: TokioIo<MaybeHttpsStream<Stream>>,
+    input: BytesMut,
+    /// How many were read since the last request.
+    read_bytes: usize,
+    decoder: Decoder,
+    /// The last request was written to its end.
+    is_written: bool,
+    /// Moving a timer to a later instant takes no lock, as a new one for each request would.
+    timer: Pin<Box<Sleep>>,
+}
+
+impl Connection {
+    /// Name lookup, TCP, the proxy's tunnel and TLS.
+    pub(super) async fn open(connector: Connector, uri: Uri) -> Result<Self, Failure> {
+        Ok(Self {
+            io: TokioIo::new(connector.connect(uri).await?),
+            input: BytesMut::new(),
+            read_bytes: 0,
+            decoder: Decoder::default(),
+            is_written: true,
+            timer: Box::pin(sleep(Duration::ZERO)),
+        })
+    }
+
+    /// Whether it can take a request: its last response is complete, and the target has neither closed it nor sent more.
+    pub(super) fn is_usable(&mut self) -> bool {
+        if !self.is_written || !self.decoder.allows_request() || !self.input.is_empty() {
+            return false;
+        }
+        if self.read_bytes > READ_BYTES {
+            self.input = BytesMut::new();
+        }
+        // Without `unconstrained`, a task that has used up its turn would not see the end of the stream.
+        unconstrained(self.io.read(&mut [0])).now_or_never().is_none()
+    }
+
+    /// Begins to write the request at the first poll, and waits for the head of the response. `None` if there is none by `deadline`.
+    pub(super) async fn send(
+        &mut self,
+        mut request: [&[u8]; 2],
+        is_head_request: bool,
+        deadline: Instant,
+    ) -> Result<Option<Response<&mut Self>>, Failure> {
+        self.decoder.begin(is_head_request);
+        self.timer.as_mut().reset(deadline);
+        (self.is_written, self.read_bytes) = (false, 0);
+        let (mut written, mut head) = (None, None);
+        let exchange = poll_fn(|context| {
+            if written.is_none()
+                && let Poll::Ready(result) = self.poll_write(context, &mut request)
+            {
+                // After an error, a response or a better reason may still be there to read.
+                (self.is_written, written) = (result.is_ok(), Some(result));
+            }
+            if head.is_none()
+                && let Poll::Ready(read) = self.poll_head(context)
+            {
+                head = Some(read?);
+            }
+            // A target that accepts a request before it has all of it still gets the rest.
+            if (head.as_ref()).is_some_and(|head| written.is_some() || !head.status().is_success()) {
+                return Poll::Ready(Ok(()));
+            }
+            self.timer.as_mut().poll(context).map(Ok::<_, Failure>)
+        });
+        unconstrained(exchange).await?;
+        Ok(head.map(|head| head.map(|()| self)))
+    }
+
+    fn poll_write(&mut self, context: &mut Context<'_>, unsent: &mut [&[u8]; 2]) -> Poll<io::Result<()>> {
+        while let Some(part) = unsent.iter_mut().find(|part| !part.is_empty()) {
+            match ready!(Pin::new(&mut self.io).poll_write(context, part))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => *part = &part[written..],
+            }
+        }
+        Pin::new(&mut self.io).poll_flush(context)
+    }
+
+    fn poll_head(&mut self, context: &mut Context<'_>) -> Poll<Result<Response<()>, Failure>> {
+        loop {
+            ready!(self.poll_read(context))?;
+            if let Some(head) = self.decoder.head(&mut self.input)? {
+                return Poll::Ready(Ok(head));
+            }
+        }
+    }
+
+    /// Reads more of the response, or its end.
+    fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Failure>> {
+        if self.read_bytes >= ANSWER_WIRE_BYTES_MAX {
+            return Poll::Ready(Err(Failure::new(NoAnswer::BadAnswer, "it is too large")));
+        }
+        self.input.reserve(READ_BYTES);
+        let read = ready!(pin!(self.io.read_buf(&mut self.input)).poll(context));
+        let read = read.map_err(|error| Failure::of(&error, true))?;
+        self.read_bytes += read;
+        let is_cut = read == 0 && !self.decoder.closed();
+        Poll::Ready(if is_cut {
+            Err(Failure::new(NoAnswer::Reset, "end of stream"))
+        } else {
+            Ok(())
+        })
+    }
+
+    /// Closes an idle connection in good order, which TLS tells from a cut.
+    pub(super) fn close(mut self) {
+        drop(unconstrained(self.io.shutdown()).now_or_never());
+    }
+}
+
+impl Body for Connection {
+    type Data = Bytes;
+    type Error = Failure;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Failure>>> {
+        let this = self.get_mut();
+        loop {
+            let data = this.decoder.body(&mut this.input).map_err(Failure::from)?;
+            if data.is_some() || this.decoder.is_done() {
+                return Poll::Ready(data.map(|data| Ok(Frame::data(data))));
+            }
+            ready!(this.poll_read(context))?;
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.decoder.is_done()
+    }
+}
+
+impl From<Malformed> for Failure {
+    fn from(malformed: Malformed) -> Self {
+        Self::new(NoAnswer::BadAnswer, malformed.to_string())
+    }
+}

@@ -1,0 +1,85 @@
+//! The bytes of a request on a kept connection (RFC 9112). Pure.
+
+use http::HeaderMap;
+
+use xcron_core::task::Method;
+
+/// Room for the request line and the usual headers.
+const HEAD_BYTES: usize = 768;
+/// So much of a body is copied behind its head, which usually saves a write.
+const COPIED_BYTES_MAX: usize = 8 << 10;
+
+/// A request whose head is being written.
+pub(super) struct RequestBytes<'a> {
+    bytes: Vec<u8>,
+    method: Method,
+    body: &'a [u8],
+}
+
+impl<'a> RequestBytes<'a> {
+    /// `path` must be a valid request target.
+    pub(super) fn new(method: Method, path: &str, headers: &HeaderMap, body: &'a [u8]) -> Self {
+        let mut bytes = Vec::with_capacity(HEAD_BYTES + body.len().min(COPIED_BYTES_MAX));
+        for part in [method.name(), " ", path, " HTTP/1.1\r\n"] {
+            bytes.extend_from_slice(part.as_bytes());
+        }
+        let mut request = Self { bytes, method, body };
+        for (name, value) in headers {
+            request.header(name.as_str(), value.as_bytes());
+        }
+        request
+    }
+
+    /// A value that is not valid in a header becomes empty, so no text can add a line.
+    pub(super) fn header(&mut self, name: &str, value: &[u8]) {
+        // Without an early exit, the check is vectorized.
+        let is_valid = (value.iter()).fold(true, |is, byte| is & matches!(byte, b'\t' | b' '..=b'~' | 0x80..));
+        for part in [name.as_bytes(), b": ", if is_valid { value } else { b"" }, b"\r\n"] {
+            self.bytes.extend_from_slice(part);
+        }
+    }
+
+    /// The whole request, in two parts.
+    pub(super) fn finish(mut self) -> (Vec<u8>, &'a [u8]) {
+        if self.method.has_body() || !self.body.is_empty() {
+            self.header("content-length", itoa::Buffer::new().format(self.body.len()).as_bytes());
+        }
+        self.bytes.extend_from_slice(b"\r\n");
+        let (copied, rest) = self.body.split_at(self.body.len().min(COPIED_BYTES_MAX));
+        self.bytes.extend_from_slice(copied);
+        (self.bytes, rest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(method: Method, body: &[u8]) -> RequestBytes<'_> {
+        RequestBytes::new(method, "/a?b", &HeaderMap::new(), body)
+    }
+
+    #[test]
+    fn only_a_request_that_has_or_expects_a_body_has_a_length() {
+        assert_eq!(request(Method::Get, b"").finish().0, b"GET /a?b HTTP/1.1\r\n\r\n");
+        assert_eq!(
+            request(Method::Put, b"").finish().0,
+            b"PUT /a?b HTTP/1.1\r\ncontent-length: 0\r\n\r\n"
+        );
+        assert_eq!(
+            request(Method::Get, b"x").finish().0,
+            b"GET /a?b HTTP/1.1\r\ncontent-length: 1\r\n\r\nx"
+        );
+    }
+
+    #[test]
+    fn a_value_cannot_add_a_header() {
+        let mut request = request(Method::Get, b"");
+        request.header("a", b"1\r\nb: 2");
+        request.header("c", "\té".as_bytes());
+        assert_eq!(
+            request.finish().0,
+            "GET /a?b HTTP/1.1\r\na: \r\nc: \té\r\n\r\n".as_bytes()
+        );
+    }
+}

@@ -1,0 +1,311 @@
+//! One attempt from its request to the end of its response: on a kept connection, or on one of its own.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use hyper::body::Body as _;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use crate::deliver::ahead::{self, Expected};
+use crate::deliver::answer::{ResponseBody, read_and_drop, summary};
+use crate::deliver::clients::Clients;
+use crate::deliver::credentials::{Credential, Credentials, Token};
+use crate::deliver::failure::Failure;
+use crate::deliver::headers::{DEFAULTS, own_headers, task_headers, text};
+use crate::deliver::last_look::{CheckedBody, LastCheck};
+use crate::deliver::pool::Kept;
+use crate::deliver::redact::Secrets;
+use crate::deliver::report::Reports;
+use crate::deliver::request::RequestBytes;
+use crate::deliver::site::{Site, path_of};
+use crate::deliver::{Attempt, Delivered, Exchanged, Extras, MaySend};
+use xcron_core::origin::url_of;
+use xcron_core::reason::{Cause, NoAnswer};
+use xcron_core::retry::TargetAnswer;
+use xcron_core::task::{self, Captured};
+use xcron_runtime::secret::ClusterSecret;
+use xcron_types::limits::CAPTURED_BYTES_MAX;
+use xcron_types::task::Capture;
+
+/// How often an attempt that is connecting looks for an idle connection.
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Debug)]
+pub(super) struct Sender {
+    pub(super) clients: Clients,
+    pub(super) credentials: Credentials,
+    /// Signs the requests.
+    pub(super) secret: ClusterSecret,
+    pub(super) reports: Reports,
+}
+
+/// A response, and what is kept of it.
+type Answered = (TargetAnswer, Option<Box<Captured>>);
+
+/// An attempt with the credentials of its target.
+struct Sending<'a> {
+    attempt: &'a Attempt,
+    extras: &'a Extras,
+    look: &'a LastCheck,
+    clients: &'a Clients,
+    credential: Option<&'a Credential>,
+    token: Option<Arc<Token>>,
+    secret: &'a ClusterSecret,
+    /// Everything ends then.
+    deadline: Instant,
+}
+
+impl Sender {
+    pub(super) async fn attempt(self: Arc<Self>, attempt: Attempt, extras: Extras, may_send: MaySend) -> Exchanged {
+        let look = LastCheck::new(may_send);
+        match self.send(&attempt, &extras, &look).await {
+            Ok((answer, captured)) => (Delivered::Ended { answer, is_sent: true }, captured),
+            Err(_) if look.is_refused() => (Delivered::Withdrawn, None),
+            Err(failure) => {
+                let is_sent = look.close();
+                if !is_sent && failure.doubts_the_address() {
+                    self.clients.look_up_again_soon(&attempt.url);
+                }
+                let (fire_id, failed, error) = (attempt.fire_id, failure.fault, failure.text.as_str());
+                tracing::debug!(%fire_id, ?failed, error, "callback attempt got no response");
+                let is_kept = extras.reading.capture != Capture::Never;
+                let captured = is_kept.then(|| Box::new(self.error(&attempt, &extras, &failure)));
+                (self.reports.failed(&attempt.url, &failure, is_sent), captured)
+            }
+        }
+    }
+
+    /// What is kept of an attempt without a response.
+    fn error(&self, attempt: &Attempt, extras: &Extras, failure: &Failure) -> Captured {
+        let secrets = secrets(attempt, extras, None, None);
+        Captured::Error {
+            message: secrets.redact_text(failure.in_words().as_bytes(), CAPTURED_BYTES_MAX),
+            address: failure
+                .is_of_the_target()
+                .then(|| self.clients.addresses_of(&attempt.url))
+                .flatten(),
+        }
+    }
+
+    /// Returns why the target could not be reached.
+    pub(super) async fn connect_ahead(self: Arc<Self>, expected: Expected) -> Option<TargetAnswer> {
+        let connected = async {
+            let site = self.site(&expected.url)?;
+            let credential = self.credentials.find(&site.url, expected.task_id.namespace());
+            let own = credential.as_ref().and_then(|credential| credential.clients.as_ref());
+            let connect = ahead::connect(own.unwrap_or(&self.clients), &site, &expected);
+            let token = async {
+                // If this fails, the attempt asks again and reports it.
+                if let Some(tokens) = credential.as_ref().and_then(|credential| credential.tokens.as_ref()) {
+                    drop(tokio::time::timeout(expected.due_in, tokens.token()).await);
+                }
+            };
+            tokio::join!(connect, token).0
+        };
+        match self.reports.failed(&expected.url, &connected.await.err()?, false) {
+            Delivered::Ended { answer, .. } => Some(answer),
+            Delivered::Withdrawn | Delivered::NotTried(_) => None,
+        }
+    }
+
+    /// Where a URL leads, if callbacks may go there.
+    fn site(&self, url: &str) -> Result<Arc<Site>, Failure> {
+        let site = Site::of(url).ok_or_else(bad_url)?;
+        if !self.clients.permits(&site.url) {
+            return Err(Failure::new(NoAnswer::NotAllowed, "address or port not allowed"));
+        }
+        Ok(site)
+    }
+
+    /// Sends the request with the credentials of its target.
+    async fn send(&self, attempt: &Attempt, extras: &Extras, look: &LastCheck) -> Result<Answered, Failure> {
+        let time = match attempt.timeout_ms {
+            0 => self.clients.attempt_time(),
+            own => Duration::from_millis(own),
+        };
+        #[expect(clippy::disallowed_methods, reason = "it only sets timers of the runtime")]
+        let deadline = Instant::now() + time;
+        let (site, mut headers) = (self.site(&attempt.url)?, task_headers(attempt));
+        let credential = self.credentials.find(&site.url, attempt.task_id.namespace());
+        let (mut clients, mut token) = (&self.clients, None);
+        if let Some(credential) = &credential {
+            credential.apply(&mut headers);
+            clients = credential.clients.as_ref().unwrap_or(clients);
+            if let Some(tokens) = &credential.tokens
+                && !headers.contains_key(AUTHORIZATION)
+            {
+                let late = |_| Failure::caused(Cause::TokenFailed, "timed out waiting for an access token");
+                let got = Box::pin(timeout_at(deadline, tokens.token())).await.map_err(late)??;
+                headers.insert(AUTHORIZATION, got.header.clone());
+                token = Some(got);
+            }
+        }
+        let sending = Sending {
+            attempt,
+            extras,
+            look,
+            clients,
+            credential: credential.as_deref(),
+            token,
+            secret: &self.secret,
+            deadline,
+        };
+        // What few attempts need is boxed, so that the future of all others stays small.
+        match sending.kept(&site).await? {
+            Some(kept) => sending.on_kept(kept, &site, &headers).await,
+            None => Box::pin(sending.on_own(headers)).await,
+        }
+    }
+}
+
+impl Sending<'_> {
+    /// A connection of the pool, unless the attempt needs its own or the pool is full.
+    async fn kept(&self, site: &Site) -> Result<Option<Kept>, Failure> {
+        if self.attempt.needs_own_connection {
+            return Ok(None);
+        }
+        if let Some(kept) = self.clients.pool().take(&self.clients.key(site)) {
+            return Ok(Some(kept));
+        }
+        let Some(place) = self.clients.pool().place() else {
+            return Ok(None);
+        };
+        let opened = Box::pin(timeout_at(self.deadline, self.open_or_take(site, place))).await;
+        opened.map_err(|_| timed_out(false))?.map(Some)
+    }
+
+    /// A server whose backlog is full drops new connections for a second or more. One that becomes idle meanwhile is sooner.
+    async fn open_or_take(&self, site: &Site, place: OwnedSemaphorePermit) -> Result<Kept, Failure> {
+        let mut opening = pin!(self.clients.open(site, place));
+        loop {
+            if let Ok(opened) = tokio::time::timeout(IDLE_POLL_INTERVAL, &mut opening).await {
+                return opened;
+            }
+            if let Some(kept) = self.clients.pool().take(&self.clients.key(site)) {
+                return Ok(kept);
+            }
+        }
+    }
+
+    fn request(&self, site: &Site, headers: &HeaderMap) -> Result<(Vec<u8>, &[u8]), Failure> {
+        let attempt = self.attempt;
+        let path = path_of(&attempt.url).ok_or_else(bad_url)?;
+        let mut request = RequestBytes::new(attempt.method, &path, headers, &attempt.body);
+        own_headers(attempt, self.extras, self.secret, |name, value| {
+            request.header(name, value.as_bytes());
+        });
+        for (name, value) in DEFAULTS.iter().filter(|(name, _)| !headers.contains_key(name)) {
+            request.header(name.as_str(), value.as_bytes());
+        }
+        request.header("host", site.host.as_bytes());
+        Ok(request.finish())
+    }
+
+    async fn on_kept(&self, mut kept: Kept, site: &Site, headers: &HeaderMap) -> Result<Answered, Failure> {
+        let (start, rest) = self.request(site, headers)?;
+        let (pool, key) = (self.clients.pool(), self.clients.key(site));
+        if !self.look.ask() {
+            pool.put(&key, kept);
+            return Err(Failure::new(NoAnswer::Other, "withdrawn"));
+        }
+        let is_head_request = self.attempt.method == task::Method::Head;
+        let response = kept
+            .connection
+            .send([&start, rest], is_head_request, self.deadline)
+            .await?;
+        let response = response.ok_or_else(|| timed_out(true))?;
+        let answered = if response.body().is_end_stream() && !self.needs_body(&response) {
+            (self.answer(&response), None)
+        } else {
+            Box::pin(self.read(response)).await
+        };
+        pool.put(&key, kept);
+        Ok(answered)
+    }
+
+    async fn on_own(&self, mut headers: HeaderMap) -> Result<Answered, Failure> {
+        let (attempt, look) = (self.attempt, self.look);
+        let method = Method::from_bytes(attempt.method.name().as_bytes()).map_err(|_| bad_url())?;
+        let mut request = reqwest::Request::new(method, url_of(&attempt.url).map_err(|_| bad_url())?);
+        own_headers(attempt, self.extras, self.secret, |name, value| {
+            headers.insert(name, text(value));
+        });
+        *request.headers_mut() = headers;
+        let bytes = (attempt.method.has_body() || !attempt.body.is_empty()).then(|| attempt.body.clone());
+        *request.body_mut() = Some(reqwest::Body::wrap(CheckedBody::new(bytes, look.clone())));
+        let response = timeout_at(self.deadline, self.clients.execute(request)).await;
+        let response = response.map_err(|_| timed_out(look.close()))?;
+        let response = response.map_err(|error| Failure::of(&*error, look.close()))?;
+        Ok(self.read(Response::from(response)).await)
+    }
+
+    fn needs_body<B>(&self, response: &Response<B>) -> bool {
+        self.extras.reading.needs_body(response.status().as_u16())
+    }
+
+    /// What the head of a response says.
+    fn answer<B>(&self, response: &Response<B>) -> TargetAnswer {
+        // The request is not sent again here: the target may have acted on it. The next attempt has a new token.
+        if response.status() == StatusCode::UNAUTHORIZED
+            && let Some(tokens) = self.credential.and_then(|credential| credential.tokens.as_ref())
+            && let Some(token) = &self.token
+        {
+            tokens.forget(token);
+        }
+        summary(response, self.attempt.now_ms)
+    }
+
+    async fn read(&self, response: Response<impl ResponseBody>) -> Answered {
+        let answer = self.answer(&response);
+        if self.needs_body(&response) {
+            let token = self.token.as_ref().map(|token| &token.header);
+            let secrets = secrets(self.attempt, self.extras, self.credential, token);
+            let time = pin!(sleep_until(self.deadline));
+            return Box::pin(self.extras.reading.read(response, answer, &secrets, time)).await;
+        }
+        // The status decides, whatever happens to the body.
+        drop(timeout_at(self.deadline, read_and_drop(response.into_body())).await);
+        (answer, None)
+    }
+}
+
+fn bad_url() -> Failure {
+    Failure::new(NoAnswer::BadUrl, "invalid callback URL")
+}
+
+fn timed_out(is_sent: bool) -> Failure {
+    if is_sent {
+        Failure::new(NoAnswer::Timeout, "timed out waiting for a response")
+    } else {
+        Failure::new(NoAnswer::ConnectTimeout, "timed out connecting")
+    }
+}
+
+/// Everything secret in the request of an attempt. `token` is the header with an OAuth token.
+fn secrets(
+    attempt: &Attempt,
+    extras: &Extras,
+    credential: Option<&Credential>,
+    token: Option<&HeaderValue>,
+) -> Secrets {
+    let mut secrets = Secrets::default();
+    for (name, value) in attempt.headers.iter() {
+        if task::is_secret(name) || extras.reading.secret_headers.contains(name) {
+            secrets.add_header(name, value);
+        }
+    }
+    let of_file = credential.into_iter().flat_map(|credential| &credential.headers);
+    let of_file = of_file.map(|(name, value)| (name.as_str(), value));
+    for (name, value) in of_file.chain(token.map(|token| ("authorization", token))) {
+        secrets.add_header(name, &String::from_utf8_lossy(value.as_bytes()));
+    }
+    secrets.add_query(&attempt.url);
+    if let Some(report_to) = &extras.report_to {
+        secrets.add_report_url(&report_to.url);
+    }
+    secrets
+}

@@ -1,0 +1,53 @@
+//! The scheme, host and port of a callback, parsed once for all URLs that begin alike.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use http::uri::PathAndQuery;
+use http::{HeaderValue, Uri};
+use url::{Position, Url};
+
+use xcron_core::origin::{LastOrigin, plain_path, url_of};
+use xcron_core::target::is_callable;
+
+thread_local! {
+    static LAST: LastOrigin<Option<Arc<Site>>> = const { LastOrigin::none() };
+}
+
+#[derive(Debug)]
+pub(super) struct Site {
+    /// Its path is not that of the callback.
+    pub(super) url: Url,
+    /// Scheme, host and port, for connecting, and as text.
+    pub(super) uri: Uri,
+    pub(super) name: Arc<str>,
+    /// The header `host`.
+    pub(super) host: HeaderValue,
+}
+
+impl Site {
+    /// `None` if the URL cannot be called.
+    pub(super) fn of(url: &str) -> Option<Arc<Self>> {
+        LAST.with(|last| last.get(url, Self::parse))
+    }
+
+    fn parse(start: &str) -> Option<Arc<Self>> {
+        let url = Url::parse(start).ok().filter(is_callable)?;
+        let name = &url[..Position::BeforePath];
+        Some(Arc::new(Self {
+            uri: name.parse().ok()?,
+            name: name.into(),
+            host: url[Position::BeforeHost..Position::BeforePath].parse().ok()?,
+            url,
+        }))
+    }
+}
+
+/// The target of the request line. `None` if the URL cannot be called.
+pub(super) fn path_of(url: &str) -> Option<Cow<'_, str>> {
+    if let Some(path) = plain_path(url) {
+        return Some(path.into());
+    }
+    let path = PathAndQuery::try_from(&url_of(url).ok()?[Position::BeforePath..Position::AfterQuery]);
+    Some(path.ok()?.as_str().to_owned().into())
+}

@@ -1,0 +1,265 @@
+//! Gathers the due fires that can share a request (doc/decisions/057-batch-delivery.md). `batch/send.rs` sends them.
+//!
+//! The first fire holds the permit of the request. The due index does not tell a task's URL, so the others are read one by one, and those
+//! that do not fit go back to their queue with a hint.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+
+use crate::dispatch::fired::Fired;
+use crate::dispatch::made::{Made, Then};
+use crate::dispatch::outcomes::Begun;
+use crate::dispatch::read::Step;
+use crate::dispatch::{Dispatcher, Pressure, Queued};
+use crate::window::Window;
+use xcron_core::batch::item_bytes;
+use xcron_runtime::fast_map::FastMap;
+use xcron_types::limits::{BATCHED_BYTES_IN_FLIGHT_MAX, BATCHED_BYTES_MAX};
+
+use self::send::Member;
+
+mod send;
+
+/// Most tasks that are read for one batch, and after how many others get their turn.
+const READ_MAX: usize = 4_096;
+const READ_AT_ONCE: usize = 64;
+/// A batch of so many runs is part of a burst.
+const RUNS_OF_A_BURST: usize = 64;
+
+/// A fire in its flow's queue.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Waiting {
+    pub(super) fire: Queued,
+    joins: Joins,
+}
+
+/// Which batch a fire can join.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Joins {
+    /// Its task has not been read.
+    Unknown,
+    None,
+    /// One whose [`Fired::shared`] has this hash.
+    Only(u64),
+}
+
+impl From<Queued> for Waiting {
+    fn from(fire: Queued) -> Self {
+        let joins = if fire.is_result { Joins::None } else { Joins::Unknown };
+        Self { fire, joins }
+    }
+}
+
+impl Fired {
+    /// What the runs of a batch have in common, besides their flow and thereby their namespace.
+    fn shared(&self) -> impl Hash + Eq {
+        (
+            &self.url,
+            self.method.name(),
+            &self.headers,
+            self.timeout_ms,
+            &self.sign_with,
+        )
+    }
+
+    fn joins(&self) -> Joins {
+        let mut hasher = DefaultHasher::new();
+        self.shared().hash(&mut hasher);
+        self.batch_max.map_or(Joins::None, |_| Joins::Only(hasher.finish()))
+    }
+}
+
+/// The bytes of the batches in flight, by namespace.
+#[derive(Debug, Default)]
+pub(super) struct BatchBytes {
+    all: usize,
+    namespaces: FastMap<Arc<str>, usize>,
+}
+
+impl BatchBytes {
+    /// A namespace takes at most half of what the others leave.
+    fn take(&mut self, namespace: &Arc<str>, bytes: usize) -> bool {
+        let own = self.namespaces.entry(namespace.clone()).or_default();
+        let has_room = *own + bytes <= BATCHED_BYTES_IN_FLIGHT_MAX.saturating_sub(self.all - *own) / 2;
+        if has_room {
+            (*own, self.all) = (*own + bytes, self.all + bytes);
+        }
+        has_room
+    }
+
+    fn give_back(&mut self, namespace: &str, bytes: usize) {
+        self.all -= bytes;
+        match self.namespaces.get_mut(namespace) {
+            Some(own) if *own > bytes => *own -= bytes,
+            _ => drop(self.namespaces.remove(namespace)),
+        }
+    }
+}
+
+/// A batch that is being gathered.
+struct Gathered {
+    members: Vec<Member>,
+    /// The lowest `max` of its tasks.
+    runs_max: usize,
+    /// Those of the first run, which always fits, and those that the others have taken of [`BatchBytes`].
+    first_bytes: usize,
+    bytes: usize,
+    is_full: bool,
+}
+
+impl Dispatcher {
+    /// Takes as many fires as may join the batch of `first`, which `has` so many runs: from its queue, and then from the windows, whose
+    /// loops may not have run yet.
+    pub(super) fn candidates(&self, fire: Queued, first: &Fired, has: usize) -> Vec<Waiting> {
+        let (parts, own) = (&self.0.parts, first.joins());
+        let most = usize::from(first.batch_max.unwrap_or(0)).saturating_sub(has);
+        let may_join = |waiting: &Waiting| waiting.joins == Joins::Unknown || waiting.joins == own;
+        let mut found = self.0.queues.lock().take_for_batch(fire.target, most, may_join);
+        let Some(now_ms) = parts.trusted_clock.wall_ms().filter(|_| found.len() < most) else {
+            return found;
+        };
+        let (quota, namespace) = (self.per_group_max(fire.target), Arc::from(first.id.namespace()));
+        // Each batch begins with its own group, so that none is always the last.
+        for (group, shared) in parts.windows.all_from(fire.group) {
+            let take = |window: &mut Window| {
+                let taken = window.take_due_of(fire.target, now_ms, most - found.len(), quota);
+                window.admit(fire.target, &namespace);
+                taken
+            };
+            let taken = shared.with(take).unwrap_or_default();
+            if !taken.is_empty() {
+                // Its lane may need to be read again.
+                shared.wake();
+            }
+            found.extend(
+                taken
+                    .into_iter()
+                    .map(|ticket| Waiting::from(Queued::new(group, ticket))),
+            );
+            if found.len() >= most {
+                break;
+            }
+        }
+        found
+    }
+
+    /// Makes one request for the fire that holds its permit, and for those of `others` that fit.
+    pub(super) async fn batch(&self, begun: Begun, first: Box<Fired>, others: Vec<Waiting>) {
+        let (fire, namespace) = (begun.fire, Arc::<str>::from(first.id.namespace()));
+        let mut batch = Gathered {
+            members: Vec::with_capacity(1 + others.len()),
+            runs_max: first.batch_max.unwrap_or(1).into(),
+            first_bytes: item_bytes(&first.id, &first.body),
+            bytes: 0,
+            is_full: false,
+        };
+        let model = first.clone();
+        batch.members.extend(self.member(begun, first).await);
+        let (mut others, mut left, mut read) = (others, Vec::new(), 0);
+        while !others.is_empty() {
+            let was_left = left.len();
+            for waiting in others {
+                left.extend(self.join(&mut batch, (&model, &namespace), waiting).await);
+                read += 1;
+                if read % READ_AT_ONCE == 0 && !batch.is_full {
+                    tokio::task::yield_now().await;
+                }
+            }
+            let goes_on = left.len() > was_left && !batch.is_full && read < READ_MAX;
+            others = if goes_on {
+                self.candidates(fire, &model, batch.members.len())
+            } else {
+                Vec::new()
+            };
+        }
+        if !left.is_empty() {
+            self.0.queues.lock().put_first(fire.target, left);
+            self.0.wanted.notify_one();
+            self.start_allowed();
+        }
+        let ended = self.send_batch(fire, batch.members).await;
+        self.0.batch_bytes.lock().give_back(&namespace, batch.bytes);
+        let own = if ended.len() >= RUNS_OF_A_BURST {
+            Pressure::Backlog
+        } else {
+            Pressure::Calm
+        };
+        let pressure = self.finish(fire).max(own);
+        for (begun, made) in ended {
+            self.end(begun, Ok(made), pressure);
+        }
+    }
+
+    /// Adds a fire to the batch if it fits. Returns it if it must go on waiting.
+    async fn join(
+        &self,
+        batch: &mut Gathered,
+        (model, namespace): (&Fired, &Arc<str>),
+        waiting: Waiting,
+    ) -> Option<Waiting> {
+        let fire = waiting.fire;
+        if batch.is_full || waiting.joins == Joins::None {
+            return Some(waiting);
+        }
+        let task = (self.0.parts.groups.get(fire.group)).and_then(|group| self.read(&group, fire).ok().flatten());
+        // A slot of its own ends a fire whose task cannot be read.
+        let Some(task) = task else {
+            return Some(Waiting {
+                fire,
+                joins: Joins::None,
+            });
+        };
+        let runs_max = batch.runs_max.min(task.batch_max.unwrap_or(0).into());
+        if batch.members.len() >= runs_max || task.shared() != model.shared() {
+            return Some(Waiting {
+                fire,
+                joins: task.joins(),
+            });
+        }
+        let bytes = item_bytes(&task.id, &task.body);
+        let fits = batch.first_bytes + batch.bytes + bytes <= BATCHED_BYTES_MAX;
+        if !fits || !self.0.batch_bytes.lock().take(namespace, bytes) {
+            batch.is_full = true;
+            return Some(waiting);
+        }
+        (batch.bytes, batch.runs_max) = (batch.bytes + bytes, runs_max);
+        batch.members.extend(self.member(self.begin(fire)?, task).await);
+        batch.is_full = batch.members.len() >= runs_max;
+        None
+    }
+
+    /// The next attempt of a task. `None` if it has none to make now; the fire has then been ended.
+    async fn member(&self, begun: Begun, task: Box<Fired>) -> Option<Member> {
+        let made = match self.step(&begun.group, begun.fire, &task).await {
+            Step::Due { attempt, is_last } => {
+                // A task's attempts never overlap, so its next one joins a later batch.
+                let then = if is_last { Then::Nothing } else { Then::Defer(0) };
+                let Some(reason) = attempt.skip else {
+                    return Some(Member::new(begun, task, attempt, then));
+                };
+                Made {
+                    settle: Some(self.skip(begun.fire, &task, attempt, reason).into()),
+                    ..Made::nothing(then)
+                }
+            }
+            Step::Again => Made::nothing(Then::Defer(0)),
+            Step::Done(made) => made,
+        };
+        self.end(begun, Ok(made), Pressure::Calm);
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_namespace_leaves_bytes_for_the_batches_of_others() {
+        let (mut bytes, [a, b]) = (BatchBytes::default(), ["a", "b"].map(Arc::<str>::from));
+        let fill = |bytes: &mut BatchBytes, namespace| (0..100).filter(|_| bytes.take(namespace, 1 << 20)).count();
+        assert_eq!([fill(&mut bytes, &a), fill(&mut bytes, &b)], [32, 16]);
+        bytes.give_back("a", 32 << 20);
+        assert_eq!(fill(&mut bytes, &b), 16);
+    }
+}

@@ -1,0 +1,226 @@
+//! Sends a batch, and gives each of its runs its own result.
+//!
+//! The last check covers every run. If one fails it, nothing is sent: that run is dropped, and the rest is written and signed anew.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use parking_lot::Mutex;
+
+use crate::deliver::{Attempt, Batched, Delivered, Extras, MaySend, Reading};
+use crate::dispatch::fired::{Ended, Fired, Settled};
+use crate::dispatch::made::{Blocked, Made, Then};
+use crate::dispatch::outcomes::Begun;
+use crate::dispatch::{Dispatcher, Queued};
+use crate::window::Window;
+use xcron_cluster::raft::Group;
+use xcron_core::batch::{self, Item};
+use xcron_core::due::DueAttempt;
+use xcron_core::retry::TargetAnswer;
+use xcron_core::task::Captured;
+use xcron_types::id::FireId;
+use xcron_types::task::Capture;
+
+/// How often a batch is written anew before its runs go back to their windows.
+const ROUNDS_MAX: usize = 8;
+
+/// One run of a batch.
+pub(super) struct Member {
+    begun: Begun,
+    task: Box<Fired>,
+    attempt: DueAttempt,
+    id: FireId,
+    /// What follows its outcome.
+    then: Then,
+}
+
+/// What the last check needs of the runs of one group.
+struct Checked {
+    group: Group,
+    runs: Vec<(Queued, DueAttempt)>,
+}
+
+impl Member {
+    pub(super) fn new(begun: Begun, task: Box<Fired>, attempt: DueAttempt, then: Then) -> Self {
+        let id = attempt.fire.id(begun.fire.key, task.state.revision);
+        Self {
+            begun,
+            task,
+            attempt,
+            id,
+            then,
+        }
+    }
+
+    fn item(&self) -> Item<'_> {
+        Item {
+            id: self.id,
+            task: &self.task.id,
+            due_ms: self.attempt.fire.due_ms,
+            attempt: self.attempt.attempt,
+            generation: self.begun.fire.generation,
+            body: &self.task.body,
+        }
+    }
+
+    fn unsent(self, then: Then) -> (Begun, Made) {
+        (self.begun, Made::nothing(then))
+    }
+}
+
+impl Dispatcher {
+    /// Returns what is left to do for each run. `holder` is the fire that has the permit.
+    pub(super) async fn send_batch(&self, holder: Queued, mut members: Vec<Member>) -> Vec<(Begun, Made)> {
+        let (parts, mut ended) = (&self.0.parts, Vec::with_capacity(members.len()));
+        members.sort_by_key(|member| member.begun.fire.group);
+        for _ in 0..ROUNDS_MAX {
+            let Some(first) = members.first() else { break };
+            let is_ready = parts.deliver.is_ready_for(&first.task.id, &first.task.url).await;
+            let may_begin = is_ready && !self.0.is_stopping.load(Ordering::SeqCst);
+            let Some(now_ms) = parts.trusted_clock.wall_ms().filter(|_| may_begin) else {
+                break;
+            };
+            let (request, reading) = self.compose(&members, now_ms);
+            let (batched, refused) = (reading.batch.clone(), Arc::default());
+            let (began, may_send) = (parts.clock.monotonic(), self.may_send_all(holder, &members, &refused));
+            let (of, report_to) = ((&*first.task, first.attempt), None);
+            match self
+                .deliver(holder, of, request, Extras { reading, report_to }, may_send)
+                .await
+            {
+                (Delivered::Ended { answer, is_sent }, captured) => {
+                    parts.metrics.batches.inc();
+                    let runs = members.len() as u64;
+                    let all = self.count_request(holder.target, of, (answer, is_sent), (began, now_ms), runs);
+                    let result = |member| self.result(member, all, batched.as_deref(), captured.as_deref());
+                    ended.extend(members.into_iter().map(result));
+                    return ended;
+                }
+                (Delivered::Withdrawn, _) => {
+                    let mut refused = std::mem::take(&mut *refused.lock()).into_iter();
+                    for member in members.extract_if(.., |_| refused.next().unwrap_or(true)) {
+                        let Begun { fire, group, .. } = &member.begun;
+                        let blocked = self.look(*fire, member.attempt, || group.may_fire()).err();
+                        let then = blocked.unwrap_or(Blocked::Unsure).then(*fire, &member.task.state);
+                        ended.push(member.unsent(then));
+                    }
+                }
+                (Delivered::NotTried(limit), _) => {
+                    self.log_not_tried(limit);
+                    break;
+                }
+            }
+        }
+        ended.extend(members.into_iter().map(|member| member.unsent(Then::Requeue)));
+        ended
+    }
+
+    /// The request for these runs, of which there is at least one, and how its response is read.
+    fn compose(&self, members: &[Member], now_ms: u64) -> (Attempt, Reading) {
+        let (first, mut id) = (&members[0], [0; 16]);
+        self.0.parts.entropy.fill(&mut id);
+        let request = Attempt {
+            body: batch::body(members.iter().map(Member::item)).into(),
+            fire_id: id.into(),
+            needs_own_connection: members.iter().any(|member| member.attempt.attempt > 1),
+            ..first.task.request(first.begun.fire, first.attempt, now_ms)
+        };
+        let readings = || members.iter().map(|member| &member.task.reading);
+        let mut secret_headers: Vec<String> = readings().flat_map(|own| own.secret_headers.clone()).collect();
+        secret_headers.sort_unstable();
+        secret_headers.dedup();
+        let run = |member: &Member| (member.id, member.attempt.fire.trigger, member.attempt.run);
+        // Each run decides for itself whether it keeps the response.
+        let is_kept = self.0.parts.space.takes_more() && readings().any(|own| own.capture != Capture::Never);
+        let reading = Reading {
+            capture: if is_kept { Capture::Always } else { Capture::Never },
+            secret_headers,
+            batch: Some(Arc::new(Batched::new(members.iter().map(run).collect()))),
+            ..Reading::default()
+        };
+        (request, reading)
+    }
+
+    /// The last check of every run. It writes to `refused` which of them have failed it.
+    fn may_send_all(&self, holder: Queued, members: &[Member], refused: &Arc<Mutex<Vec<bool>>>) -> MaySend {
+        let of_groups = members.chunk_by(|one, next| {
+            let (one, next) = (one.begun.fire, next.begun.fire);
+            (one.group, one.generation) == (next.group, next.generation)
+        });
+        let checked = |members: &[Member]| Checked {
+            group: members[0].begun.group.clone(),
+            runs: members
+                .iter()
+                .map(|member| (member.begun.fire, member.attempt))
+                .collect(),
+        };
+        let (dispatcher, refused, groups) = (
+            self.clone(),
+            refused.clone(),
+            of_groups.map(checked).collect::<Vec<_>>(),
+        );
+        Box::new(move || {
+            if dispatcher.note_connected(holder) {
+                dispatcher.start_allowed();
+            }
+            let mut refused = refused.lock();
+            *refused = groups.iter().flat_map(|of_group| dispatcher.refuse(of_group)).collect();
+            !refused.contains(&true)
+        })
+    }
+
+    /// For each run of one group, whether it must not be sent. The others count as in flight from now on.
+    fn refuse(&self, Checked { group, runs }: &Checked) -> Vec<bool> {
+        let may_fire = !self.0.is_stopping.load(Ordering::SeqCst) && group.may_fire();
+        let now_ms = self.0.parts.trusted_clock.wall_ms().filter(|_| may_fire);
+        let pass = |window: &mut Window| {
+            let is_refused = |(fire, attempt): &(Queued, DueAttempt)| {
+                now_ms < Some(attempt.not_before_ms) || !window.pass(&fire.ticket(), attempt.fire.due_ms)
+            };
+            runs.iter().map(is_refused).collect()
+        };
+        (self.0.parts.windows.of(group.id()).with(pass)).unwrap_or_else(|| vec![true; runs.len()])
+    }
+
+    /// The result of one run, from that of the whole request.
+    fn result(
+        &self,
+        member: Member,
+        all: Ended,
+        batched: Option<&Batched>,
+        captured: Option<&Captured>,
+    ) -> (Begun, Made) {
+        let Member {
+            begun,
+            task,
+            attempt,
+            id,
+            then,
+        } = member;
+        let (mut ended, mut rejection, mut is_kept) = (all, None, task.reading.capture != Capture::Never);
+        if let TargetAnswer::Status { code, .. } = all.answer {
+            rejection = batched
+                .filter(|_| task.success.includes(code))
+                .and_then(|batched| batched.rejection(id));
+            ended.answer = rejection.map_or(all.answer, |_| all.answer.rejected());
+            is_kept = task.reading.keeps(code, rejection.is_some());
+        }
+        let mut captured = captured.filter(|_| is_kept).cloned().map(Box::new);
+        if let Some(Captured::Response { rejection: own, .. }) = captured.as_deref_mut() {
+            *own = rejection;
+        }
+        self.count_run(begun.fire.target, (&task, attempt), ended);
+        let settle = self.settle(&begun.group, begun.fire, &task, attempt, ended);
+        let settled = Settled {
+            settle,
+            captured,
+            job: None,
+        };
+        let made = Made {
+            may_wait: matches!(then, Then::Nothing) && task.may_wait(&settled),
+            settle: Some(settled),
+            ..Made::nothing(then)
+        };
+        (begun, made)
+    }
+}

@@ -1,0 +1,179 @@
+//! Counts the runs that one flow has in a short span of time, and says when they will be through.
+//!
+//! It reads only this node's replicas and measurements, which stand for those of the cluster: tasks are spread evenly over the groups.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::dispatch::Dispatcher;
+use xcron_cluster::raft::Group;
+use xcron_core::apply::{TimerKind, View};
+use xcron_core::burst::{Capacity, Counted, WhichBurst, pick};
+use xcron_core::directory::Directory;
+use xcron_core::flow::{Pace, parts_of, target_of_flow};
+use xcron_core::forecast::share_below;
+use xcron_core::target::Target;
+use xcron_storage::store::StoreError;
+use xcron_types::forecast::Burst;
+use xcron_types::id::TaskKey;
+use xcron_types::language::Language;
+
+const SCAN_ROWS: usize = 512;
+/// Groups are read until a burst of one second would have shown so many runs in them.
+const EXPECTED_RUNS: u64 = 8;
+/// How far before a create's second the runs are counted that may still be ahead of it, in milliseconds.
+const EARLIER_MS: u64 = 3_600_000;
+
+/// The part of the groups that has been read.
+#[derive(Default)]
+struct Sample {
+    seconds: BTreeMap<u64, f64>,
+    /// The first and the last of its tasks.
+    tasks: Option<[(Group, TaskKey); 2]>,
+    rows: usize,
+    is_cut: bool,
+}
+
+impl Dispatcher {
+    /// The largest burst of the flow with this key in a span of the wall clock. It reads about `rows_max` entries of the due index, and
+    /// estimates the rest. With `only_slow`, it gives up early unless the burst may take a second, and earlier runs count that delay it.
+    pub async fn burst(
+        &self,
+        (directory, flow_key): (&Directory, &str),
+        span_ms: Range<u64>,
+        (rows_max, only_slow): (usize, bool),
+        language: Language,
+    ) -> Result<Option<Burst>, StoreError> {
+        let (parts, lane) = (&self.0.parts, target_of_flow(flow_key));
+        let mut groups: Vec<Group> = parts.groups.with_tasks().collect();
+        groups.sort_by_cached_key(|group| group.leads().is_none());
+        let (all, led) = (
+            parts.windows.count(),
+            groups.partition_point(|group| group.leads().is_some()),
+        );
+        // A follower must first apply what it has collected, for which no create should wait.
+        groups.truncate(if only_slow { led } else { all });
+        let limits = directory.flows.get(flow_key);
+        let mut capacity = Capacity {
+            pace: limits.map_or(Some(Pace::default()), |own| own.pause.is_none().then_some(own.pace)),
+            quota: directory.fire_quota(parts_of(flow_key).0),
+            speed: self.0.speeds.lock().speed(lane),
+            nodes: ((all + led / 2) / led.max(1)) as u64,
+            in_flight_per_node: parts.limits.in_flight_per_target_max as u64,
+            batch_max: 1,
+        };
+        let run_ns = match capacity.run_ns() {
+            _ if !only_slow => u64::MAX,
+            Some((run_ns, _)) => run_ns,
+            None => return Ok(None),
+        };
+        let probed = run_ns
+            .saturating_mul(EXPECTED_RUNS * all as u64)
+            .div_ceil(1_000_000_000);
+        let (mut sample, mut read) = (Sample::default(), 0_u32);
+        for group in &groups {
+            if sample.rows >= rows_max || sample.tasks.is_none() && u64::from(read) >= probed.max(1) {
+                break;
+            }
+            if group.leads().is_some() || group.is_readable().await {
+                sample.add(group, lane, &span_ms, rows_max).await?;
+                read += 1;
+            }
+        }
+        capacity.batch_max = sample.batch_max()?;
+        let all = u32::try_from(all).unwrap_or(u32::MAX);
+        let mut counted = sample.scaled(read, all);
+        if !only_slow || counted.seconds.is_empty() {
+            return Ok(pick(WhichBurst::Largest, flow_key, &counted, &capacity, language));
+        }
+        let (mut earlier, mut read) = (Sample::default(), 0);
+        for group in &groups {
+            if earlier.rows < rows_max {
+                let from_ms = (span_ms.start.saturating_sub(EARLIER_MS)).max(group.store().low_water_ms());
+                earlier.add(group, lane, &(from_ms..span_ms.start), rows_max).await?;
+                read += 1;
+            }
+        }
+        let (earlier, now_ms) = (earlier.scaled(read, all), parts.trusted_clock.best_ms() / 1_000 * 1_000);
+        for (at_ms, runs) in earlier.seconds {
+            // What is overdue still has to be sent.
+            *counted.seconds.entry(at_ms.max(now_ms).min(span_ms.start)).or_default() += runs;
+            counted.is_estimate |= earlier.is_estimate;
+        }
+        Ok(pick(WhichBurst::Last, flow_key, &counted, &capacity, language))
+    }
+}
+
+impl Sample {
+    /// How many of its runs share a request, if the two tasks are like all others.
+    fn batch_max(&self) -> Result<u16, StoreError> {
+        let Some(tasks) = &self.tasks else { return Ok(1) };
+        let [first, last] = tasks.each_ref().map(|(group, key)| group.store().task(*key));
+        let Some((first, last)) = first?.zip(last?) else {
+            return Ok(1);
+        };
+        let (first, last) = (first.definition.callback, last.definition.callback);
+        let is_shared = (&first.url, &first.headers) == (&last.url, &last.headers);
+        Ok(first
+            .batch_max()
+            .min(last.batch_max())
+            .filter(|_| is_shared)
+            .unwrap_or(1))
+    }
+
+    async fn add(
+        &mut self,
+        group: &Group,
+        lane: Target,
+        span_ms: &Range<u64>,
+        rows_max: usize,
+    ) -> Result<(), StoreError> {
+        let (mut from, mut rows) = ((span_ms.start, TaskKey([0; 16])), 0);
+        let mut instants = BTreeMap::<u64, f64>::new();
+        loop {
+            // The last row is the first of the next scan.
+            let mut scanned = group.store().dues_bounded(from, span_ms.end, SCAN_ROWS + 1)?;
+            let last = scanned.found.drain(SCAN_ROWS.min(scanned.found.len())..).next();
+            for (at_ms, key, entry) in &scanned.found {
+                if entry.kind == TimerKind::Fire && entry.target == lane {
+                    *instants.entry(*at_ms).or_default() += 1.0;
+                    let task = || (group.clone(), *key);
+                    self.tasks.get_or_insert_with(|| [task(), task()])[1] = task();
+                }
+            }
+            let Some(next) = last.map(|(at_ms, key, _)| (at_ms, key)).or(scanned.stopped_at) else {
+                rows += scanned.found.len();
+                break;
+            };
+            (from, rows) = (next, rows + SCAN_ROWS);
+            if rows >= rows_max {
+                // The keys of one instant are hashes in order, so the last tells which part of them was read.
+                instants.entry(from.0).and_modify(|runs| *runs /= share_below(from.1));
+                self.is_cut = true;
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+        self.rows += rows;
+        for (at_ms, runs) in instants {
+            *self.seconds.entry(at_ms / 1_000 * 1_000).or_default() += runs;
+        }
+        tokio::task::consume_budget().await;
+        Ok(())
+    }
+
+    /// The runs of `all` groups, of which this has `read`.
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "the cast saturates, and nothing is negative"
+    )]
+    fn scaled(&self, read: u32, all: u32) -> Counted {
+        let factor = f64::from(all) / f64::from(read.max(1));
+        let scaled = |(at_ms, runs): (&u64, &f64)| (*at_ms, (runs * factor).round() as u64);
+        Counted {
+            seconds: self.seconds.iter().map(scaled).collect(),
+            is_estimate: self.is_cut || read < all,
+        }
+    }
+}

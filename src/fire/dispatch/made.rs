@@ -1,0 +1,71 @@
+//! What is left to do for a task after its attempts, or instead of them.
+
+use crate::dispatch::Queued;
+use crate::dispatch::fired::Settled;
+use xcron_cluster::raft::FireGuard;
+use xcron_core::apply::{DueEntry, TimerKind, timers_of};
+use xcron_core::task::TaskState;
+
+/// The task cannot be fired now: try it again later.
+pub(super) struct Requeue;
+
+/// What remains to be done after the attempts of one task.
+#[derive(Default)]
+pub(super) struct Made {
+    /// The last outcome, which is not reported yet.
+    pub(super) settle: Option<Settled>,
+    pub(super) then: Then,
+    /// Held until the outcome is recorded.
+    pub(super) claim: Option<FireGuard>,
+    /// The outcome may wait for the end of a burst.
+    pub(super) may_wait: bool,
+}
+
+impl Made {
+    pub(super) fn nothing(then: Then) -> Self {
+        Self {
+            then,
+            ..Self::default()
+        }
+    }
+}
+
+/// What happens to the task after its outcome is recorded.
+#[derive(Default)]
+pub(super) enum Then {
+    #[default]
+    Nothing,
+    /// It is not due yet: these are its entries in the index.
+    PutBack(Vec<(u64, DueEntry)>),
+    /// It has further due attempts.
+    Requeue,
+    /// It waits for an earlier fire, which has something to do at this instant.
+    Defer(u64),
+}
+
+pub(super) enum Blocked {
+    /// The leadership has ended, or the task was deleted or updated.
+    Ended,
+    /// The attempt is not due yet.
+    Early,
+    /// This node does not know the time or whether it leads, or it is transferring leadership.
+    Unsure,
+}
+
+impl Blocked {
+    /// What happens to a task that is not claimed.
+    pub(super) fn then(self, fire: Queued, state: &TaskState) -> Then {
+        match self {
+            Self::Ended => Then::Nothing,
+            Self::Early => put_back(fire, state),
+            Self::Unsure => Then::Requeue,
+        }
+    }
+}
+
+/// The entries of the task in the index that are for the same work.
+pub(super) fn put_back(fire: Queued, state: &TaskState) -> Then {
+    let is_its = |entry: &DueEntry| entry.kind != TimerKind::Job && fire.is_result == (entry.kind == TimerKind::Result);
+    let entries = timers_of(state).into_iter().filter(|(_, entry)| is_its(entry));
+    Then::PutBack(entries.collect())
+}

@@ -1,0 +1,169 @@
+//! From the start of a fire to its release: takes it from its window, records its last outcome, and gives it back.
+//!
+//! The outcomes of one group share log entries. `outbox.rs` decides which may wait for the end of a burst.
+
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+
+use crate::dispatch::fired::Settled;
+use crate::dispatch::made::{Made, Requeue, Then};
+use crate::dispatch::responses::attempted;
+use crate::dispatch::{Dispatcher, Pressure, Queued, REQUEUE_MS};
+use crate::outbox::TICK;
+use crate::window::Next;
+use xcron_cluster::raft::{FireGuard, Group};
+use xcron_core::apply::{DueEntry, TimerKind};
+use xcron_core::op::EncodedOps;
+
+/// A fire that has started. A transfer of its group's leadership, and a stop, wait until it is released.
+pub(super) struct Begun {
+    pub(super) fire: Queued,
+    pub(super) group: Group,
+    _counted: FireGuard,
+}
+
+/// A fire whose last outcome is not recorded yet.
+pub(super) struct Pending {
+    begun: Begun,
+    settled: Settled,
+    then: Then,
+    _claim: Option<FireGuard>,
+}
+
+impl Dispatcher {
+    /// `None`, and the fire is released, if the task was deleted or updated, the leadership was lost, or the group has left this node.
+    pub(super) fn begin(&self, fire: Queued) -> Option<Begun> {
+        let (window, ticket) = (self.0.parts.windows.of(fire.group), fire.ticket());
+        if window.with(|window| window.begin(&ticket)) == Some(true)
+            && let Some(group) = self.0.parts.groups.get(fire.group)
+        {
+            self.0.active.fetch_add(1, Ordering::SeqCst);
+            return Some(Begun {
+                fire,
+                _counted: group.begin_fire(),
+                group,
+            });
+        }
+        window.released(&ticket, Next::Nothing, self.0.parts.trusted_clock.best_ms());
+        None
+    }
+
+    /// Has the last outcome recorded, if there is one, and the task released after that.
+    pub(super) fn end(&self, begun: Begun, made: Result<Made, Requeue>, pressure: Pressure) {
+        let made = made.unwrap_or(Made::nothing(Then::Requeue));
+        let Some(settled) = made.settle else {
+            return self.release(begun, made.then, self.0.parts.trusted_clock.best_ms());
+        };
+        let (fire, at_ms) = (begun.fire, settled.settle.at_ms);
+        let pending = Pending {
+            begun,
+            settled,
+            then: made.then,
+            _claim: made.claim,
+        };
+        let mut outbox = self.0.outbox.lock();
+        if made.may_wait && pressure > Pressure::Calm && outbox.has_room() {
+            let (window, has_backlog) = (self.0.parts.windows.of(fire.group), pressure == Pressure::Backlog);
+            window.set_aside(&fire.ticket(), has_backlog, at_ms);
+            if outbox.hold(fire.group, pending, has_backlog, self.0.parts.clock.monotonic()) {
+                tokio::spawn(self.clone().write_held());
+            }
+        } else if outbox.push(fire.group, pending) {
+            let dispatcher = self.clone();
+            tokio::spawn(async move {
+                let ready = dispatcher.0.outbox.lock().take_ready(fire.group);
+                dispatcher.write(ready).await;
+            });
+        }
+    }
+
+    /// Records held outcomes when their time has come, for as long as there are any.
+    async fn write_held(self) {
+        let mut tick = pin!(tokio::time::sleep(TICK));
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut tick => {
+                    tick.set(tokio::time::sleep(TICK));
+                    self.tick();
+                }
+                () = self.0.written.notified() => {}
+            }
+            let (now, mut outbox) = (self.0.parts.clock.monotonic(), self.0.outbox.lock());
+            while let Some(outcomes) = outbox.next(now) {
+                let (dispatcher, count) = (self.clone(), outcomes.len());
+                tokio::spawn(async move {
+                    dispatcher.write(outcomes).await;
+                    dispatcher.0.outbox.lock().written(count);
+                    dispatcher.0.written.notify_one();
+                });
+            }
+            if !outbox.needs_watching() {
+                return;
+            }
+        }
+    }
+
+    /// Tells the outbox for which groups a client, a transfer or a stop waits.
+    fn tick(&self) {
+        let groups: Vec<Group> = (self.0.outbox.lock().groups())
+            .map(|(_, pending)| pending.begun.group.clone())
+            .collect();
+        let is_stopping = self.0.is_stopping.load(Ordering::SeqCst);
+        let is_awaited =
+            |group: &&Group| self.0.parts.windows.of(group.id()).take_awaited() || is_stopping || !group.may_fire();
+        let awaited: Vec<_> = groups.iter().filter(is_awaited).map(Group::id).collect();
+        self.0.outbox.lock().tick(awaited.into_iter());
+    }
+
+    /// Records outcomes of one group, and releases their tasks. One that may not be in the log is tried again.
+    async fn write(&self, mut outcomes: Vec<Pending>) {
+        while let Some(Pending { begun: first, .. }) = outcomes.first() {
+            let (group, fire) = (first.group.clone(), first.fire);
+            let (mut ops, may_record) = (EncodedOps::default(), self.0.parts.nodes.may_record(&group));
+            for pending in outcomes
+                .iter()
+                .take_while(|pending| pending.begun.fire.generation == fire.generation)
+            {
+                if ops.push(&attempted(&pending.settled, may_record)).is_some() {
+                    break;
+                }
+            }
+            let replies = self.record_all(&group, fire, &ops).await;
+            let now_ms = self.0.parts.trusted_clock.best_ms();
+            for (place, pending) in outcomes.drain(..ops.count()).enumerate() {
+                let then = replies.as_ref().map_or(Then::Requeue, |replies| {
+                    self.note_reply(pending.begun.fire, replies[place]);
+                    self.tell_settled(&group, &pending.settled);
+                    pending.then
+                });
+                self.release(pending.begun, then, now_ms);
+            }
+        }
+    }
+
+    /// Gives the task back to its window.
+    fn release(&self, begun: Begun, then: Then, now_ms: u64) {
+        let (fire, target) = (begun.fire, begun.fire.target);
+        let kind = if fire.is_result {
+            TimerKind::Result
+        } else {
+            TimerKind::Retry
+        };
+        let next = match then {
+            Then::Nothing => Next::Nothing,
+            Then::PutBack(entries) => Next::PutBack(entries),
+            Then::Defer(at_ms) => Next::Defer(at_ms.max(now_ms + 1), DueEntry { kind, target }),
+            Then::Requeue => Next::Defer(now_ms + REQUEUE_MS, DueEntry { kind, target }),
+        };
+        self.0
+            .parts
+            .windows
+            .of(fire.group)
+            .released(&fire.ticket(), next, now_ms);
+        drop(begun);
+        if self.0.active.fetch_sub(1, Ordering::SeqCst) == 1 {
+            self.0.became_idle.notify_waiters();
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! Reads the task of a fire, and finds out what it has to do now.
+
+use bytes::Bytes;
+
+use crate::deliver::{LocalLimit, Reading};
+use crate::dispatch::fired::Fired;
+use crate::dispatch::made::{Made, Requeue, Then, put_back};
+use crate::dispatch::{Dispatcher, Queued};
+use crate::window::Window;
+use xcron_cluster::raft::Group;
+use xcron_core::due::{DueAttempt, Rules, due_attempts, due_results};
+use xcron_core::task::{Delivery, JobTerms, MisfirePolicy, TaskState};
+
+/// What a task has to do now.
+pub(super) enum Step {
+    /// An attempt, or a due time that is skipped. `is_last`: nothing else is due.
+    Due {
+        attempt: DueAttempt,
+        is_last: bool,
+    },
+    /// Its state has changed, and must be read again.
+    Again,
+    Done(Made),
+}
+
+impl Dispatcher {
+    /// `None` if the task was deleted.
+    pub(super) fn read(&self, group: &Group, fire: Queued) -> Result<Option<Box<Fired>>, Requeue> {
+        let parts = &self.0.parts;
+        let read = group.store().for_attempt(fire.key, self.0.prepared_bytes_max);
+        let read = read.map_err(|error| {
+            parts.failure.report(error.to_string());
+            Requeue
+        });
+        let Some((stored, state, was_prepared)) = read? else {
+            return Ok(None);
+        };
+        if stored.revision != state.revision {
+            // The task was updated between the two reads.
+            return Err(Requeue);
+        }
+        if stored.definition.callback.has_sealed() {
+            self.log_not_tried(LocalLimit::HeaderKey);
+            return Err(Requeue);
+        }
+        let rules = Rules::of(&stored).map_err(|error| {
+            tracing::error!(task = stored.id.as_str(), %error, "this release cannot read a stored schedule");
+            Requeue
+        })?;
+        parts.metrics.prepared.add(was_prepared.into());
+        let definition = stored.definition;
+        let (callback, reading) = (&definition.callback, Reading::of(&definition.callback, parts.capture));
+        let typed =
+            (!callback.body.is_empty()).then(|| ("content-type".to_owned(), callback.content_type().to_owned()));
+        Ok(Some(Box::new(Fired {
+            id: stored.id,
+            reading,
+            job: callback.completion().map(JobTerms::from),
+            batch_max: callback.batch_max().filter(|_| !fire.is_result),
+            rules,
+            retention_ms: definition.retention_ms.unwrap_or(parts.retention_ms),
+            url: definition.callback.url.into(),
+            flow: definition.flow,
+            method: definition.callback.method,
+            headers: definition.callback.headers.into_iter().chain(typed).collect(),
+            body: Bytes::from(definition.callback.body),
+            timeout_ms: definition.callback.timeout_ms,
+            success: definition.callback.success,
+            retry: definition.retry.unwrap_or(parts.retry),
+            at_most_once: definition.delivery == Delivery::AtMostOnce,
+            sign_with: definition.callback.sign_with.map(Into::into),
+            on_result: definition.callback.on_result.map(|told| told.url.into()),
+            state,
+        })))
+    }
+
+    pub(super) async fn step(&self, group: &Group, fire: Queued, task: &Fired) -> Step {
+        let Some(now_ms) = self.0.parts.trusted_clock.wall_ms() else {
+            return Step::Done(Made::nothing(Then::Requeue));
+        };
+        let look = |window: &mut Window| window.may_start(&fire.ticket()).then(|| window.note_firing(now_ms));
+        // Since when this node could fire the group, unless the leadership has ended or the task has changed.
+        let Some(firing_since_ms) = self.0.parts.windows.of(fire.group).with(look).flatten() else {
+            return Step::Done(Made::default());
+        };
+        if let Some(claim) = task.state.claimed().filter(|_| !fire.is_result) {
+            // The attempt of this claim has ended without a report: otherwise the task would be busy here.
+            return Step::Done(Made {
+                settle: Some(self.unknown(fire, task, claim).into()),
+                ..Made::nothing(Then::Requeue)
+            });
+        }
+        if !fire.is_result && task.state.pause.is_some() && Box::pin(self.resume(group, fire, task, now_ms)).await {
+            return Step::Again;
+        }
+        let due = if fire.is_result {
+            due_results(&task.state, now_ms)
+        } else {
+            let due = move |state: &TaskState, rules: &Rules| due_attempts(state, rules, firing_since_ms, now_ms);
+            (self
+                .searches()
+                .patiently(task.id.namespace(), (&task.state, &task.rules), due))
+            .await
+        };
+        let Some(&attempt) = due.attempts.first() else {
+            // Or it was due when it was taken. Since then the clock was set back, or another node has recorded the outcome.
+            let then = due
+                .waits_until_ms
+                .map_or_else(|| put_back(fire, &task.state), Then::Defer);
+            return Step::Done(Made::nothing(then));
+        };
+        // If each missed due time is fired, there may be another after this one.
+        let is_each = task.rules.misfire.policy == MisfirePolicy::All;
+        let is_last = due.attempts.len() == 1 && due.waits_until_ms.is_none() && !is_each;
+        Step::Due { attempt, is_last }
+    }
+}

@@ -1,0 +1,206 @@
+//! The outcomes that wait to be proposed, and when they are: at once, or when a burst leaves time for it.
+//!
+//! Pure; `dispatch/outcomes.rs` calls it under a lock. A crash repeats the runs whose outcomes are held, so their number and their age
+//! are bounded (doc/decisions/056-bursts.md).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use xcron_types::id::GroupId;
+use xcron_types::limits::{ENTRY_OPS_MAX, OUTCOME_HELD_MS_MAX};
+
+/// How often [`Outbox::tick`] is called while outcomes are held.
+pub(crate) const TICK: Duration = Duration::from_millis(10);
+/// With fewer outcomes of a backlog in one tick, the node has time to record them.
+const BURST_PER_TICK: usize = 100;
+/// Most held outcomes that are being recorded at once. The writes of clients wait behind them.
+const WRITING_MAX: usize = 4 * ENTRY_OPS_MAX;
+const HELD_MAX: Duration = Duration::from_millis(OUTCOME_HELD_MS_MAX);
+
+#[derive(Debug)]
+pub(crate) struct Outbox<T> {
+    /// Those that are proposed at once. A group is listed until its writer has taken them.
+    ready: BTreeMap<GroupId, Vec<T>>,
+    held: BTreeMap<GroupId, Held<T>>,
+    held_count: usize,
+    /// Held outcomes that were given out, and are not recorded yet.
+    writing: usize,
+    /// Bounds the sum of these two.
+    unrecorded_max: usize,
+    of_backlog: usize,
+    is_calm: bool,
+    /// The next entry goes out even if others are stuck.
+    has_turn: bool,
+    is_watched: bool,
+}
+
+#[derive(Debug)]
+struct Held<T> {
+    outcomes: VecDeque<(Duration, T)>,
+    /// So many of the first are awaited.
+    hurried: usize,
+}
+
+impl<T> Outbox<T> {
+    pub(crate) fn new(unrecorded_max: usize) -> Self {
+        Self {
+            ready: BTreeMap::new(),
+            held: BTreeMap::new(),
+            held_count: 0,
+            writing: 0,
+            unrecorded_max,
+            of_backlog: 0,
+            is_calm: false,
+            has_turn: false,
+            is_watched: false,
+        }
+    }
+
+    /// Adds an outcome that must not wait. `true` if the group needs a writer, which calls [`Self::take_ready`].
+    pub(crate) fn push(&mut self, group: GroupId, outcome: T) -> bool {
+        let ready = self.ready.entry(group).or_default();
+        ready.push(outcome);
+        ready.len() == 1
+    }
+
+    pub(crate) fn take_ready(&mut self, group: GroupId) -> Vec<T> {
+        self.ready.remove(&group).unwrap_or_default()
+    }
+
+    pub(crate) fn unrecorded(&self) -> usize {
+        self.held_count + self.writing
+    }
+
+    pub(crate) fn has_room(&self) -> bool {
+        self.unrecorded() < self.unrecorded_max
+    }
+
+    /// Holds an outcome; there must be room. `true` if nobody calls [`Self::tick`] yet.
+    pub(crate) fn hold(&mut self, group: GroupId, outcome: T, has_backlog: bool, now: Duration) -> bool {
+        let held = self.held.entry(group).or_insert_with(|| Held {
+            outcomes: VecDeque::new(),
+            hurried: 0,
+        });
+        held.outcomes.push_back((now, outcome));
+        self.held_count += 1;
+        self.of_backlog += usize::from(has_backlog);
+        !std::mem::replace(&mut self.is_watched, true)
+    }
+
+    /// The groups with held outcomes, and one of each.
+    pub(crate) fn groups(&self) -> impl Iterator<Item = (GroupId, &T)> {
+        (self.held.iter()).filter_map(|(group, held)| Some((*group, &held.outcomes.front()?.1)))
+    }
+
+    /// Somebody waits for the outcomes that these groups have now.
+    pub(crate) fn tick(&mut self, awaited: impl Iterator<Item = GroupId>) {
+        self.is_calm = std::mem::take(&mut self.of_backlog) < BURST_PER_TICK;
+        self.has_turn = true;
+        for group in awaited {
+            if let Some(held) = self.held.get_mut(&group) {
+                held.hurried = held.outcomes.len();
+            }
+        }
+    }
+
+    /// The held outcomes of one group that are to be recorded now. [`Self::written`] must follow.
+    pub(crate) fn next(&mut self, now: Duration) -> Option<Vec<T>> {
+        if self.writing >= WRITING_MAX && !self.has_turn {
+            return None;
+        }
+        let rank = |(group, held): (&GroupId, &Held<T>)| Some((held.hurried == 0, held.outcomes.front()?.0, *group));
+        let (is_unhurried, since, group) = self.held.iter().filter_map(rank).min()?;
+        // Sending goes on in the last quarter while these are recorded.
+        let is_full = self.held_count > self.unrecorded_max / 4 * 3;
+        if is_unhurried && !self.is_calm && !is_full && now < since + HELD_MAX {
+            return None;
+        }
+        let held = self.held.get_mut(&group)?;
+        let count = held.outcomes.len().min(ENTRY_OPS_MAX);
+        let outcomes = held.outcomes.drain(..count).map(|(_, outcome)| outcome).collect();
+        held.hurried = held.hurried.saturating_sub(count);
+        if held.outcomes.is_empty() {
+            self.held.remove(&group);
+        }
+        (self.held_count, self.writing, self.has_turn) = (self.held_count - count, self.writing + count, false);
+        Some(outcomes)
+    }
+
+    pub(crate) fn written(&mut self, count: usize) {
+        self.writing -= count;
+    }
+
+    /// Whether [`Self::tick`] must still be called.
+    pub(crate) fn needs_watching(&mut self) -> bool {
+        self.is_watched = self.held_count > 0;
+        self.is_calm &= self.is_watched;
+        self.is_watched
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Duration = Duration::ZERO;
+
+    /// An outbox after one tick of a burst, with as many outcomes in each of two groups.
+    fn in_a_burst(unrecorded_max: usize, each: usize) -> Outbox<u16> {
+        let mut outbox = Outbox::new(unrecorded_max);
+        for group in (0..2).flat_map(|group| std::iter::repeat_n(group, each)) {
+            outbox.hold(GroupId(group), group, true, NOW);
+        }
+        outbox.tick(std::iter::empty());
+        outbox
+    }
+
+    fn given(outbox: &mut Outbox<u16>, now: Duration) -> Vec<(u16, usize)> {
+        std::iter::from_fn(|| outbox.next(now))
+            .map(|entry| (entry[0], entry.len()))
+            .collect()
+    }
+
+    #[test]
+    fn outcomes_wait_until_the_burst_is_over() {
+        let mut outbox = in_a_burst(1_000, 60);
+        assert_eq!(given(&mut outbox, NOW), []);
+        outbox.tick(std::iter::empty());
+        assert_eq!(given(&mut outbox, NOW), [(0, 60), (1, 60)]);
+        assert!(!outbox.needs_watching());
+    }
+
+    #[test]
+    fn a_slow_backlog_is_recorded_at_every_tick() {
+        assert_eq!(given(&mut in_a_burst(1_000, 40), NOW), [(0, 40), (1, 40)]);
+    }
+
+    #[test]
+    fn outcomes_wait_for_a_second_at_most() {
+        assert_eq!(given(&mut in_a_burst(1_000, 60), HELD_MAX), [(0, 60), (1, 60)]);
+    }
+
+    #[test]
+    fn awaited_outcomes_do_not_wait() {
+        let mut outbox = in_a_burst(1_000, 60);
+        outbox.of_backlog = BURST_PER_TICK;
+        outbox.tick([GroupId(1)].into_iter());
+        assert_eq!(given(&mut outbox, NOW), [(1, 60)]);
+    }
+
+    #[test]
+    fn outcomes_count_for_the_bound_until_they_are_recorded() {
+        let mut outbox = in_a_burst(120, 60);
+        assert_eq!(given(&mut outbox, NOW), [(0, 60)]);
+        assert!(!outbox.has_room());
+        outbox.written(60);
+        assert!(outbox.has_room());
+    }
+
+    #[test]
+    fn few_are_recorded_at_once_but_stuck_ones_do_not_stop_the_rest() {
+        let mut outbox = in_a_burst(100_000, 3_000);
+        assert_eq!(given(&mut outbox, HELD_MAX), [(0, ENTRY_OPS_MAX); 4]);
+        outbox.tick(std::iter::empty());
+        assert_eq!(given(&mut outbox, HELD_MAX).len(), 1);
+    }
+}

@@ -1,0 +1,38 @@
+//! Items that travel in the request of another one, and so need no permit of their own.
+
+use std::hash::Hash;
+
+use crate::queues::Queues;
+
+/// Most waiting items that are passed over in one search.
+const PASSED_MAX: usize = 4_096;
+
+impl<K: Copy + Ord + Hash, T> Queues<K, T> {
+    /// Takes up to `most` of a flow's waiting items for which `may_join` returns true. The flow must have an item in flight.
+    pub fn take_for_batch(&mut self, target: K, most: usize, may_join: impl Fn(&T) -> bool) -> Vec<T> {
+        let taken = self.change(target, |queue| {
+            queue.has_batches = true;
+            let (mut taken, mut passed) = (Vec::new(), Vec::new());
+            while taken.len() < most
+                && passed.len() < PASSED_MAX
+                && let Some(item) = queue.waiting.pop_front()
+            {
+                if may_join(&item) { &mut taken } else { &mut passed }.push(item);
+            }
+            passed.into_iter().rev().for_each(|item| queue.waiting.push_front(item));
+            taken
+        });
+        taken.unwrap_or_default()
+    }
+
+    /// Puts items that have not joined the batch before all others of their flow, which must still have it in flight.
+    pub fn put_first(&mut self, target: K, items: Vec<T>) {
+        self.change(target, |queue| {
+            items.into_iter().rev().for_each(|item| queue.waiting.push_front(item));
+        });
+    }
+
+    pub fn has_batches(&self, target: K) -> bool {
+        self.targets.get(&target).is_some_and(|queue| queue.has_batches)
+    }
+}

@@ -1,0 +1,180 @@
+//! What this node has measured of each flow's target: how fast it is, and whether it could be reached in advance.
+//!
+//! Pure and bounded; it is in memory only. The forecast and `explain` read it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use xcron_core::burst::Speed;
+use xcron_core::reason::Reason;
+use xcron_core::target::Target;
+use xcron_runtime::fast_map::FastMap;
+use xcron_types::limits::WATCHED_FLOWS_MAX;
+
+/// Fewer runs in a row say nothing about a burst.
+const BURST_RUNS_MIN: u64 = 256;
+/// Each response has this part in the average.
+const SMOOTHING: u64 = 8;
+/// How long a failed connection is reported, in milliseconds.
+const UNREACHABLE_MS: u64 = 60_000;
+
+/// A request that got a response.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Responded {
+    /// Its start, by the monotonic clock.
+    pub(crate) began: Duration,
+    pub(crate) took: Duration,
+    pub(crate) runs: u64,
+    /// Further runs of the flow wait, and no limit holds them back.
+    pub(crate) is_saturated: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Speeds(FastMap<Target, Flow>);
+
+#[derive(Debug, Default)]
+struct Flow {
+    namespace: Box<str>,
+    used: Duration,
+    speed: Option<Speed>,
+    /// The start of the current burst, and its runs so far.
+    burst: Option<(Duration, u64)>,
+    unreachable: Option<(u64, Reason)>,
+}
+
+impl Speeds {
+    pub(crate) fn note_response(&mut self, target: Target, namespace: &str, response: Responded) {
+        let Responded { began, took, runs, .. } = response;
+        let flow = self.flow(target, namespace, began + took);
+        flow.unreachable = None;
+        let speed = flow.speed.get_or_insert(Speed {
+            response_us: micros(took),
+            runs_per_s: None,
+        });
+        speed.response_us = (speed.response_us * (SMOOTHING - 1) + micros(took)) / SMOOTHING;
+        let burst = flow
+            .burst
+            .map_or((began, runs), |(since, before)| (since, before + runs));
+        flow.burst = response.is_saturated.then_some(burst);
+        if let Some((since, runs @ BURST_RUNS_MIN..)) = flow.burst {
+            speed.runs_per_s = (runs * 1_000_000).checked_div(micros((began + took).saturating_sub(since)));
+        }
+    }
+
+    /// A connection was opened in advance, or has `failed` at that time of the wall clock.
+    pub(crate) fn note_connection(
+        &mut self,
+        target: Target,
+        namespace: &str,
+        failed: Option<(u64, Reason)>,
+        now: Duration,
+    ) {
+        self.flow(target, namespace, now).unreachable = failed;
+    }
+
+    pub(crate) fn speed(&self, target: Target) -> Option<Speed> {
+        self.0.get(&target)?.speed
+    }
+
+    pub(crate) fn unreachable(&self, target: Target, now_ms: u64) -> Option<(u64, Reason)> {
+        (self.0.get(&target)?.unreachable).filter(|(at_ms, _)| at_ms.abs_diff(now_ms) < UNREACHABLE_MS)
+    }
+
+    pub(crate) fn count_unreachable(&self, now_ms: u64) -> usize {
+        let unreachable = self.0.keys().filter_map(|target| self.unreachable(*target, now_ms));
+        unreachable.count()
+    }
+
+    fn flow(&mut self, target: Target, namespace: &str, now: Duration) -> &mut Flow {
+        if self.0.len() >= WATCHED_FLOWS_MAX && !self.0.contains_key(&target) {
+            self.make_room();
+        }
+        let flow = self.0.entry(target).or_insert_with(|| Flow {
+            namespace: namespace.into(),
+            ..Flow::default()
+        });
+        flow.used = now;
+        flow
+    }
+
+    /// Forgets an eighth of the flows: the oldest of the namespaces that have the most.
+    fn make_room(&mut self) {
+        let mut flows: Vec<_> = self
+            .0
+            .iter()
+            .map(|(target, flow)| (flow.used, *target, &*flow.namespace))
+            .collect();
+        flows.sort_unstable();
+        let mut newer = BTreeMap::<&str, usize>::new();
+        let ranked = flows.into_iter().rev().map(|(used, target, namespace)| {
+            let newer = newer.entry(namespace).or_default();
+            *newer += 1;
+            (std::cmp::Reverse(*newer), used, target)
+        });
+        let mut ranked: Vec<_> = ranked.collect();
+        ranked.sort_unstable();
+        for (.., target) in ranked.into_iter().take(WATCHED_FLOWS_MAX / 8) {
+            self.0.remove(&target);
+        }
+    }
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use xcron_core::reason::NoAnswer;
+
+    const FLOW: Target = Target([0xff; 16]);
+
+    fn response(began_ms: u64, is_saturated: bool) -> Responded {
+        Responded {
+            began: Duration::from_millis(began_ms),
+            took: Duration::from_millis(2),
+            runs: 1,
+            is_saturated,
+        }
+    }
+
+    #[test]
+    fn only_a_backlog_measures_the_rate() {
+        for (is_saturated, runs_per_s) in [(true, Some(500)), (false, None)] {
+            let mut speeds = Speeds::default();
+            (0..500).for_each(|n| speeds.note_response(FLOW, "a", response(2 * n, is_saturated)));
+            speeds.note_response(FLOW, "a", response(60_000, false));
+            let response_us = 2_000;
+            assert_eq!(
+                speeds.speed(FLOW),
+                Some(Speed {
+                    response_us,
+                    runs_per_s
+                })
+            );
+        }
+    }
+
+    #[test]
+    fn a_target_is_unreachable_until_it_responds_or_for_a_minute() {
+        let (mut speeds, failed) = (Speeds::default(), Some((5, Reason::None(NoAnswer::Refused))));
+        speeds.note_connection(FLOW, "a", failed, Duration::ZERO);
+        assert_eq!(
+            [6, 5 + UNREACHABLE_MS].map(|now_ms| speeds.unreachable(FLOW, now_ms)),
+            [failed, None]
+        );
+        speeds.note_response(FLOW, "a", response(7, false));
+        assert_eq!(speeds.count_unreachable(9), 0);
+    }
+
+    #[test]
+    fn many_flows_of_one_namespace_push_out_only_its_own() {
+        let mut speeds = Speeds::default();
+        speeds.note_response(FLOW, "a", response(0, false));
+        for n in 1..5_000_u16 {
+            speeds.note_response(Target(u128::from(n).to_be_bytes()), "b", response(n.into(), false));
+        }
+        assert!(speeds.speed(FLOW).is_some() && speeds.0.len() <= WATCHED_FLOWS_MAX);
+    }
+}

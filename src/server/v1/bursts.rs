@@ -1,0 +1,214 @@
+//! When bursts will end: for the forecast, and as a note in the response to a create that joins one.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::ApiState;
+use xcron_cluster::router::Outlook;
+use xcron_core::flow::flow_key_of;
+use xcron_core::intent::{Intent, Request, first_due_of_new};
+use xcron_core::schedule::{Seed, steps};
+use xcron_core::target::{Target, target_of};
+use xcron_core::task::{Definition, Schedule};
+use xcron_fire::dispatch::Dispatcher;
+use xcron_types::forecast::Burst;
+use xcron_types::id::TaskId;
+use xcron_types::language::Language;
+
+const MINUTE_MS: u64 = 60_000;
+/// Most bursts in a forecast, and most entries of the due index that are read for each, and for a note.
+const BURSTS_MAX: usize = 10;
+const FORECAST_ROWS_MAX: usize = 32_768;
+const NOTE_ROWS_MAX: usize = 2_048;
+/// Runs are a burst if they take this long, in milliseconds. A forecast also shows so many, however fast they are.
+const SLOW_MS: u64 = 1_000;
+const MANY_RUNS: u64 = 1_000;
+/// The creates of a namespace count a burst this often, after a reserve of one second.
+const COUNT_INTERVAL: Duration = Duration::from_millis(50);
+const COUNT_RESERVE: Duration = Duration::from_secs(1);
+/// From so many namespaces on, those without recent creates are forgotten.
+const NAMESPACES_KEPT: usize = 256;
+
+#[derive(Default)]
+pub(super) struct Bursts {
+    dispatcher: Option<Dispatcher>,
+    namespaces: Mutex<BTreeMap<String, Noted>>,
+}
+
+/// What the creates of one namespace have counted.
+#[derive(Default)]
+struct Noted {
+    /// Its counts so far have used up the monotonic time until then.
+    used_until: Duration,
+    /// The latest note. It is repeated for the same burst until the next count.
+    last: Option<(Joined, String)>,
+}
+
+/// The second in which a task is due, and its flow.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Joined {
+    second: u64,
+    flow: Option<String>,
+    target: Target,
+}
+
+/// How a write gets its note.
+pub(super) enum Note {
+    None,
+    Known(String),
+    /// With the key of the flow.
+    ToCount(Box<(Joined, String)>),
+}
+
+impl fmt::Debug for Bursts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Bursts").finish_non_exhaustive()
+    }
+}
+
+impl Bursts {
+    pub(super) fn new(dispatcher: Dispatcher) -> Self {
+        Self {
+            dispatcher: Some(dispatcher),
+            namespaces: Mutex::default(),
+        }
+    }
+}
+
+impl Note {
+    /// It takes what it needs of the task, so that the write can have the intent.
+    pub(super) fn of(api: &ApiState, id: &TaskId, intent: &Intent) -> Self {
+        let Some(definition) = may_meet(intent) else {
+            return Self::None;
+        };
+        let (now, mut namespaces) = (api.clock.monotonic(), api.forecast.bursts.namespaces.lock());
+        if !namespaces.contains_key(id.namespace()) {
+            if namespaces.len() >= NAMESPACES_KEPT {
+                namespaces.retain(|_, noted| noted.used_until > now);
+            }
+            namespaces.insert(id.namespace().to_owned(), Noted::default());
+        }
+        let noted = namespaces.get_mut(id.namespace()).expect("it was just inserted");
+        if noted.used_until > now + COUNT_RESERVE {
+            let last = noted.last.clone();
+            drop(namespaces);
+            let same = last.filter(|(last, _)| joined(api, id, definition).as_ref() == Some(last));
+            return same.map_or(Self::None, |(_, text)| Self::Known(text));
+        }
+        noted.used_until = noted.used_until.max(now) + COUNT_INTERVAL;
+        drop(namespaces);
+        let key = || flow_key_of(id, definition.flow.as_deref(), &definition.callback.url);
+        joined(api, id, definition).map_or(Self::None, |joined| Self::ToCount(Box::new((joined, key()))))
+    }
+
+    /// The notes for the response, after the write.
+    pub(super) async fn texts(self, api: &ApiState, id: &TaskId) -> Vec<String> {
+        let (joined, flow_key) = match self {
+            Self::None => return Vec::new(),
+            Self::Known(text) => return vec![text],
+            Self::ToCount(asked) => *asked,
+        };
+        let span_ms = joined.second * 1_000..(joined.second + 1) * 1_000;
+        let burst = Box::pin(count(api, &flow_key, span_ms, (NOTE_ROWS_MAX, true))).await;
+        let text = burst.filter(is_slow).map(|burst| burst.text);
+        if let Some(noted) = api.forecast.bursts.namespaces.lock().get_mut(id.namespace()) {
+            noted.last = text.clone().map(|text| (joined, text));
+        }
+        text.into_iter().collect()
+    }
+}
+
+/// The task that a write stores, unless such tasks do not meet at one instant.
+fn may_meet(intent: &Intent) -> Option<&Definition> {
+    let (Intent::Create(definition) | Intent::Put(definition, _) | Intent::Arm(definition, ..)) = intent else {
+        return None;
+    };
+    let is_spread = matches!(definition.schedule, Schedule::After { .. }) || definition.bounds.jitter_ms != 0;
+    (!is_spread).then_some(definition)
+}
+
+/// The last of the longest series of tasks with one schedule and flow.
+pub(super) fn most_usual(requests: &[Request]) -> Option<usize> {
+    fn kind(request: &Request) -> Option<(&Schedule, &Option<String>)> {
+        may_meet(&request.intent).map(|task| (&task.schedule, &task.flow))
+    }
+    let mut end = 0;
+    let series = requests
+        .chunk_by(|one, next| kind(one) == kind(next))
+        .filter_map(|series| {
+            end += series.len();
+            kind(&series[0]).map(|_| (series.len(), end - 1))
+        });
+    series.max().map(|(_, last)| last)
+}
+
+fn joined(api: &ApiState, id: &TaskId, definition: &Definition) -> Option<Joined> {
+    let first_ms = || {
+        let (now_ms, bounds) = (api.clock.wall_ms(), &definition.bounds);
+        let timetable = definition.schedule.timetable(bounds, Seed::of(id.key()), now_ms).ok()?;
+        first_due_of_new(timetable.as_ref(), bounds, now_ms).ok()
+    };
+    let due_ms = match definition.schedule {
+        Schedule::Once { at_ms } => at_ms,
+        _ => steps::quickly(first_ms)??,
+    };
+    Some(Joined {
+        second: due_ms / 1_000,
+        flow: definition.flow.clone(),
+        target: target_of(&definition.callback.url),
+    })
+}
+
+/// The largest bursts of the busiest targets, the earliest first. Each target's busiest minute comes before any second one.
+pub(super) async fn largest(api: &ApiState, from_ms: u64, outlook: &Outlook) -> Vec<Burst> {
+    let mut candidates = Vec::new();
+    for (flow_key, target) in &outlook.targets {
+        let mut minutes: Vec<_> = target
+            .minutes
+            .iter()
+            .map(|(minute, runs)| (Reverse(*runs), *minute))
+            .collect();
+        minutes.sort_unstable();
+        let several = minutes
+            .into_iter()
+            .filter(|(Reverse(runs), _)| *runs > 1)
+            .take(BURSTS_MAX);
+        candidates.extend(
+            several
+                .enumerate()
+                .map(|(rank, (runs, minute))| (rank, runs, minute, flow_key)),
+        );
+    }
+    candidates.sort_unstable();
+    let mut bursts = Vec::new();
+    for (.., minute, flow_key) in candidates.into_iter().take(BURSTS_MAX) {
+        let begin_ms = (from_ms / MINUTE_MS + u64::from(minute)) * MINUTE_MS;
+        let burst = count(
+            api,
+            flow_key,
+            begin_ms.max(from_ms)..begin_ms + MINUTE_MS,
+            (FORECAST_ROWS_MAX, false),
+        )
+        .await;
+        bursts.extend(burst.filter(|burst| is_slow(burst) || burst.fires >= MANY_RUNS));
+    }
+    bursts.sort_by_key(|burst| burst.at);
+    bursts
+}
+
+async fn count(api: &ApiState, flow_key: &str, span_ms: std::ops::Range<u64>, effort: (usize, bool)) -> Option<Burst> {
+    let (dispatcher, directory) = (api.forecast.bursts.dispatcher.as_ref()?, api.directory.known()?);
+    // A group that cannot be read stops the node by itself.
+    (dispatcher
+        .burst((&directory, flow_key), span_ms, effort, Language::English)
+        .await)
+        .ok()?
+}
+
+fn is_slow(burst: &Burst) -> bool {
+    burst.fires > 1 && (burst.ends_at).is_some_and(|end| end.as_millis() >= burst.at.as_millis() + SLOW_MS)
+}

@@ -1,0 +1,110 @@
+//! Reads the rows of runs that are due, or will be soon. `prepared.rs` keeps them.
+
+use bytes::Bytes;
+
+use crate::store::error::StoreError;
+use crate::store::group::GroupStore;
+use crate::store::key::{self, Table};
+use crate::store::prepared::{self, PreparedRoom, Reserve};
+use xcron_core::stored;
+use xcron_core::task::{Task, TaskState};
+use xcron_types::id::TaskKey;
+
+/// From so many tasks of one shard on, a scan is cheaper than reading each, if at least one in `SPARSE` of its rows is wanted.
+const SCANNED_MIN: usize = 4;
+const SPARSE: usize = 3;
+
+impl GroupStore {
+    /// Reads the rows of these tasks into memory, until a commit changes them, and as far as their namespace has room. Blocks.
+    pub fn prepare(&self, mut keys: Vec<TaskKey>, reserve: Reserve<'_>) -> Result<(), StoreError> {
+        keys.sort_by_cached_key(|key| key::task(*key));
+        keys.dedup();
+        let mut is_dense = true;
+        for keys in keys.chunk_by(|one, next| one.shard() == next.shard()) {
+            let commits = self.prepared.commits();
+            let [states, tasks] = [Table::State, Table::Task].map(|table| self.rows_of(table, keys, &mut is_dense));
+            for ((key, state), task) in keys.iter().zip(states?).zip(tasks?) {
+                if let Some((state, task)) = state.zip(task) {
+                    self.prepared
+                        .keep(*key, prepared::Rows::new(&state, &task), commits, reserve);
+                }
+            }
+            if self.room_to_prepare(reserve).free == 0 {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The rows of the sorted `keys` of one shard. A scan that meets too many others is not tried again.
+    fn rows_of(&self, table: Table, keys: &[TaskKey], is_dense: &mut bool) -> Result<Vec<Option<Bytes>>, StoreError> {
+        let stored = keys.iter().map(|key| key::task(*key));
+        if *is_dense && keys.len() >= SCANNED_MIN {
+            let (end, limit) = (
+                [&key::task(keys[keys.len() - 1])[..], &[0]].concat(),
+                SPARSE * keys.len(),
+            );
+            let scanned = self.kv.scan_bounded(table, &key::task(keys[0]), &end, limit)?;
+            *is_dense = scanned.found.len() < limit && scanned.stopped_at.is_none();
+            if *is_dense {
+                let mut rows = scanned.found.into_iter().peekable();
+                let value = |key: [u8; 18]| {
+                    while rows.next_if(|(other, _)| **other < key[..]).is_some() {}
+                    rows.next_if(|(found, _)| **found == key).map(|(_, value)| value)
+                };
+                return Ok(stored.map(value).collect());
+            }
+        }
+        Ok(stored.map(|key| self.kv.get(table, &key)).collect::<Result<_, _>>()?)
+    }
+
+    pub fn room_to_prepare(&self, reserve: Reserve<'_>) -> PreparedRoom {
+        self.prepared.room(reserve)
+    }
+
+    /// The definition and the state of a task for an attempt, and whether they were prepared. If not, the state stays in memory for
+    /// the outcome, which reads it again. The two may be of different revisions.
+    pub fn for_attempt(&self, key: TaskKey, bytes_max: usize) -> Result<Option<(Task, TaskState, bool)>, StoreError> {
+        let decode = |state: &[u8], task: &[u8], is_prepared| {
+            let task = self.header_keys.open(self.decoded(stored::decode_task(task))?);
+            Ok::<_, StoreError>((task, self.decoded(stored::decode_state(state))?, is_prepared))
+        };
+        if let Some(rows) = self.prepared.get(key)
+            && let Some(task) = rows.task()
+        {
+            return decode(rows.state(), task, true).map(Some);
+        }
+        let commits = self.prepared.commits();
+        let Some((state, task)) = self.stored_rows(key)? else {
+            return Ok(None);
+        };
+        let read = decode(&state, &task, false)?;
+        let reserve = Reserve {
+            namespace: read.0.id.namespace(),
+            // Its outcome drops it, or else the next sweep.
+            until_ms: 0,
+            bytes_max,
+        };
+        self.prepared
+            .keep(key, prepared::Rows::new(&state, &[]), commits, reserve);
+        Ok(Some(read))
+    }
+
+    fn stored_rows(&self, key: TaskKey) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+        let key = key::task(key);
+        let Some(state) = self.kv.get(Table::State, &key)? else {
+            return Ok(None);
+        };
+        Ok(self.kv.get(Table::Task, &key)?.map(|task| (state, task)))
+    }
+
+    /// Drops the prepared rows that were to be kept until before `now_ms`.
+    pub fn expire_prepared(&self, now_ms: u64) {
+        self.prepared.expire(now_ms);
+    }
+
+    /// The memory of the prepared rows.
+    pub fn prepared_bytes(&self) -> usize {
+        self.prepared.bytes()
+    }
+}
