@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 umask 022
 
-[ -n "${XCRON:-}" ] || cargo build --profile optimized --locked --features otel
+[ -n "${XCRON:-}" ] || scripts/optimize.sh --features otel
 program=${XCRON:-${CARGO_TARGET_DIR:-target}/optimized/xcron}
 version=$("$program" --version | cut -d ' ' -f 2)
 name=xcron-$version-$(uname -m)-linux

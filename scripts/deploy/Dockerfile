@@ -3,7 +3,7 @@ FROM rust:1.95-bookworm AS build
 WORKDIR /build
 COPY . .
 ARG XCRON_COMMIT
-RUN cargo build --profile optimized --locked --features otel && strip target/optimized/xcron
+RUN rustup component add llvm-tools && scripts/optimize.sh --features otel && strip target/optimized/xcron
 
 FROM debian:bookworm-slim
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
