@@ -1,7 +1,7 @@
 //! Tasks are deleted, updated and paused after their leader has read them in advance. Others are updated by another leader, before the
 //! first one leads again. Each runs as it is at its due time.
 
-use crate::history::{Call, CallResult, Task};
+use crate::history::{Call, CallResult, Task, true_us};
 use crate::options::Options;
 use crate::stage::{Stage, once};
 
@@ -23,7 +23,8 @@ pub(super) async fn play(stage: Stage) {
     let (second, first) = (stage.now_secs() + 90, stage.leader_of("any").await);
     let tasks: Vec<Task> = (0..TASKS).map(|number| once(format!("ready-{number}"), second, "http://ok.test/")).collect();
     let (others, mut client) = (stage.others(first), stage.client(0, first));
-    client.create_all(tasks.clone()).await;
+    let last = once("last".to_owned(), second, "http://ok.test/");
+    client.create_all(tasks.iter().chain([&last]).cloned().collect()).await;
     stage.sleep_ms(2_500).await;
     let updated = |task: &Task| Task {
         body: UPDATED.to_owned(),
@@ -58,8 +59,11 @@ pub(super) async fn play(stage: Stage) {
     stage.fixed(3_000);
     stage.until_planned(first, 3, 3).await;
     stage.demand(stage.leader(0) == Some(first) && stage.now_secs() < second, "the first leader is back in time");
-    stage.sleep_ms(second.saturating_sub(stage.now_secs()) * 1_000 + 3_000).await;
-    for (number, task) in tasks.iter().enumerate() {
+    // Too late to be read again, which would hide a stale row.
+    stage.sleep_ms(true_us(second * 1_000 - 100).saturating_sub(stage.now_us()) / 1_000).await;
+    client.update_surely(updated(&last), &[first]).await;
+    stage.sleep_ms(3_000).await;
+    for (number, task) in tasks.iter().chain([&last]).enumerate() {
         let bodies: Vec<String> = stage.attempts(&task.id).into_iter().map(|attempt| attempt.body).collect();
         let wanted = if number % 4 == 2 { &task.body } else { UPDATED };
         stage.demand(bodies == [wanted], &format!("{} ran once, as it is: {bodies:?}", task.id));
