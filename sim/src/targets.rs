@@ -211,7 +211,6 @@ impl Targets {
             run,
             clock,
             kept: Arc::default(),
-            withdrawn: Arc::default(),
         })
     }
 }
@@ -224,7 +223,6 @@ struct Way {
     clock: Arc<NodeClock>,
     /// Kept connections, by the name of the target.
     kept: Arc<Mutex<BTreeMap<String, Kept>>>,
-    withdrawn: Arc<Mutex<batches::Withdrawn>>,
 }
 
 impl fmt::Debug for Way {
@@ -248,7 +246,6 @@ impl Deliver for Way {
         Box::pin(async move {
             let decided_us = way.clock.true_us();
             let (runs, kept) = (batches::runs(&attempt, &extras.reading), way.kept_for(&attempt));
-            let decided = way.withdrawn.lock().decided_us(&runs, decided_us);
             // The attempt of a node that must crash needs no time to connect.
             let is_there = kept.is_some() || trap.is_some();
             let connecting = way.targets.inner.lock().connecting(&attempt, is_there);
@@ -257,18 +254,15 @@ impl Deliver for Way {
             }
             if let Some(kind) = connecting.failed {
                 let mut plan = none(Duration::ZERO, Answered::Lost, kind);
-                for (run, decided_us) in runs.iter().zip(decided) {
+                for run in &runs {
                     way.begin(run, decided_us, plan);
                 }
                 let (answer, is_sent) = (plan.answer, false);
                 return (Delivered::Ended { answer, is_sent }, plan.read(&extras.reading));
             }
             if !may_send() {
-                let withdrawn = (attempt.task_id.to_string(), way.clock.true_us());
-                way.targets.inner.lock().recorder.lock().withdrawn.push(withdrawn);
-                if runs.len() > 1 {
-                    way.withdrawn.lock().note(&runs, &decided, way.clock.true_us());
-                }
+                let withdrawn = runs.iter().map(|run| (run.task_id.to_string(), way.clock.true_us()));
+                way.targets.inner.lock().recorder.lock().withdrawn.extend(withdrawn);
                 return (Delivered::Withdrawn, None);
             }
             let mut plan = match &extras.report_to {
@@ -279,8 +273,8 @@ impl Deliver for Way {
                 plan.after = TIMEOUT;
             }
             let plans = batches::plans(&runs, &mut plan, &extras.reading, &mut way.targets.inner.lock().dice);
-            let places: Vec<_> = (runs.iter().zip(&plans).zip(decided))
-                .map(|((run, plan), decided_us)| way.begin(run, decided_us, *plan))
+            let places: Vec<_> = (runs.iter().zip(&plans))
+                .map(|(run, plan)| way.begin(run, decided_us, *plan))
                 .collect();
             sleep(plan.after).await;
             for (place, plan) in places.into_iter().zip(plans) {

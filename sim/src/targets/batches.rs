@@ -1,7 +1,5 @@
 //! A request with several runs: each is recorded as an attempt of its own, and the response may list some as failed.
 
-use std::collections::BTreeMap;
-
 use serde_json::json;
 use xcron::fire::deliver::{Attempt, Reading};
 use xcron::id::{FireId, Namespace, TaskId};
@@ -10,23 +8,6 @@ use xcron::webhook::BatchedRun;
 use crate::dice::Dice;
 use crate::history::Answered;
 use crate::targets::plan::{Plan, status};
-
-/// The runs of batches that the last check has stopped. Those that are sent again at once have been on their way since the first time.
-#[derive(Default)]
-pub(super) struct Withdrawn(BTreeMap<(String, u64), u64>);
-
-impl Withdrawn {
-    pub(super) fn note(&mut self, runs: &[Attempt], decided_us: &[u64], now_us: u64) {
-        let keys = runs.iter().map(|run| (run.fire_id.to_string(), now_us));
-        self.0.extend(keys.zip(decided_us.iter().copied()));
-    }
-
-    /// When each run of a request that begins now was decided.
-    pub(super) fn decided_us(&mut self, runs: &[Attempt], now_us: u64) -> Vec<u64> {
-        let since_us = |run: &Attempt| self.0.remove(&(run.fire_id.to_string(), now_us)).unwrap_or(now_us);
-        runs.iter().map(since_us).collect()
-    }
-}
 
 /// The runs in a request, as its body has them.
 pub(super) fn runs(request: &Attempt, reading: &Reading) -> Vec<Attempt> {
