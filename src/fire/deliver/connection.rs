@@ -78,13 +78,11 @@ impl Connection {
         self.decoder.begin(is_head_request);
         self.timer.as_mut().reset(deadline);
         (self.is_written, self.read_bytes) = (false, 0);
-        let (mut written, mut head) = (None, None);
+        let (mut is_writing, mut head) = (true, None);
         let exchange = poll_fn(|context| {
-            if written.is_none()
-                && let Poll::Ready(result) = self.poll_write(context, &mut request)
-            {
+            if is_writing && let Poll::Ready(result) = self.poll_write(context, &mut request) {
                 // After an error, a response or a better reason may still be there to read.
-                (self.is_written, written) = (result.is_ok(), Some(result));
+                (self.is_written, is_writing) = (result.is_ok(), false);
             }
             if head.is_none()
                 && let Poll::Ready(read) = self.poll_head(context)
@@ -92,7 +90,7 @@ impl Connection {
                 head = Some(read?);
             }
             // A target that accepts a request before it has all of it still gets the rest.
-            if (head.as_ref()).is_some_and(|head| written.is_some() || !head.status().is_success()) {
+            if (head.as_ref()).is_some_and(|head| !is_writing || !head.status().is_success()) {
                 return Poll::Ready(Ok(()));
             }
             self.timer.as_mut().poll(context).map(Ok::<_, Failure>)

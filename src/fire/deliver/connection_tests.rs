@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use super::last_look::{CheckedBody, LastCheck};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 
 use super::hostile_target::HostileTarget;
@@ -287,7 +288,15 @@ async fn without_a_free_file_there_is_no_attempt() {
 
 #[tokio::test]
 async fn a_target_that_accepts_a_request_early_still_gets_all_of_it() {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    accepted_early(attempt).await;
+}
+
+#[tokio::test]
+async fn a_target_that_accepts_a_retry_early_still_gets_all_of_it() {
+    accepted_early(own).await;
+}
+
+async fn accepted_early(attempt: fn(Arc<str>) -> Attempt) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let url = format!("http://{}/", listener.local_addr().expect("it is bound"));
     // More than the buffers of a socket hold.
