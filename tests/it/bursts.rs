@@ -1,6 +1,7 @@
 //! What a node does before and after a burst: reading tasks, connecting, the forecast of its end, and the outcomes that a crash loses.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -79,24 +80,19 @@ async fn a_task_that_was_read_in_advance_runs_as_it_is_after_an_update() {
     assert_eq!(sink.wait_for("t", 1).await[0].body, "2");
 }
 
+/// Creates a task whose connection is opened at once, long before it is due.
+async fn create_due_soon(client: &mut Client, target: SocketAddr) {
+    let task = task("t", wall_ms() + 29_000, &format!("http://{target}/"));
+    call(client, Method::POST, "/v1/tasks", &task).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_is_opened_before_the_due_time() {
-    let (place, listener) = (
-        Place::new(),
-        TcpListener::bind("127.0.0.1:0").await.expect("a free port"),
-    );
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let place = Place::new();
     let node = place.node().set("fire.preconnect_ms", 30_000).start().await;
-    let (mut client, url) = (
-        node.client(),
-        format!("http://{}/", listener.local_addr().expect("bound")),
-    );
-    call(
-        &mut client,
-        Method::POST,
-        "/v1/tasks",
-        &task("t", wall_ms() + 29_000, &url),
-    )
-    .await;
+    let mut client = node.client();
+    create_due_soon(&mut client, listener.local_addr().expect("bound")).await;
     let _open = listener.accept().await.expect("a connection");
     assert_eq!(client.count("xcron_attempts_total").await, 0);
     let shown = call(&mut client, Method::GET, "/v1/tasks/t/explain", &Value::Null).await;
@@ -108,17 +104,8 @@ async fn a_target_that_cannot_be_reached_shows_before_its_run_fails() {
     let (place, closed) = (Place::new(), TcpSocket::new_v4().expect("a socket"));
     closed.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
     let node = place.node().set("fire.preconnect_ms", 30_000).start().await;
-    let (mut client, url) = (
-        node.client(),
-        format!("http://{}/", closed.local_addr().expect("bound")),
-    );
-    call(
-        &mut client,
-        Method::POST,
-        "/v1/tasks",
-        &task("t", wall_ms() + 29_000, &url),
-    )
-    .await;
+    let mut client = node.client();
+    create_due_soon(&mut client, closed.local_addr().expect("bound")).await;
     eventually("the metric", async || {
         (client.count("xcron_targets_unreachable").await == 1).then_some(())
     })
