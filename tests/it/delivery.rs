@@ -52,7 +52,7 @@ async fn read_request(stream: &mut TcpStream) -> Option<String> {
 /// A listener with a full backlog. Clients cannot connect before [`Full::open`].
 struct Full {
     listener: TcpListener,
-    fillers: Vec<(SocketAddr, TcpStream)>,
+    _fillers: Vec<TcpStream>,
 }
 
 impl Full {
@@ -64,40 +64,36 @@ impl Full {
         let mut fillers = Vec::new();
         // Each connection fills one entry of the backlog. It is full when a connection is not accepted in time.
         while let Ok(connected) = timeout(Duration::from_millis(300), TcpStream::connect(address)).await {
-            let stream = connected.expect("it is accepted or waits");
-            fillers.push((stream.local_addr().expect("connected"), stream));
+            fillers.push(connected.expect("it is accepted or waits"));
             assert!(fillers.len() < 64, "a backlog of none takes so many");
         }
-        Self { listener, fillers }
+        Self {
+            listener,
+            _fillers: fillers,
+        }
     }
 
     fn url(&self) -> String {
         format!("http://{}/late", self.listener.local_addr().expect("bound"))
     }
 
-    /// Starts to accept, and answers every request with 200. For each connection except the fillers, it returns the task of
-    /// the request, or `None` if no byte was sent.
-    fn open(self) -> Arc<Mutex<Vec<Option<String>>>> {
-        let ended = Arc::new(Mutex::new(Vec::new()));
-        let (listener, shared) = (self.listener, Arc::clone(&ended));
-        let fillers: Vec<_> = self.fillers.into_iter().map(|(address, _)| address).collect();
+    /// Starts to accept, and answers every request with 200 after it has noted its task.
+    fn open(self) -> Seen {
+        let seen = Seen::default();
+        let (listener, shared) = (self.listener, Arc::clone(&seen));
         tokio::spawn(async move {
-            while let Ok((mut stream, peer)) = listener.accept().await {
-                if fillers.contains(&peer) {
-                    continue;
-                }
-                let shared = Arc::clone(&shared);
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let seen = Arc::clone(&shared);
                 tokio::spawn(async move {
-                    let request = read_request(&mut stream).await;
-                    if request.is_some() {
+                    while let Some(request) = read_request(&mut stream).await {
+                        seen.lock().push(request);
                         // The client may have closed the connection.
                         let _ = stream.write_all(OK).await;
                     }
-                    shared.lock().push(request);
                 });
             }
         });
-        ended
+        seen
     }
 }
 
@@ -129,14 +125,13 @@ async fn a_delete_or_update_while_connecting_stops_the_request() {
     });
     client.update("replaced", None, change.to_string()).await.done();
     // Only now the connections can succeed. The kernel has repeated the requests.
-    let ended = full.open();
-    eventually("an end of all four connections", async || {
-        (ended.lock().len() == 4).then_some(())
+    let seen = full.open();
+    // The number of connections says nothing: an attempt that is connecting takes one that another has left idle.
+    eventually("an end of all four attempts", async || {
+        (client.count("xcron_fires_in_flight").await == 0).then_some(())
     })
     .await;
-    let mut requests: Vec<_> = ended.lock().iter().flatten().cloned().collect();
-    requests.sort();
-    assert_eq!(requests, ["kept"]);
+    assert_eq!(*seen.lock(), ["kept"]);
     eventually("its delivery", async || {
         (client.run_count("kept").await == 1).then_some(())
     })
@@ -370,7 +365,8 @@ fn limit_files(node: &Node, soft: Option<usize>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn without_free_file_descriptors_no_attempt_is_counted() {
     let place = Place::new();
-    let node = place.node().start().await;
+    // A connection opened in advance would need no further descriptor.
+    let node = place.node().set("fire.preconnect_ms", 0).start().await;
     let mut client = node.client();
     let (url, seen) = target_that_resets_the_second().await;
     let due = wall_secs() + 3;
