@@ -9,7 +9,14 @@ use std::rc::Rc;
 use url::{ParseError, Position, Url};
 
 /// The latest origin that a thread has seen, and what was computed from it.
-pub struct LastOrigin<T>(RefCell<Option<(String, T)>>);
+pub struct LastOrigin<T>(RefCell<Option<Known<T>>>);
+
+struct Known<T> {
+    start: String,
+    /// Otherwise `start` is a whole URL.
+    ends_before_path: bool,
+    result: T,
+}
 
 thread_local! {
     static PARSED: LastOrigin<Result<Rc<Url>, ParseError>> = const { LastOrigin::none() };
@@ -22,11 +29,19 @@ impl<T: Clone> LastOrigin<T> {
 
     /// The result of `compute` for the start of the URL, which has at least scheme, host and port. It must not depend on the rest.
     pub fn get(&self, url: &str, compute: impl FnOnce(&str) -> T) -> T {
-        let start = before_path(url).unwrap_or(url);
-        match &mut *self.0.borrow_mut() {
-            Some((text, result)) if text == start => result.clone(),
-            last => last.insert((start.to_owned(), compute(start))).1.clone(),
+        let mut last = self.0.borrow_mut();
+        let is_its =
+            |known: &&Known<T>| url.starts_with(&known.start) && (known.ends_before_path || url == known.start);
+        if let Some(known) = last.as_ref().filter(is_its) {
+            return known.result.clone();
         }
+        let start = before_path(url);
+        let known = last.insert(Known {
+            start: start.unwrap_or(url).to_owned(),
+            ends_before_path: start.is_some(),
+            result: compute(start.unwrap_or(url)),
+        });
+        known.result.clone()
     }
 }
 
@@ -55,8 +70,11 @@ pub fn url_of(url: &str) -> Result<Url, ParseError> {
 pub fn plain_path(url: &str) -> Option<&str> {
     let start = before_path(url)?;
     let path = &url[start.len() - 1..];
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-_.~?=&,:+".contains(&byte);
-    let is_kept = url.bytes().all(is_plain) && !start.contains('?') && !path.contains("/.");
+    let is_plain =
+        |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+'..=b'/' | b':' | b'_' | b'~' | b'=' | b'&');
+    let has_dot_segment = path.as_bytes().windows(2).any(|two| two == b"/.");
+    let is_kept =
+        start.bytes().all(is_plain) && path.bytes().all(|byte| is_plain(byte) || byte == b'?') && !has_dot_segment;
     is_kept.then_some(path)
 }
 

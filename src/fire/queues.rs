@@ -22,6 +22,7 @@ mod allowance;
 mod batches;
 mod health;
 mod share;
+mod succession;
 
 pub use allowance::Allowance;
 pub use health::{PROBES, Reaction};

@@ -63,6 +63,11 @@ impl HeaderKeys {
 
     /// Decrypts the values that one of the keys has sealed. The others stay sealed.
     pub fn open(&self, mut task: Task) -> Task {
+        self.open_in_place(&mut task);
+        task
+    }
+
+    pub(crate) fn open_in_place(&self, task: &mut Task) {
         for (_, value) in &mut task.definition.callback.headers {
             if let Some(plain) = value
                 .strip_prefix(SEALED)
@@ -71,7 +76,6 @@ impl HeaderKeys {
                 *value = plain;
             }
         }
-        task
     }
 
     /// Encrypts the secrets of the channel with this key in the directory.

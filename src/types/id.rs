@@ -46,7 +46,7 @@ impl TaskId {
         if matches!(text, "." | "..") {
             return Err(TaskIdError::Dots);
         }
-        let allowed = |b: u8| b.is_ascii_alphanumeric() || b"._:-".contains(&b);
+        let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b':' | b'-');
         if !text.bytes().all(allowed) {
             return Err(TaskIdError::Character);
         }

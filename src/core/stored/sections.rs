@@ -33,7 +33,24 @@ struct Section<'a> {
 
 /// The sections of one record, sorted by number.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Sections<'a>(#[serde(borrow)] Vec<Section<'a>>);
+#[serde(from = "Vec<Section<'a>>", bound(deserialize = "'de: 'a"))]
+pub(super) struct Sections<'a> {
+    all: Vec<Section<'a>>,
+    /// Has the [`bit`] of each. A record is asked for dozens of sections, and has few.
+    #[serde(skip)]
+    bits: u64,
+}
+
+const fn bit(number: u8) -> u64 {
+    1 << (number % 64)
+}
+
+impl<'a> From<Vec<Section<'a>>> for Sections<'a> {
+    fn from(all: Vec<Section<'a>>) -> Self {
+        let bits = all.iter().fold(0, |bits, section| bits | bit(section.number));
+        Self { all, bits }
+    }
+}
 
 impl Sections<'_> {
     /// Adds a section if there is a value. Call it in the order of the numbers, so that equal records have equal bytes.
@@ -43,19 +60,29 @@ impl Sections<'_> {
             // Most sections fit, so the buffer seldom grows.
             let bytes = postcard::to_extend(&value, Vec::with_capacity(48));
             let bytes = bytes.expect("plain structs encode into memory").into();
-            self.0.push(Section { number, bytes });
+            self.all.push(Section { number, bytes });
+            self.bits |= bit(number);
         }
     }
 
     /// Inlined, because most sections are missing.
     #[inline]
     pub(super) fn get<T: DeserializeOwned>(&self, what: &'static str, number: u8) -> Result<Option<T>, RecordError> {
-        let found = self.0.iter().find(|section| section.number == number);
+        if self.bits & bit(number) == 0 {
+            Ok(None)
+        } else {
+            self.find(what, number)
+        }
+    }
+
+    #[inline(never)]
+    fn find<T: DeserializeOwned>(&self, what: &'static str, number: u8) -> Result<Option<T>, RecordError> {
+        let found = self.all.iter().find(|section| section.number == number);
         found.map(|section| whole(what, &section.bytes)).transpose()
     }
 
     pub(super) fn numbers(&self) -> impl Iterator<Item = u8> {
-        self.0.iter().map(|section| section.number)
+        self.all.iter().map(|section| section.number)
     }
 
     /// Refuses sections that are not among the `known`.

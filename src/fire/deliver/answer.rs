@@ -33,8 +33,9 @@ pub(super) fn summary<B>(response: &Response<B>, now_ms: u64) -> TargetAnswer {
 /// The end of the task outranks that of the fire. `webhook-delivery` is a header of other services that send webhooks.
 fn wish(headers: &HeaderMap) -> Wish {
     let says = |name: &str, wanted: &str| {
-        let mut values = headers.get_all(name).into_iter();
-        values.any(|value| value.as_bytes().trim_ascii().eq_ignore_ascii_case(wanted.as_bytes()))
+        // Few headers are compared sooner than a name is parsed and hashed.
+        let mut values = headers.iter().filter(|(other, _)| other.as_str() == name);
+        values.any(|(_, value)| value.as_bytes().trim_ascii().eq_ignore_ascii_case(wanted.as_bytes()))
     };
     if says(xcron_types::webhook::STOP, "true") {
         Wish::EndTask

@@ -2,7 +2,8 @@
 //!
 //! They are a public interface: a target may rely on each of them.
 
-use std::fmt::Write as _;
+use std::cell::RefCell;
+use std::sync::Arc;
 
 use http::header::{ACCEPT, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
 
@@ -16,25 +17,47 @@ pub(super) const AGENT: &str = concat!("xcron/", env!("CARGO_PKG_VERSION"));
 /// The headers that reqwest adds, unless the task has its own.
 pub(super) const DEFAULTS: [(HeaderName, &str); 2] = [(ACCEPT, "*/*"), (USER_AGENT, AGENT)];
 
+/// Names and values, as a task has them.
+type Listed = Arc<[(String, String)]>;
+
+// The runs of a burst mostly have the same of both, so each thread keeps the last.
+thread_local! {
+    static LAST_HEADERS: RefCell<Option<(Listed, Arc<HeaderMap>)>> = const { RefCell::new(None) };
+    static LAST_DUE: RefCell<Option<(u64, String)>> = const { RefCell::new(None) };
+}
+
 /// The headers of the task. None has the name of one of [`own_headers`].
-pub(super) fn task_headers(attempt: &Attempt) -> HeaderMap {
+pub(super) fn task_headers(listed: &Listed) -> Arc<HeaderMap> {
+    LAST_HEADERS.with_borrow_mut(|last| Arc::clone(remembered(last, listed, || Arc::new(parsed(listed)))))
+}
+
+fn parsed(listed: &Listed) -> HeaderMap {
     // Both were checked when the task was created.
     let parse = |(name, value): &(String, String)| Some((name.parse().ok()?, value.parse().ok()?));
     let mut headers = HeaderMap::new();
-    for (name, value) in attempt.headers.iter().filter_map(parse) {
+    for (name, value) in listed.iter().filter_map(parse) {
         headers.insert::<HeaderName>(name, value);
     }
     headers
 }
 
-/// Gives `put` the name and the value of each header that xcron sets for this attempt.
+fn remembered<'a, K: Clone + PartialEq, T>(
+    last: &'a mut Option<(K, T)>,
+    key: &K,
+    compute: impl FnOnce() -> T,
+) -> &'a T {
+    last.take_if(|(known, _)| known != key);
+    &last.get_or_insert_with(|| (key.clone(), compute())).1
+}
+
+/// Gives `put` the name and the value of each header that xcron sets for this attempt. Each value is valid in a header.
 pub(super) fn own_headers(
     attempt: &Attempt,
     extras: &Extras,
     secret: &ClusterSecret,
     mut put: impl FnMut(&'static str, &str),
 ) {
-    let (mut fire_id, mut number) = (String::new(), itoa::Buffer::new());
+    let (mut fire_id, mut number) = (String::with_capacity(32), itoa::Buffer::new());
     attempt.fire_id.write_to(&mut fire_id);
     let (timestamp, namespace) = (number.format(attempt.now_ms / 1_000), attempt.task_id.namespace());
     if let Some(name) = &attempt.sign_with {
@@ -45,22 +68,25 @@ pub(super) fn own_headers(
     }
     put(webhook::ID, &fire_id);
     put(webhook::TIMESTAMP, timestamp);
-    put(webhook::NAMESPACE, namespace);
+    put(webhook::NAMESPACE, valid(namespace));
     put(webhook::TRACEPARENT, &traceparent(&fire_id, attempt.attempt));
     if let Some(batch) = &extras.reading.batch {
         return put(webhook::BATCH, number.format(batch.runs.len()));
     }
-    put(webhook::TASK_ID, attempt.task_id.id());
-    put(webhook::DUE, &rfc3339_ms(attempt.due_ms));
+    put(webhook::TASK_ID, valid(attempt.task_id.id()));
+    LAST_DUE.with_borrow_mut(|last| {
+        let due = remembered(last, &attempt.due_ms, || rfc3339_ms(attempt.due_ms));
+        put(webhook::DUE, due);
+    });
     put(webhook::TRIGGER, attempt.trigger.name());
     put(webhook::ATTEMPT, number.format(attempt.attempt));
     put(webhook::RUN, number.format(attempt.run));
     put(webhook::GENERATION, number.format(attempt.generation));
     if let Some(to) = &extras.report_to {
-        put(webhook::REPORT_URL, &to.url);
-        put(webhook::REPORT_ORIGINS, &to.origins);
+        put(webhook::REPORT_URL, valid(&to.url));
+        put(webhook::REPORT_ORIGINS, valid(&to.origins));
         for (name, value) in &to.others {
-            put(name, value);
+            put(name, valid(value));
         }
     }
 }
@@ -71,9 +97,10 @@ pub(super) fn add_defaults(headers: &mut HeaderMap) {
     }
 }
 
-/// Text that is not valid in a header becomes empty. This never happens to a task id, which the API has checked.
-pub(super) fn text(text: &str) -> HeaderValue {
-    text.parse().unwrap_or(HeaderValue::from_static(""))
+/// Text that is not valid in a header becomes empty, so none can add a line. This never happens to a task id, which the API has checked.
+fn valid(text: &str) -> &str {
+    let is_valid = text.bytes().all(|byte| !byte.is_ascii_control() || byte == b'\t');
+    if is_valid { text } else { "" }
 }
 
 /// W3C trace context. The fire is the trace, and each attempt is a span of it. So the traces of a target can be found by fire id,
@@ -84,8 +111,12 @@ pub fn traceparent(fire_id: &str, attempt: u16) -> String {
     let span = mix(low.wrapping_add(u64::from(attempt)));
     // Flag 01 means "sampled": without it, many targets would not record these requests.
     let mut text = String::with_capacity(55);
-    write!(text, "00-{fire_id}-{span:016x}-01").expect("a string takes it");
-    text
+    text.extend(["00-", fire_id, "-"]);
+    // `format!` takes several times as long.
+    for byte in span.to_be_bytes() {
+        text.extend([byte >> 4, byte & 15].map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])));
+    }
+    text + "-01"
 }
 
 /// Spreads similar values over all 64 bits (the finalizer of splitmix64). Never 0, which is not a valid span id.
@@ -122,7 +153,15 @@ mod tests {
 
     #[test]
     fn text_that_is_no_valid_header_becomes_empty() {
-        assert_eq!(text("a\r\nb: c"), "");
-        assert_eq!(text("a"), "a");
+        assert_eq!(valid("a\r\nb: c"), "");
+        assert_eq!(valid("a\té"), "a\té");
+    }
+
+    #[test]
+    fn a_task_never_gets_the_headers_of_the_one_before() {
+        for value in ["1", "1", "2", "1"] {
+            let headers = task_headers(&[("A".to_owned(), value.to_owned())].into());
+            assert_eq!(headers["a"], value);
+        }
     }
 }

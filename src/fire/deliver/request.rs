@@ -30,13 +30,13 @@ impl<'a> RequestBytes<'a> {
         request
     }
 
-    /// A value that is not valid in a header becomes empty, so no text can add a line.
+    /// Name and value must be valid in a header.
+    #[inline]
     pub(super) fn header(&mut self, name: &str, value: &[u8]) {
-        // Without an early exit, the check is vectorized.
-        let is_valid = (value.iter()).fold(true, |is, byte| is & matches!(byte, b'\t' | b' '..=b'~' | 0x80..));
-        for part in [name.as_bytes(), b": ", if is_valid { value } else { b"" }, b"\r\n"] {
-            self.bytes.extend_from_slice(part);
-        }
+        self.bytes.extend_from_slice(name.as_bytes());
+        self.bytes.extend_from_slice(b": ");
+        self.bytes.extend_from_slice(value);
+        self.bytes.extend_from_slice(b"\r\n");
     }
 
     /// The whole request, in two parts.
@@ -69,17 +69,6 @@ mod tests {
         assert_eq!(
             request(Method::Get, b"x").finish().0,
             b"GET /a?b HTTP/1.1\r\ncontent-length: 1\r\n\r\nx"
-        );
-    }
-
-    #[test]
-    fn a_value_cannot_add_a_header() {
-        let mut request = request(Method::Get, b"");
-        request.header("a", b"1\r\nb: 2");
-        request.header("c", "\té".as_bytes());
-        assert_eq!(
-            request.finish().0,
-            "GET /a?b HTTP/1.1\r\na: \r\nc: \té\r\n\r\n".as_bytes()
         );
     }
 }

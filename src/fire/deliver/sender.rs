@@ -15,7 +15,7 @@ use crate::deliver::answer::{ResponseBody, read_and_drop, summary};
 use crate::deliver::clients::Clients;
 use crate::deliver::credentials::{Credential, Credentials, Token};
 use crate::deliver::failure::Failure;
-use crate::deliver::headers::{DEFAULTS, own_headers, task_headers, text};
+use crate::deliver::headers::{DEFAULTS, own_headers, task_headers};
 use crate::deliver::last_look::{CheckedBody, LastCheck};
 use crate::deliver::pool::Kept;
 use crate::deliver::redact::Secrets;
@@ -129,11 +129,12 @@ impl Sender {
         };
         #[expect(clippy::disallowed_methods, reason = "it only sets timers of the runtime")]
         let deadline = Instant::now() + time;
-        let (site, mut headers) = (self.site(&attempt.url)?, task_headers(attempt));
+        let (site, mut headers) = (self.site(&attempt.url)?, task_headers(&attempt.headers));
         let credential = self.credentials.find(&site.url, attempt.task_id.namespace());
         let (mut clients, mut token) = (&self.clients, None);
         if let Some(credential) = &credential {
-            credential.apply(&mut headers);
+            let headers = Arc::make_mut(&mut headers);
+            credential.apply(headers);
             clients = credential.clients.as_ref().unwrap_or(clients);
             if let Some(tokens) = &credential.tokens
                 && !headers.contains_key(AUTHORIZATION)
@@ -157,7 +158,7 @@ impl Sender {
         // What few attempts need is boxed, so that the future of all others stays small.
         match sending.kept(&site).await? {
             Some(kept) => sending.on_kept(kept, &site, &headers).await,
-            None => Box::pin(sending.on_own(headers)).await,
+            None => Box::pin(sending.on_own(Arc::unwrap_or_clone(headers))).await,
         }
     }
 }
@@ -232,7 +233,7 @@ impl Sending<'_> {
         let method = Method::from_bytes(attempt.method.name().as_bytes()).map_err(|_| bad_url())?;
         let mut request = reqwest::Request::new(method, url_of(&attempt.url).map_err(|_| bad_url())?);
         own_headers(attempt, self.extras, self.secret, |name, value| {
-            headers.insert(name, text(value));
+            headers.insert(name, value.parse().unwrap_or(HeaderValue::from_static("")));
         });
         *request.headers_mut() = headers;
         let bytes = (attempt.method.has_body() || !attempt.body.is_empty()).then(|| attempt.body.clone());

@@ -1,7 +1,6 @@
 //! Looks at the fires of the next seconds, once a second: has their connections opened, and tells the limited flows when they are due.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
@@ -44,8 +43,7 @@ impl Dispatcher {
         loop {
             tokio::time::sleep(until_next_second(parts.clock.as_ref())).await;
             while connecting.try_join_next().is_some() {}
-            let may_fire = self.0.knows_limits.load(Ordering::SeqCst) && !self.0.is_held.load(Ordering::SeqCst);
-            let Some(now_ms) = parts.trusted_clock.wall_ms().filter(|_| may_fire) else {
+            let Some(now_ms) = parts.trusted_clock.wall_ms().filter(|_| self.may_begin()) else {
                 continue;
             };
             let (now, flows) = (parts.clock.monotonic(), self.upcoming(now_ms));

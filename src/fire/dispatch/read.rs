@@ -27,13 +27,13 @@ impl Dispatcher {
     /// `None` if the task was deleted.
     pub(super) fn read(&self, group: &Group, fire: Queued) -> Result<Option<Box<Fired>>, Requeue> {
         let parts = &self.0.parts;
-        let read = group.store().for_attempt(fire.key, self.0.prepared_bytes_max);
-        let read = read.map_err(|error| {
-            parts.failure.report(error.to_string());
-            Requeue
-        });
-        let Some((stored, state, was_prepared)) = read? else {
-            return Ok(None);
+        let (stored, state, was_prepared) = match group.store().for_attempt(fire.key, self.0.prepared_bytes_max) {
+            Ok(Some(read)) => read,
+            Ok(None) => return Ok(None),
+            Err(error) => {
+                parts.failure.report(error.to_string());
+                return Err(Requeue);
+            }
         };
         if stored.revision != state.revision {
             // The task was updated between the two reads.

@@ -8,7 +8,7 @@ use crate::dispatch::batch::Waiting;
 use crate::dispatch::fired::Fired;
 use crate::dispatch::made::{Made, Requeue};
 use crate::dispatch::outcomes::Begun;
-use crate::dispatch::{Dispatcher, Queued};
+use crate::dispatch::{Dispatcher, Pressure, Queued};
 
 /// A fire that holds a permit to be in flight, with its task.
 struct Started {
@@ -26,22 +26,31 @@ impl Dispatcher {
         }
     }
 
-    /// The task is read here, and not in its slot: a batch must take its fires before they get slots of their own.
+    pub(super) fn may_begin(&self) -> bool {
+        self.0.knows_limits.load(Ordering::SeqCst) && !self.0.is_held.load(Ordering::SeqCst)
+    }
+
     fn start(&self) -> Option<Started> {
-        while self.0.knows_limits.load(Ordering::SeqCst) && !self.0.is_held.load(Ordering::SeqCst) {
-            let fire = self.pop()?;
-            let Some(begun) = self.begin(fire) else {
-                self.finish(fire);
-                continue;
-            };
-            let task = self.read(&begun.group, fire);
-            let others = match &task {
-                Ok(Some(first)) if first.batch_max.is_some() => self.candidates(fire, first, 1),
-                _ => Vec::new(),
-            };
-            return Some(Started { begun, task, others });
+        while self.may_begin() {
+            if let Some(started) = self.start_fire(self.pop()?) {
+                return Some(started);
+            }
         }
         None
+    }
+
+    /// The task is read here, and not in its slot: a batch must take its fires before they get slots of their own.
+    fn start_fire(&self, fire: Queued) -> Option<Started> {
+        let Some(begun) = self.begin(fire) else {
+            self.finish(fire);
+            return None;
+        };
+        let task = self.read(&begun.group, fire);
+        let others = match &task {
+            Ok(Some(first)) if first.batch_max.is_some() => self.candidates(fire, first, 1),
+            _ => Vec::new(),
+        };
+        Some(Started { begun, task, others })
     }
 
     fn pop(&self) -> Option<Queued> {
@@ -62,24 +71,39 @@ impl Dispatcher {
         None
     }
 
+    /// Ends a fire. Returns the next one of its flow, if that has got its permit and nothing else may start.
+    fn succeed(&self, begun: Begun, made: Result<Made, Requeue>) -> Option<Started> {
+        let next = (self.may_begin()).then(|| self.0.queues.lock().succeed(begun.fire.target));
+        let next = next.flatten();
+        let pressure = if next.is_some() {
+            Pressure::Backlog
+        } else {
+            self.finish(begun.fire)
+        };
+        self.end(begun, made, pressure);
+        self.start_fire(next?.fire)
+    }
+
     async fn slot(self, first: Started) {
         let mut next = Some(first);
         while let Some(Started { begun, task, others }) = next {
-            match task {
-                // Boxed, so that the future of a slot stays small.
-                Ok(Some(task)) if task.batch_max.is_some() => Box::pin(self.batch(begun, task, others)).await,
-                task => {
-                    let made = match task {
-                        Ok(Some(task)) => self.attempts(&begun.group, begun.fire, task).await,
-                        Ok(None) => Ok(Made::default()),
-                        Err(Requeue) => Err(Requeue),
-                    };
-                    let pressure = self.finish(begun.fire);
-                    self.end(begun, made, pressure);
+            next = match task {
+                Ok(Some(task)) if task.batch_max.is_some() => {
+                    // Boxed, so that the future of a slot stays small.
+                    Box::pin(self.batch(begun, task, others)).await;
+                    None
                 }
+                Ok(Some(task)) => {
+                    let made = self.attempts(&begun.group, begun.fire, task).await;
+                    self.succeed(begun, made)
+                }
+                Ok(None) => self.succeed(begun, Ok(Made::default())),
+                Err(Requeue) => self.succeed(begun, Err(Requeue)),
+            };
+            if next.is_none() {
+                next = self.start();
+                self.start_allowed();
             }
-            next = self.start();
-            self.start_allowed();
             // Fires that end without a request never wait.
             tokio::task::consume_budget().await;
         }

@@ -93,6 +93,13 @@ impl<K: Copy + Ord + Hash> Share<K> {
         }
     }
 
+    /// This host, which is in no line, has been served.
+    pub(super) fn served(&mut self, key: K, turn: u64) {
+        if let Some(host) = self.hosts.get_mut(&key) {
+            host.turn = turn;
+        }
+    }
+
     /// The flow that may take `cost` permits now, while the node has `free` ones.
     pub(super) fn next(&self, free: usize, cost: usize) -> Option<K> {
         let all = ((self.permits() + free) * TAKEN_PER_FREE).div_ceil(TAKEN_PER_FREE + 1);

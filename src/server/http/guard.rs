@@ -129,7 +129,7 @@ fn host(headers: &HeaderMap, version: Version) -> Result<Option<Authority>, Refu
     };
     let text = first.to_str().map_err(|_| Refused::Host)?;
     // A port without a host is refused too.
-    let is_host = |host: &Authority| !host.host().is_empty() && !host.as_str().contains('@');
+    let is_host = |host: &Authority| !host.as_str().starts_with(':') && !host.as_str().contains('@');
     let host = text.parse().ok().filter(|host| second.is_none() && is_host(host));
     host.map(Some).ok_or(Refused::Host)
 }

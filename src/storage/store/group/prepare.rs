@@ -66,7 +66,8 @@ impl GroupStore {
     /// the outcome, which reads it again. The two may be of different revisions.
     pub fn for_attempt(&self, key: TaskKey, bytes_max: usize) -> Result<Option<(Task, TaskState, bool)>, StoreError> {
         let decode = |state: &[u8], task: &[u8], is_prepared| {
-            let task = self.header_keys.open(self.decoded(stored::decode_task(task))?);
+            let mut task = self.decoded(stored::decode_task(task))?;
+            self.header_keys.open_in_place(&mut task);
             Ok::<_, StoreError>((task, self.decoded(stored::decode_state(state))?, is_prepared))
         };
         if let Some(rows) = self.prepared.get(key)

@@ -1,0 +1,97 @@
+//! The short way from one item of a burst to the next: its permit stays with its flow, so no line of waiting flows changes.
+
+use std::hash::Hash;
+
+use crate::queues::health::Health;
+use crate::queues::{Allowance, Queues};
+
+/// While less than this part of all permits is taken, the shares deny none to a flow whose target answers.
+const PLENTY_DIVISOR: usize = 3;
+
+impl<K: Copy + Ord + Hash, T> Queues<K, T> {
+    /// [`Self::finish`] and then [`Self::pop`], if it is plain that the flow gets its permit again and that nothing else may start.
+    /// Otherwise `None`, and nothing has changed.
+    pub fn succeed(&mut self, target: K) -> Option<T> {
+        let is_plenty = self.permits * PLENTY_DIVISOR < self.limits.in_flight_max;
+        if !is_plenty || !self.ready.is_empty() || self.counts_connecting || self.needs_permit(target) {
+            return None;
+        }
+        let queue = self.targets.get_mut(&target)?;
+        let space = self.spaces.get_mut(&queue.owner.namespace)?;
+        let is_at_its_limit = queue.record.health() == Health::Answers && queue.in_flight == queue.record.allowed;
+        if !is_at_its_limit || space.allowance != Allowance::default() {
+            return None;
+        }
+        let item = queue.waiting.pop_front()?;
+        (self.turns, self.waiting, space.waiting) = (self.turns + 1, self.waiting - 1, space.waiting - 1);
+        (queue.turn, space.turn) = (self.turns, self.turns);
+        queue.record.credit = queue.record.credit.saturating_sub(1);
+        queue.stand(true);
+        space.share.served(queue.owner.host, self.turns);
+        Some(item)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use proptest::prelude::*;
+
+    use crate::queues::{FlowOwner, QueueLimits, Queues, Reaction};
+
+    fn push(queues: &mut Queues<u8, usize>, flow: u8, item: usize) {
+        let (namespace, host) = (["a", "b"][usize::from(flow / 3)].into(), 10 + flow / 2);
+        queues.push_for(flow, &FlowOwner { namespace, host }, item);
+    }
+
+    fn drain(queues: &mut Queues<u8, usize>) -> Vec<(u8, usize)> {
+        std::iter::from_fn(|| queues.pop()).collect()
+    }
+
+    #[test]
+    fn a_flow_at_its_limit_keeps_its_permit() {
+        let mut queues = Queues::new(QueueLimits {
+            in_flight_max: 100,
+            in_flight_per_target_max: 2,
+        });
+        (0..9).for_each(|item| push(&mut queues, 0, item));
+        assert_eq!(drain(&mut queues), [(0, 0), (0, 1)]);
+        queues.record_reaction(0, Reaction::Answer, Duration::ZERO);
+        assert_eq!(queues.succeed(0), Some(2));
+        assert_eq!(queues.counts(0), (6, 2));
+    }
+
+    proptest! {
+        #[test]
+        fn it_starts_what_finish_and_pop_would(
+            (in_flight_max, in_flight_per_target_max) in (4..24_usize, 1..5_usize),
+            steps in prop::collection::vec((0..20_u8, 0..12_u8), 1..600),
+        ) {
+            let limits = QueueLimits { in_flight_max, in_flight_per_target_max };
+            let (mut short, mut long) = (Queues::new(limits), Queues::new(limits));
+            for (step, (kind, flow)) in steps.into_iter().enumerate() {
+                // The first flow is the busiest.
+                let flow = flow.saturating_sub(7);
+                if kind < 2 {
+                    for queues in [&mut short, &mut long] {
+                        (0..6).for_each(|item| push(queues, flow, 6 * step + item));
+                    }
+                } else if long.counts(flow).1 > 0 {
+                    let reaction = if kind == 2 { Reaction::Silence } else { Reaction::Answer };
+                    for queues in [&mut short, &mut long] {
+                        queues.record_reaction(flow, reaction, Duration::from_secs(step as u64));
+                    }
+                    long.finish(flow);
+                    if let Some(item) = short.succeed(flow) {
+                        prop_assert_eq!(drain(&mut long), [(flow, item)]);
+                    } else {
+                        short.finish(flow);
+                    }
+                }
+                prop_assert_eq!(drain(&mut short), drain(&mut long));
+                prop_assert_eq!((short.waiting(), short.in_flight()), (long.waiting(), long.in_flight()));
+            }
+        }
+    }
+}
