@@ -66,15 +66,23 @@ pub fn url_of(url: &str) -> Result<Url, ParseError> {
     }
 }
 
+/// The bytes that no parser escapes or changes.
+const PLAIN: [bool; 256] = {
+    let (mut plain, mut byte) = ([false; 256], 0_u8);
+    while byte.is_ascii() {
+        plain[byte as usize] =
+            byte.is_ascii_alphanumeric() || matches!(byte, b'+'..=b'/' | b':' | b'_' | b'~' | b'?' | b'=' | b'&');
+        byte += 1;
+    }
+    plain
+};
+
 /// The path and query of a URL as a request has them, if they need no normalisation.
 pub fn plain_path(url: &str) -> Option<&str> {
     let start = before_path(url)?;
     let path = &url[start.len() - 1..];
-    let is_plain =
-        |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+'..=b'/' | b':' | b'_' | b'~' | b'=' | b'&');
-    let has_dot_segment = path.as_bytes().windows(2).any(|two| two == b"/.");
-    let is_kept =
-        start.bytes().all(is_plain) && path.bytes().all(|byte| is_plain(byte) || byte == b'?') && !has_dot_segment;
+    let is_plain = url.bytes().all(|byte| PLAIN[usize::from(byte)]);
+    let is_kept = is_plain && !start.as_bytes().contains(&b'?') && !path.as_bytes().windows(2).any(|two| two == b"/.");
     is_kept.then_some(path)
 }
 

@@ -259,6 +259,11 @@ impl From<[u8; 16]> for FireId {
 }
 
 impl FireId {
+    /// The number in its last 16 digits.
+    pub fn low_half(self) -> u64 {
+        self.0.last_chunk().map_or(0, |low| u64::from_be_bytes(*low))
+    }
+
     /// Appends its text. A burst does this for every run, so it avoids the formatting machinery.
     pub fn write_to(self, text: &mut String) {
         text.push_str(uuid::Uuid::from_bytes(self.0).simple().encode_lower(&mut [0; 32]));

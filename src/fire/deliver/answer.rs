@@ -9,6 +9,16 @@ use hyper::body::Body;
 use xcron_core::retry::{TargetAnswer, Wish};
 use xcron_types::instant::http_date_ms;
 use xcron_types::limits::ANSWER_BYTES_MAX;
+use xcron_types::webhook;
+
+/// The headers that are read here and in `capture.rs`. A response on a kept connection has no others.
+pub(super) const READ_HEADERS: [&str; 5] = [
+    "retry-after",
+    webhook::STOP,
+    webhook::DELIVERY,
+    "content-type",
+    "content-encoding",
+];
 
 /// The body of a response from either client.
 pub(super) trait ResponseBody: Body<Data = Bytes, Error: Send> + Send + Unpin {}
@@ -37,9 +47,9 @@ fn wish(headers: &HeaderMap) -> Wish {
         let mut values = headers.iter().filter(|(other, _)| other.as_str() == name);
         values.any(|(_, value)| value.as_bytes().trim_ascii().eq_ignore_ascii_case(wanted.as_bytes()))
     };
-    if says(xcron_types::webhook::STOP, "true") {
+    if says(webhook::STOP, "true") {
         Wish::EndTask
-    } else if says(xcron_types::webhook::DELIVERY, "abort-message") {
+    } else if says(webhook::DELIVERY, "abort-message") {
         Wish::EndFire
     } else {
         Wish::Nothing

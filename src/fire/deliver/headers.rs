@@ -6,9 +6,11 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use http::header::{ACCEPT, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
+use uuid::Uuid;
 
 use crate::deliver::{Attempt, Extras};
 use xcron_runtime::secret::ClusterSecret;
+use xcron_types::id::FireId;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::webhook;
 
@@ -69,7 +71,7 @@ pub(super) fn own_headers(
     put(webhook::ID, &fire_id);
     put(webhook::TIMESTAMP, timestamp);
     put(webhook::NAMESPACE, valid(namespace));
-    put(webhook::TRACEPARENT, &traceparent(&fire_id, attempt.attempt));
+    put(webhook::TRACEPARENT, &traceparent(attempt.fire_id, attempt.attempt));
     if let Some(batch) = &extras.reading.batch {
         return put(webhook::BATCH, number.format(batch.runs.len()));
     }
@@ -105,17 +107,16 @@ fn valid(text: &str) -> &str {
 
 /// W3C trace context. The fire is the trace, and each attempt is a span of it. So the traces of a target can be found by fire id,
 /// and attempts of one fire are together. The ids are computed and not random: a repetition sends the same bytes.
-pub fn traceparent(fire_id: &str, attempt: u16) -> String {
-    let low = fire_id.get(16..).unwrap_or_default();
-    let low = u64::from_str_radix(low, 16).unwrap_or_default();
-    let span = mix(low.wrapping_add(u64::from(attempt)));
-    // Flag 01 means "sampled": without it, many targets would not record these requests.
+pub fn traceparent(fire_id: FireId, attempt: u16) -> String {
+    let span = mix(fire_id.low_half().wrapping_add(u64::from(attempt)));
+    let mut digits = [0; 32];
+    // Not `format!`, which takes several times as long.
     let mut text = String::with_capacity(55);
-    text.extend(["00-", fire_id, "-"]);
-    // `format!` takes several times as long.
-    for byte in span.to_be_bytes() {
-        text.extend([byte >> 4, byte & 15].map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])));
-    }
+    text.push_str("00-");
+    fire_id.write_to(&mut text);
+    text.push('-');
+    text.push_str(&Uuid::from_u128(span.into()).simple().encode_lower(&mut digits)[16..]);
+    // Flag 01 means "sampled": without it, many targets would not record these requests.
     text + "-01"
 }
 
@@ -133,7 +134,7 @@ mod tests {
 
     #[test]
     fn spans_are_frozen_valid_and_differ_by_attempt() {
-        let fire_id = "a037969387e65d81c692da75d980e3b0";
+        let fire_id = FireId::parse("a037969387e65d81c692da75d980e3b0").expect("32 digits");
         let first = traceparent(fire_id, 1);
         assert_eq!(first.len(), 55);
         assert_eq!(first, "00-a037969387e65d81c692da75d980e3b0-76bf6b6cae6840a6-01");

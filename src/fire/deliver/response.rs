@@ -5,14 +5,18 @@
 use std::mem::MaybeUninit;
 
 use bytes::{Buf, Bytes, BytesMut};
-use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
-use httparse::Status;
+use http::{HeaderValue, Response, StatusCode};
+use httparse::{Header, Status};
 
+use crate::deliver::answer::READ_HEADERS;
 use xcron_types::limits::ANSWER_HEADERS_MAX;
 
 /// The longest chunk size with its extensions, and the longest trailer.
 const LINE_BYTES_MAX: usize = 16 << 10;
+
+const CONNECTION: &str = "connection";
+const CONTENT_LENGTH: &str = "content-length";
+const TRANSFER_ENCODING: &str = "transfer-encoding";
 
 /// Why bytes are no response.
 #[derive(Debug, thiserror::Error)]
@@ -77,7 +81,7 @@ impl Decoder {
         self.is_done()
     }
 
-    /// Takes the head of the final response from `input`. `None` if it needs more.
+    /// Takes the head of the final response from `input`, with the [`READ_HEADERS`]. `None` if it needs more.
     pub(super) fn head(&mut self, input: &mut BytesMut) -> Result<Option<Response<()>>, Malformed> {
         while let Next::Head { searched } = self.next {
             input.advance(input.iter().take_while(|byte| b"\r\n".contains(byte)).count());
@@ -85,30 +89,53 @@ impl Decoder {
             let new = &input[searched.saturating_sub(2)..];
             let may_end = searched == 0 || new.windows(2).any(|two| two == b"\n\n" || two == b"\n\r");
             let parsed = if may_end && !input.is_empty() {
-                parse(input)?
+                self.parse(input)?
             } else {
                 None
             };
-            let Some((head, is_http_10)) = parsed else {
+            if parsed.is_none() {
                 self.next = Next::Head { searched: input.len() };
                 break;
-            };
-            let (status, headers) = (head.status(), head.headers());
-            if status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS {
-                self.next = Next::Head { searched: 0 };
-                continue;
             }
-            let says = |wanted: &[u8]| list(headers, CONNECTION).any(|token| token.eq_ignore_ascii_case(wanted));
-            self.is_last |= status.is_informational() || says(b"close") || is_http_10 && !says(b"keep-alive");
-            self.is_last |= headers.contains_key(TRANSFER_ENCODING) && headers.contains_key(CONTENT_LENGTH);
-            if !self.is_for_head_request && !matches!(status.as_u16(), 101 | 204 | 304) {
-                self.next = framing(headers, is_http_10)?;
-            } else {
-                self.next = Next::Nothing;
+            if !matches!(self.next, Next::Head { .. }) {
+                return Ok(parsed);
             }
-            return Ok(Some(head));
         }
         Ok(None)
+    }
+
+    /// Takes a head from `input`, if it is complete, and notes what follows it.
+    fn parse(&mut self, input: &mut BytesMut) -> Result<Option<Response<()>>, Malformed> {
+        let mut room = [MaybeUninit::uninit(); ANSWER_HEADERS_MAX];
+        let mut parsed = httparse::Response::new(&mut []);
+        let found = httparse::ParserConfig::default()
+            // The status line decides. Faulty headers must not hide it.
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .allow_spaces_after_header_name_in_responses(true)
+            .ignore_invalid_headers_in_responses(true)
+            .parse_response_with_uninit_headers(&mut parsed, input, &mut room)?;
+        let Status::Complete(length) = found else {
+            return Ok(None);
+        };
+        let status = StatusCode::from_u16(parsed.code.unwrap_or(0)).map_err(|_| Malformed::Part("status"))?;
+        let (headers, is_http_10) = (&*parsed.headers, parsed.version == Some(0));
+        if status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS {
+            self.next = Next::Head { searched: 0 };
+        } else {
+            let says = |wanted: &[u8]| list(headers, CONNECTION).any(|token| token.eq_ignore_ascii_case(wanted));
+            let has = |name| values(headers, name).next().is_some();
+            self.is_last |= status.is_informational() || says(b"close") || is_http_10 && !says(b"keep-alive");
+            self.is_last |= has(TRANSFER_ENCODING) && has(CONTENT_LENGTH);
+            let has_body = !self.is_for_head_request && !matches!(status.as_u16(), 101 | 204 | 304);
+            self.next = if has_body {
+                framing(headers, is_http_10)?
+            } else {
+                Next::Nothing
+            };
+        }
+        let head = head_of(status, headers)?;
+        input.advance(length);
+        Ok(Some(head))
     }
 
     /// Takes the next part of the body from `input`. `None` if it needs more, or [is done](Self::is_done).
@@ -139,47 +166,37 @@ impl Decoder {
     }
 }
 
-/// Takes a head from `input`, if it is complete. Also returns whether it is of HTTP/1.0.
-fn parse(input: &mut BytesMut) -> Result<Option<(Response<()>, bool)>, Malformed> {
-    let (mut parsed, mut room) = (
-        httparse::Response::new(&mut []),
-        [MaybeUninit::uninit(); ANSWER_HEADERS_MAX],
-    );
-    let status = httparse::ParserConfig::default()
-        // The status line decides. Faulty headers must not hide it.
-        .allow_obsolete_multiline_headers_in_responses(true)
-        .allow_spaces_after_header_name_in_responses(true)
-        .ignore_invalid_headers_in_responses(true)
-        .parse_response_with_uninit_headers(&mut parsed, input, &mut room)?;
-    let Status::Complete(length) = status else {
-        return Ok(None);
-    };
+fn head_of(status: StatusCode, headers: &[Header<'_>]) -> Result<Response<()>, Malformed> {
     let mut head = Response::new(());
-    *head.status_mut() = StatusCode::from_u16(parsed.code.unwrap_or(0)).map_err(|_| Malformed::Part("status"))?;
-    for header in &*parsed.headers {
-        let unfolded = |_| {
-            let lines = header.value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-            HeaderValue::from_bytes(&lines.collect::<Vec<_>>().join(&b' '))
-        };
-        let value = HeaderValue::from_bytes(header.value).or_else(unfolded);
-        let (Ok(name), Ok(value)) = (HeaderName::from_bytes(header.name.as_bytes()), value) else {
-            return Err(Malformed::Part("header"));
-        };
-        head.headers_mut().append(name, value);
+    *head.status_mut() = status;
+    for name in READ_HEADERS {
+        for value in values(headers, name) {
+            let unfolded = |_| {
+                let lines = value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+                HeaderValue::from_bytes(&lines.collect::<Vec<_>>().join(&b' '))
+            };
+            let value = HeaderValue::from_bytes(value).or_else(unfolded);
+            head.headers_mut()
+                .append(name, value.map_err(|_| Malformed::Part("header"))?);
+        }
     }
-    let is_http_10 = parsed.version == Some(0);
-    input.advance(length);
-    Ok(Some((head, is_http_10)))
+    Ok(head)
+}
+
+fn values<'a>(headers: &'a [Header<'a>], name: &'static str) -> impl Iterator<Item = &'a [u8]> {
+    let named = headers
+        .iter()
+        .filter(move |header| header.name.eq_ignore_ascii_case(name));
+    named.map(|header| header.value)
 }
 
 /// The comma-separated elements of all headers with this name.
-fn list(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
-    let values = headers.get_all(name).into_iter();
-    values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii))
+fn list<'a>(headers: &'a [Header<'a>], name: &'static str) -> impl Iterator<Item = &'a [u8]> {
+    values(headers, name).flat_map(|value| value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii))
 }
 
 /// How the body after these headers ends.
-fn framing(headers: &HeaderMap, is_http_10: bool) -> Result<Next, Malformed> {
+fn framing(headers: &[Header<'_>], is_http_10: bool) -> Result<Next, Malformed> {
     match list(headers, TRANSFER_ENCODING).last() {
         Some(_) if is_http_10 => return Err(Malformed::Part("transfer-encoding")),
         Some(coding) if coding.eq_ignore_ascii_case(b"chunked") => return Ok(Next::ChunkSize),

@@ -9,7 +9,7 @@ use crate::dispatch::{Dispatcher, Queued};
 use crate::window::Window;
 use xcron_cluster::raft::Group;
 use xcron_core::due::{DueAttempt, Rules, due_attempts, due_results};
-use xcron_core::task::{Delivery, JobTerms, MisfirePolicy, TaskState};
+use xcron_core::task::{Delivery, JobTerms, MisfirePolicy, Task, TaskState};
 
 /// What a task has to do now.
 pub(super) enum Step {
@@ -26,15 +26,17 @@ pub(super) enum Step {
 impl Dispatcher {
     /// `None` if the task was deleted.
     pub(super) fn read(&self, group: &Group, fire: Queued) -> Result<Option<Box<Fired>>, Requeue> {
+        let fired = |stored, state, was_prepared| self.fired(fire, stored, state, was_prepared);
+        let read = group.store().for_attempt(fire.key, self.0.prepared_bytes_max, fired);
+        let read = read.map_err(|error| {
+            self.0.parts.failure.report(error.to_string());
+            Requeue
+        });
+        read?.transpose()
+    }
+
+    fn fired(&self, fire: Queued, stored: Task, state: TaskState, was_prepared: bool) -> Result<Box<Fired>, Requeue> {
         let parts = &self.0.parts;
-        let (stored, state, was_prepared) = match group.store().for_attempt(fire.key, self.0.prepared_bytes_max) {
-            Ok(Some(read)) => read,
-            Ok(None) => return Ok(None),
-            Err(error) => {
-                parts.failure.report(error.to_string());
-                return Err(Requeue);
-            }
-        };
         if stored.revision != state.revision {
             // The task was updated between the two reads.
             return Err(Requeue);
@@ -52,7 +54,7 @@ impl Dispatcher {
         let (callback, reading) = (&definition.callback, Reading::of(&definition.callback, parts.capture));
         let typed =
             (!callback.body.is_empty()).then(|| ("content-type".to_owned(), callback.content_type().to_owned()));
-        Ok(Some(Box::new(Fired {
+        Ok(Box::new(Fired {
             id: stored.id,
             reading,
             job: callback.completion().map(JobTerms::from),
@@ -71,7 +73,7 @@ impl Dispatcher {
             sign_with: definition.callback.sign_with.map(Into::into),
             on_result: definition.callback.on_result.map(|told| told.url.into()),
             state,
-        })))
+        }))
     }
 
     pub(super) async fn step(&self, group: &Group, fire: Queued, task: &Fired) -> Step {

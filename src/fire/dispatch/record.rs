@@ -325,7 +325,7 @@ fn log_span(task: &Fired, settle: &Settle) {
         target: "xcron::spans",
         task = task.id.as_str(),
         fire = fire_id(settle),
-        traceparent = traceparent(&fire_id(settle), settle.attempt),
+        traceparent = traceparent(settle.of.fire.id(settle.of.key, settle.of.revision), settle.attempt),
         due = rfc3339_ms(settle.of.fire.due_ms),
         attempt = settle.attempt,
         reason = %settle.reason.name(),

@@ -1,5 +1,6 @@
 //! Holds the decoder to hyper, which reads the responses on all other connections.
 
+use http::HeaderMap;
 use http_body_util::{BodyExt, Empty};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -45,7 +46,12 @@ async fn by_hyper(wire: &[u8], is_head_request: bool) -> Read {
     far.shutdown().await.expect("it is in memory");
     let (head, body) = response.await.ok()?.into_parts();
     let body = body.collect().await.ok().map(|body| body.to_bytes().to_vec());
-    Some((head.status, head.headers, body))
+    let read = head
+        .headers
+        .iter()
+        .filter(|(name, _)| READ_HEADERS.contains(&name.as_str()));
+    let read = read.map(|(name, value)| (name.clone(), value.clone()));
+    Some((head.status, read.collect(), body))
 }
 
 const STARTS: &[&str] = &[
@@ -80,9 +86,10 @@ const HEADERS: &[&str] = &[
     "content-length:\r\n",
     "content-length: 99999999999999999999\r\n",
     "connection: close\r\n",
+    "Retry-After: one\r\n  two\r\n",
     "a: one\r\n  two\r\n",
     "no colon\r\n",
-    "b: é\n",
+    "content-type: é\n",
 ];
 const BODIES: &[&str] = &[
     "3\r\nabc\r\n",

@@ -62,33 +62,39 @@ impl GroupStore {
         self.prepared.room(reserve)
     }
 
-    /// The definition and the state of a task for an attempt, and whether they were prepared. If not, the state stays in memory for
-    /// the outcome, which reads it again. The two may be of different revisions.
-    pub fn for_attempt(&self, key: TaskKey, bytes_max: usize) -> Result<Option<(Task, TaskState, bool)>, StoreError> {
-        let decode = |state: &[u8], task: &[u8], is_prepared| {
-            let mut task = self.decoded(stored::decode_task(task))?;
-            self.header_keys.open_in_place(&mut task);
-            Ok::<_, StoreError>((task, self.decoded(stored::decode_state(state))?, is_prepared))
+    /// Gives `read` the definition and the state of a task for an attempt, and whether they were prepared. If not, the state stays in
+    /// memory for the outcome, which reads it again. The two may be of different revisions. Returning them would copy a kilobyte twice.
+    pub fn for_attempt<T>(
+        &self,
+        key: TaskKey,
+        bytes_max: usize,
+        read: impl FnOnce(Task, TaskState, bool) -> T,
+    ) -> Result<Option<T>, StoreError> {
+        let prepared = self.prepared.get(key);
+        let on_disk;
+        let prepared = prepared.as_ref().and_then(|rows| Some((rows.state(), rows.task()?)));
+        let (state_row, task_row, commits) = if let Some((state, task)) = prepared {
+            (state, task, None)
+        } else {
+            let commits = self.prepared.commits();
+            on_disk = self.stored_rows(key)?;
+            let Some((state, task)) = &on_disk else { return Ok(None) };
+            (&state[..], &task[..], Some(commits))
         };
-        if let Some(rows) = self.prepared.get(key)
-            && let Some(task) = rows.task()
-        {
-            return decode(rows.state(), task, true).map(Some);
+        let mut task = self.decoded(stored::decode_task(task_row))?;
+        self.header_keys.open_in_place(&mut task);
+        let state = self.decoded(stored::decode_state(state_row))?;
+        if let Some(commits) = commits {
+            let reserve = Reserve {
+                namespace: task.id.namespace(),
+                // Its outcome drops it, or else the next sweep.
+                until_ms: 0,
+                bytes_max,
+            };
+            self.prepared
+                .keep(key, prepared::Rows::new(state_row, &[]), commits, reserve);
         }
-        let commits = self.prepared.commits();
-        let Some((state, task)) = self.stored_rows(key)? else {
-            return Ok(None);
-        };
-        let read = decode(&state, &task, false)?;
-        let reserve = Reserve {
-            namespace: read.0.id.namespace(),
-            // Its outcome drops it, or else the next sweep.
-            until_ms: 0,
-            bytes_max,
-        };
-        self.prepared
-            .keep(key, prepared::Rows::new(&state, &[]), commits, reserve);
-        Ok(Some(read))
+        Ok(Some(read(task, state, commits.is_none())))
     }
 
     fn stored_rows(&self, key: TaskKey) -> Result<Option<(Bytes, Bytes)>, StoreError> {

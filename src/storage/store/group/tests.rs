@@ -199,8 +199,10 @@ fn exactly_the_tasks_that_are_asked_for_are_prepared_however_dense_they_are() {
         let keys = ids.iter().step_by(step).map(|id| key_of(id)).collect();
         store.prepare(keys, reserve).expect("readable");
         for (place, id) in ids.iter().enumerate() {
-            let read = store.for_attempt(key_of(id), 0).expect("readable");
-            let read = read.map(|(task, _, is_prepared)| (task.id.as_str().to_owned(), is_prepared));
+            let read = store.for_attempt(key_of(id), 0, |task, _, is_prepared| {
+                (task.id.as_str().to_owned(), is_prepared)
+            });
+            let read = read.expect("readable");
             assert_eq!(
                 read,
                 (place < 50).then(|| (id.clone(), place % step == 0)),
