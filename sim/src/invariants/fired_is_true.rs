@@ -77,10 +77,21 @@ fn is_of_latest(
 }
 
 fn unanswered(run: &Run<'_>, facts: &Facts<'_>, deletion: &Deletion) -> Option<String> {
-    // A revived task has nothing to do with the fires before its delete.
-    let is_revived = facts.revivals().next().is_some();
+    // A revived task has nothing to do with the fires before its delete. After a delete that was lost, the same call is an update.
     let writes = last_writes(facts, deletion);
-    let is_current = |attempt: &Attempt| !is_revived || writes.iter().any(|(_, task)| task.body == attempt.body);
+    let is_earlier =
+        |other: &&Deletion| other.task == deletion.task && writes.iter().all(|(op, _)| other.to_us <= op.from_us);
+    let earlier = run.history.runs.deletions.iter().filter(is_earlier);
+    let deleted_us = earlier
+        .map(|other| other.to_us)
+        .max()
+        .filter(|_| facts.revivals().next().is_some());
+    let is_current = |attempt: &Attempt| {
+        deleted_us.is_none_or(|deleted_us| {
+            let mut since = facts.creates().chain(facts.updates());
+            since.any(|(op, task)| (deleted_us..deletion.to_us).contains(&op.from_us) && task.body == attempt.body)
+        })
+    };
     let is_answered = |attempt: &Attempt| {
         attempt.answered.is_heard() && run.end_of(attempt) <= deletion.to_us
             || (facts.reports_of(attempt)).any(|(report, _)| report.from_us <= deletion.to_us)
