@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Generates a Python and a TypeScript client from the OpenAPI document of a node, and drives that node with both.
+# Also compares its business days with those of the Python package `holidays`.
 # Usage: scripts/clients.sh PROGRAM. The generators are installed from PyPI and npm into the target folder.
 set -euo pipefail
 program=$(realpath "${1:?usage: scripts/clients.sh PROGRAM}")
@@ -30,6 +31,7 @@ echo 'post_hooks: []' >generator.yml
 rm -rf generated
 openapi-python-client generate --path openapi.json --config generator.yml --meta none --output-path generated --fail-on-warning
 python drive.py "$api"
+python calendars.py "$program" "$api"
 
 openapi-typescript openapi.json --output api.d.ts
 tsc

@@ -5,6 +5,7 @@
 mod alert;
 mod backup;
 mod bench;
+mod calendar;
 mod callback;
 mod channel;
 mod check;
@@ -105,6 +106,8 @@ enum Command {
     Worker(worker::Args),
     /// Print the secret that receivers use to verify callback signatures
     Secret(secret::Args),
+    /// Set up the business days that schedules can follow
+    Calendar(calendar::Args),
     /// Rate-limit or pause the callbacks of a group of tasks
     Flow(flow::Args),
     /// Set up and test the chats, webhooks and mailboxes that alerts are sent to
@@ -179,6 +182,7 @@ fn start(command: Command) -> anyhow::Result<ExitCode> {
         Command::Listen(args) => listen::run(args, SystemClock::default()),
         Command::Worker(args) => worker::run(&args, Arc::new(SystemClock::default())),
         Command::Secret(args) => secret::run(&args),
+        Command::Calendar(args) => calendar::run(args),
         Command::Flow(args) => flow::run(args),
         Command::Channel(args) => channel::run(args),
         Command::Alert(args) => alert::run(args),

@@ -3,6 +3,7 @@
 //! Written by the clients, the targets and the nemesis; read by the invariants. Times are true time in microseconds since the
 //! start of the run, whatever the clocks of the nodes show. Wall times are in milliseconds since the Unix epoch.
 
+pub mod calendars;
 pub mod reached;
 pub mod runs;
 
@@ -429,6 +430,8 @@ pub struct History {
     pub attempts: Vec<Attempt>,
     /// What was seen of their runs.
     pub runs: Runs,
+    /// The writes of the calendar, one after the other.
+    pub calendar: Vec<calendars::Write>,
     /// Task and time of the attempts that were withdrawn after they had connected.
     pub withdrawn: Vec<(String, u64)>,
     /// Client and beginning of the bulk actions that had a certain answer for every task. They tell only how many they have changed,

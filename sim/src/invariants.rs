@@ -6,6 +6,7 @@
 mod accepted_once;
 mod at_most_once;
 mod bounded_repeats;
+mod calendar_runs;
 mod commits;
 mod delete_is_final;
 mod due_index_matches_tasks;
@@ -33,6 +34,7 @@ mod one_after_the_other;
 mod one_outcome;
 mod one_owner;
 mod only_created_tasks;
+mod placeholders;
 mod replays;
 mod replicas_agree;
 mod restarts;
@@ -91,6 +93,8 @@ pub const ALL: &[(&str, Check)] = &[
     (restarts::NAME, restarts::check),
     (job_flow::NAME, job_flow::check),
     (listed_runs::NAME, listed_runs::check),
+    (calendar_runs::NAME, calendar_runs::check),
+    (placeholders::NAME, placeholders::check),
 ];
 
 /// All violations of a run. `nodes` has the final states; if it is empty, only the history is checked.

@@ -42,6 +42,7 @@ pub const SOMETIMES: &[&str] = &[
     "an attempt withdrawn after it had connected",
     "a restored backup that was refused",
     "the directory was changed during faults",
+    "a change of a calendar that was not confirmed",
     "a run that failed by its body",
     "a job that succeeded",
     "a job that failed",

@@ -4,6 +4,7 @@
 //! Most tasks belong to one client. A few ids are shared by all clients, so that their calls compete.
 
 pub mod alerts;
+pub mod calendars;
 pub mod runs;
 
 use futures_util::future::join_all;

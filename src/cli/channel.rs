@@ -11,9 +11,9 @@ use crate::cli::exit::{CliError, Exit, usage};
 use crate::cli::online::{Api, Online, segment};
 use crate::cli::output::Show;
 use crate::cli::output::table::{Column, Table, optional, rows};
-use crate::cli::task::body::decode;
 use xcron_core::task::HIDDEN;
 use xcron_types::alerts::{Channel, ChannelDefinition, ChannelKind, ChannelTest};
+use xcron_types::text_file::{self, Comments};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -163,7 +163,7 @@ fn read(path: &Path) -> Result<String, String> {
     if read.map_err(|error| error.to_string())? as u64 == FILE_BYTES_MAX {
         return Err("it is too large for a secret".to_owned());
     }
-    decode(&bytes).ok_or_else(|| "it is not valid UTF-8".to_owned())
+    text_file::decode(&bytes, Comments::None).map_err(|error| error.to_string())
 }
 
 const CHANNELS: Table<Channel> = Table {

@@ -6,12 +6,13 @@ use crate::cli::exit::Exit;
 use crate::cli::online::{Api, Online};
 use crate::cli::print;
 use xcron_types::cluster::GroupStatus;
-use xcron_types::instant::duration_ms;
+use xcron_types::instant::read_duration;
 
 const CODES: &str = "\
 Exit codes:
   0 OK
-  1 WARNING   tasks run, but 'xcron cluster status' shows a problem, an alert channel is failing, or lateness exceeds --late-p99
+  1 WARNING   tasks run, but 'xcron cluster status' shows a problem, an alert channel is failing, a calendar is about to expire,
+              or lateness exceeds --late-p99
   2 CRITICAL  the node is unreachable or not ready, or some groups have no leader
   3 UNKNOWN   the request was rejected, for example for lack of a token";
 
@@ -19,7 +20,7 @@ Exit codes:
 #[command(after_help = CODES)]
 pub(super) struct Args {
     /// Warn if the last minute's p99 lateness exceeds this; includes waiting for a flow's rate limit
-    #[arg(long, value_name = "DURATION", value_parser = |text: &str| duration_ms(text).ok_or("must be a duration, such as 500ms"))]
+    #[arg(long, value_name = "DURATION", value_parser = read_duration)]
     late_p99: Option<u64>,
     /// Only check that this node is ready; needs no token
     #[arg(long)]
@@ -76,7 +77,7 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
     ))
 }
 
-/// The failing alert channels. If namespaces cannot be listed, the cluster's status says why.
+/// The failing alert channels and expiring calendars. If namespaces cannot be listed, the cluster's status says why.
 async fn of_namespaces(api: &Api) -> Vec<String> {
     let list = api.sdk().list_namespaces().await.unwrap_or_default();
     let mut problems = Vec::new();

@@ -6,10 +6,12 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use crate::cli::{EXIT_USAGE, unless_closed};
-use xcron_core::schedule::{Cron, Seed};
+use xcron_core::schedule::{LocalClock, Seed, Series, other_meanings};
 use xcron_runtime::clock::Clock;
 use xcron_types::id::{Namespace, TaskId};
-use xcron_types::instant::rfc3339_ms;
+use xcron_types::instant::{Written, read_instant, rfc3339_ms};
+use xcron_types::language::Language;
+use xcron_types::task::Dialect;
 
 /// Most instants that one call prints.
 const COUNT_MAX: u32 = 10_000;
@@ -37,15 +39,18 @@ pub struct NextArgs {
     /// IANA time zone of the expression; a TZ= prefix in the expression overrides it
     #[arg(long = "tz", value_name = "ZONE", default_value = "UTC")]
     timezone: String,
+    /// Whose rules the expression follows: `linux`, `quartz`, `spring` or `aws`
+    #[arg(long, default_value = "linux")]
+    dialect: Dialect,
     /// Task id, which determines the value of ~
     #[arg(long, value_name = "ID")]
     id: Option<String>,
     /// Namespace of that task [default: default]
     #[arg(long, value_name = "NAME", value_parser = Namespace::parse, requires = "id")]
     namespace: Option<Namespace>,
-    /// Start after this time, in Unix seconds or such as 2027-01-01T00:00:00Z [default: now]
-    #[arg(long = "from", value_name = "TIME", value_parser = time_ms)]
-    from_ms: Option<u64>,
+    /// Start after this time, in Unix seconds or such as 2027-01-01T00:00:00Z; without an offset it is in --tz [default: now]
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    from: Option<Written>,
     /// Number of run times to print
     #[arg(short = 'n', long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=i64::from(COUNT_MAX)))]
     count: u32,
@@ -62,8 +67,9 @@ Examples:
   xcron cron next 'TZ=Asia/Tokyo 0 9 L * *'      09:00 in Tokyo on the last day of each month
   xcron cron next '*/10 * * * * *'               six fields: every 10 seconds
   xcron cron next '~ 3 * * *' --id clearing      at a minute derived from the task id
+  xcron cron next '0 0 9 ? * 2' --dialect quartz  Mondays, as Quartz and XXL-JOB count them
 
-Expressions follow Linux cron: if both day fields are set, either may match; if one starts
+In Linux cron, the default, if both day fields are set, either may match; if one starts
 with *, both must. When clocks go forward, a skipped time runs once, right after the change;
 when they go back, a repeated time runs once. Expressions whose minute or hour starts with *
 follow the wall clock instead.";
@@ -72,10 +78,15 @@ follow the wall clock instead.";
 pub fn run(args: CronArgs, clock: &dyn Clock, out: &mut dyn Write, err: &mut dyn Write) -> ExitCode {
     let Command::Next(next) = args.command;
     let (written, code) = match text(&next, clock) {
-        Ok(text) => (
-            out.write_all(text.as_bytes()).and_then(|()| out.flush()),
-            ExitCode::SUCCESS,
-        ),
+        Ok(text) => {
+            for note in other_meanings(&next.expression, next.dialect, Language::English) {
+                drop(writeln!(err, "xcron: note: {note}"));
+            }
+            (
+                out.write_all(text.as_bytes()).and_then(|()| out.flush()),
+                ExitCode::SUCCESS,
+            )
+        }
         Err(wrong) => (writeln!(err, "xcron: {wrong}"), ExitCode::from(EXIT_USAGE)),
     };
     match unless_closed(written) {
@@ -90,8 +101,21 @@ fn text(args: &NextArgs, clock: &dyn Clock) -> Result<String, String> {
     let id = id.map_err(|error| format!("--id {error}"))?;
     let namespace = args.namespace.clone().unwrap_or_default();
     let seed = id.map(|id| Seed::of(id.within(&namespace).key())).unwrap_or_default();
-    let cron = Cron::of_task(&args.expression, &args.timezone, seed).map_err(|error| error.to_string())?;
-    let after_ms = args.from_ms.unwrap_or_else(|| clock.wall_ms());
+    let series = Series::parse(&args.expression, &args.timezone, args.dialect, seed, 0);
+    let Series::Cron(cron) = series.map_err(|error| error.to_string())? else {
+        let preview = "xcron task create --dry-run";
+        return Err(format!(
+            "{:?} is an interval or a single time: preview it with '{preview}'",
+            args.expression
+        ));
+    };
+    let after_ms = match args.from {
+        None => clock.wall_ms(),
+        Some(Written::Absolute(ms)) => ms,
+        Some(Written::Local(ms)) => LocalClock::new(cron.timezone())
+            .map_err(|error| error.to_string())?
+            .instant_ms(ms),
+    };
     let dues = std::iter::successors(cron.next_after(after_ms), |due_ms| cron.next_after(*due_ms));
     let lines: Vec<String> = dues
         .take(args.count as usize)
@@ -120,10 +144,11 @@ fn cannot_write(err: &mut dyn Write, error: &io::Error) -> ExitCode {
     ExitCode::FAILURE
 }
 
-fn time_ms(text: &str) -> Result<u64, &'static str> {
+/// A number is Unix seconds, unless it has the 13 digits of milliseconds.
+fn time(text: &str) -> Result<Written, &'static str> {
     match text.parse::<u64>() {
-        Ok(seconds) => Ok(seconds.saturating_mul(1_000)),
-        Err(_) => text.parse().map(xcron_types::json::Timestamp::as_millis),
+        Ok(seconds) if text.len() != 13 => Ok(Written::Absolute(seconds.saturating_mul(1_000))),
+        _ => read_instant(text),
     }
 }
 

@@ -126,6 +126,14 @@ fn advice(error: &Error) -> Option<String> {
             ));
         }
         Error::Unknown { source, .. } => return advice(source),
+        Error::Rejected { problem, .. } if problem.code == Code::IdTaken && problem.detail.contains("revive=true") => {
+            problem_advice(&Code::Deleted)?
+        }
+        Error::Rejected { problem, .. }
+            if problem.code == Code::BadSchedule && problem.detail.contains("timezone`") =>
+        {
+            "--timezone sets the zone"
+        }
         Error::Rejected { problem, .. } => problem_advice(&problem.code)?,
         Error::NotSent { source, .. } if is_tls(source.as_ref()) => {
             "check that the node serves https with a certificate for this name; to trust its CA, pass --ca-file"
@@ -155,6 +163,7 @@ fn problem_advice(code: &Code) -> Option<&'static str> {
         Code::Firing => "try again when the run has finished; 'xcron task explain ID' shows its progress",
         Code::Past => "--after 5s is relative to now; a timestamp needs an offset, or Z for UTC",
         Code::BadSchedule => "'xcron cron next EXPRESSION --human' checks a cron expression without a node",
+        Code::UnknownCalendar | Code::CalendarNotFound => "'xcron calendar list' lists the calendars",
         Code::NodeNotFound => "'xcron cluster status' lists the nodes",
         Code::Unavailable => "'xcron cluster status' shows what is wrong",
         _ => return None,

@@ -39,7 +39,7 @@ pub(super) struct Args {
     /// Include finished tasks that are still retained
     #[arg(long)]
     finished: bool,
-    /// Include flows, their pauses, quotas, channels with their secrets, and alert rules. Tokens are never exported
+    /// Include flows, their pauses, quotas, calendars, channels with their secrets, and alert rules. Tokens are never exported
     #[arg(long)]
     all: bool,
     /// Export only these groups, such as 0-3,7 or 'none'; 'xcron recover' lists the missing ones
@@ -126,6 +126,11 @@ fn write_limits(lines: &str, tokens: usize, is_wanted: bool, out: &mut impl Writ
             complain(&format!(
                 "not exported: flows ({}, paused: {paused}) and quotas ({quotas}). Add --all to include them{effect}",
                 flows().count()
+            ));
+        }
+        if let calendars @ 1.. = limits.iter().filter(|line| line.calendar.is_some()).count() {
+            complain(&format!(
+                "not exported: calendars ({calendars}). Add --all to include them: their tasks cannot be imported without them"
             ));
         }
         let channels = limits.iter().filter(|line| line.channel.is_some()).count();

@@ -4,10 +4,12 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
+use crate::cli::complain;
 use crate::cli::online::{Api, Online};
 use crate::cli::output::Show;
 use crate::cli::output::table::{Column, Table, optional, rows};
 use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowListQuery, PauseFlow};
+use xcron_types::tasks::Filter;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -124,11 +126,33 @@ async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
         Command::Pause { name, note } => {
             let response = client.pause_flow(&name, &PauseFlow { note }).raw().await?;
             let message = format!("paused {name}; due runs wait until 'xcron flow resume {name}'");
-            show.done(&name, &response.body, &message)
+            show.done(&name, &response.body, &message)?;
+            warn_if_unused(api, &name).await;
+            Ok(())
         }
         Command::Resume { name } => {
             let response = client.resume_flow(&name).raw().await?;
             show.done(&name, &response.body, &format!("resumed {name}"))
         }
+    }
+}
+
+/// A flow need not be created, so the server accepts a misspelt name.
+async fn warn_if_unused(api: &Api, name: &str) {
+    let (target, flow) = if name.contains("://") {
+        (Some(name.to_owned()), None)
+    } else {
+        (None, Some(name.to_owned()))
+    };
+    let filter = Filter {
+        target,
+        flow,
+        ..Filter::default()
+    };
+    let page = api.lookup().list_tasks(&filter).page_size(1).await;
+    if page.is_ok_and(|page| page.tasks.is_empty() && page.next_page_token.is_none()) {
+        complain(&format!(
+            "warning: no task belongs to {name}; 'xcron flow list' shows the flows in use"
+        ));
     }
 }

@@ -1,4 +1,4 @@
-//! `xcron import`: creates the tasks, flows, quotas, channels and alert rules of an export through the public API. It changes no existing task.
+//! `xcron import`: creates the tasks, flows, quotas, calendars, channels and alert rules of an export through the public API. It changes no existing task.
 //! `import/foreign.rs` does the same for the jobs of another scheduler.
 //!
 //! Reads lines of `xcron export` from standard input or a file (`import/parts.rs`). A task that the node refuses, for example
@@ -22,17 +22,20 @@ use xcron_core::export::{Loss, Overdue, QuotaLine};
 use xcron_runtime::clock::Clock;
 use xcron_types::limits::QUOTAS_MAX;
 use xcron_types::problem::{Code, Problem};
+use xcron_types::text_file::Utf8Stream;
 
 use foreign::Foreign;
 use parts::{Part, Parts};
 
-mod alerting;
 mod crontab;
 mod dkron;
 mod foreign;
 mod found;
 mod limits;
+mod named;
 mod parts;
+mod plan;
+mod reimport;
 mod requests;
 mod worker;
 
@@ -46,7 +49,8 @@ Examples:
   xcron import --from crontab crontab.txt --worker jobs.toml
   xcron import --from crontab crontab.txt --to http://127.0.0.1:9000/run/{id}
 
-An import is safe to repeat: existing tasks are left unchanged. Recurring runs missed since the export are not backfilled.";
+An import is safe to repeat: existing tasks are left unchanged, except that an edited crontab updates its tasks.
+Recurring runs missed since the export are not backfilled.";
 
 /// Arguments of `xcron import`.
 #[derive(Debug, clap::Args)]
@@ -76,6 +80,7 @@ struct Tally {
     limits_refused: u64,
     /// Channels and alert rules are among them.
     has_alerting: bool,
+    has_calendars: bool,
     /// Number of tasks with each loss, and the name of the first.
     losses: BTreeMap<Loss, (u64, String)>,
 }
@@ -101,7 +106,7 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
     };
     let tally = runtime.block_on(import(
         api.lookup(),
-        Parts::new(BufReader::new(input), overdue, clock),
+        Parts::new(BufReader::new(Utf8Stream::new(BufReader::new(input))), overdue, clock),
         &progress,
     ));
     progress.finish_and_clear();
@@ -165,6 +170,7 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
             count_limit(&mut tally, name, outcome);
         }
         tally.has_alerting |= !part.channels.is_empty() || !part.alerts.is_empty();
+        tally.has_calendars |= !part.calendars.is_empty();
         for (name, result) in tasks {
             if let Some(why) = count(&mut tally, &result) {
                 refuse(&name, &why);
@@ -190,7 +196,7 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
     Ok(tally)
 }
 
-/// Imports the flows of a part, and waits until every node knows them. Then imports its channels and alert rules. Each outcome has a name.
+/// Imports the flows of a part, and waits until every node knows them. Then imports its calendars, channels and alert rules. Each outcome has a name.
 async fn with_flows(client: &Client, part: Part) -> anyhow::Result<(Part, Vec<(String, limits::Outcome)>)> {
     let mut outcomes = Vec::new();
     for flow in &part.flows {
@@ -200,13 +206,17 @@ async fn with_flows(client: &Client, part: Part) -> anyhow::Result<(Part, Vec<(S
     if !outcomes.is_empty() {
         tokio::time::sleep(limits::SPREAD).await;
     }
+    for line in &part.calendars {
+        let name = format!("calendar {:?} of {}", line.name, line.namespace);
+        outcomes.push((name, named::import_calendar(client, line).await?));
+    }
     for line in &part.channels {
         let name = format!("channel {:?} of {}", line.name, line.namespace);
-        outcomes.push((name, alerting::import_channel(client, line).await?));
+        outcomes.push((name, named::import_channel(client, line).await?));
     }
     for line in &part.alerts {
         let name = format!("alert rule {:?} of {}", line.name, line.namespace);
-        outcomes.push((name, alerting::import_alert(client, line).await?));
+        outcomes.push((name, named::import_alert(client, line).await?));
     }
     Ok((part, outcomes))
 }
@@ -248,12 +258,15 @@ fn summary(tally: &Tally) -> String {
         limits_refused,
         ..
     } = tally;
+    let kinds = match (tally.has_calendars, tally.has_alerting) {
+        (false, false) => "flows and quotas",
+        (false, true) => "flows, quotas, channels and alert rules",
+        (true, false) => "flows, quotas and calendars",
+        (true, true) => "flows, quotas, calendars, channels and alert rules",
+    };
     let limits = match limits + limits_refused {
         0 => String::new(),
-        all if tally.has_alerting => {
-            format!("flows, quotas, channels and alert rules imported or already present: {limits} of {all}\n")
-        }
-        all => format!("flows and quotas imported or already present: {limits} of {all}\n"),
+        all => format!("{kinds} imported or already present: {limits} of {all}\n"),
     };
     format!(
         "tasks: {created} imported or already present, {taken} with an id in use, {past} overdue, {refused} rejected\n{limits}"

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cli::exit::{CliError, Exit, usage};
 use crate::cli::print;
+use xcron_types::text_file::{self, Comments};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -94,9 +95,10 @@ impl Profiles {
         let Some(path) = path() else {
             return Ok(Self::default());
         };
-        match std::fs::read(&path) {
-            Ok(text) => serde_json::from_slice(&text)
-                .with_context(|| format!("{} is damaged: fix or delete it", path.display())),
+        match text_file::read(&path, Comments::None) {
+            Ok(text) => {
+                serde_json::from_str(&text).with_context(|| format!("{} is damaged: fix or delete it", path.display()))
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
         }
@@ -181,7 +183,8 @@ impl Profiles {
 
 /// Reads a file that contains nothing but a token.
 pub(super) fn read_token(path: &Path) -> anyhow::Result<String> {
-    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read the token in {}", path.display()))?;
+    let text = text_file::read(path, Comments::None)
+        .with_context(|| format!("cannot read the token in {}", path.display()))?;
     Ok(text.trim().to_owned())
 }
 

@@ -2,7 +2,6 @@
 //!
 //! It is computed from the cluster's secret and stored nowhere: here from the file, or by a node for an `admin` token.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -12,7 +11,7 @@ use crate::cli::complain;
 use crate::cli::exit::usage;
 use crate::cli::online::Online;
 use crate::cli::print;
-use xcron_runtime::secret::ClusterSecret;
+use xcron_runtime::secret::{BOM_WARNING, ClusterSecret, read_key_file};
 use xcron_storage::identity::SECRET_FILE;
 use xcron_types::id::{DEFAULT, TaskId};
 
@@ -80,11 +79,14 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
 /// Reads the cluster's secret.
 pub(super) fn cluster_secret(file: &SecretFile) -> anyhow::Result<ClusterSecret> {
     let path = file.secret_file.clone().unwrap_or_else(|| file.data.join(SECRET_FILE));
-    let text = fs::read_to_string(&path).with_context(|| {
+    let (text, has_bom) = read_key_file(&path).with_context(|| {
         format!(
             "cannot read the cluster secret from {}; pass the node's directory as --data, or the file as --secret-file",
             path.display()
         )
     })?;
+    if has_bom {
+        complain(&format!("warning: {}: {BOM_WARNING}", path.display()));
+    }
     ClusterSecret::parse(&text).with_context(|| path.display().to_string())
 }

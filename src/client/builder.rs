@@ -196,7 +196,9 @@ impl Builder {
         }
         let mut roots = Vec::new();
         if let Some(path) = &self.ca_file {
-            let found = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
+            let pem = std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
+            let found: Result<_, _> =
+                CertificateDer::pem_slice_iter(&xcron_types::text_file::as_text_if_possible(pem)).collect();
             roots = found.map_err(|error| format!("{}: {error}", path.display()))?;
             if roots.is_empty() {
                 return Err(format!("{} contains no PEM certificate", path.display()).into());

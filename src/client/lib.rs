@@ -5,6 +5,7 @@
 mod admin;
 mod alerts;
 mod builder;
+mod calendars;
 mod client;
 mod error;
 mod jobs;

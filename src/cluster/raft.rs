@@ -12,6 +12,7 @@
 //! - `recover.rs` restores a cluster whose majority is lost permanently.
 mod applier;
 mod bar;
+mod calendar;
 mod changes;
 mod checking;
 mod checks;

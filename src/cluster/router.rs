@@ -5,6 +5,7 @@
 
 pub mod alerts;
 mod backups;
+pub mod calendars;
 mod call;
 pub mod details;
 mod directory;

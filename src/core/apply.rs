@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::AuxKey;
 use crate::directory::Directory;
+use crate::flow::FlowTurns;
 use crate::op::{Op, Reply};
 use crate::stored::{RecordError, decode_state};
 use crate::task::{HistoryPage, Life, Task, TaskState};
@@ -22,6 +23,7 @@ use xcron_types::id::{NodeId, TaskKey};
 mod alert;
 mod archive;
 mod auxiliary;
+mod calendar;
 mod changes;
 mod details;
 mod digest;
@@ -183,6 +185,13 @@ impl<'v, V: View> Batch<'v, V> {
             Op::Alert(op) => self.alert(op),
             Op::Runs(op) => self.runs(op),
             Op::Lifecycle(op) => self.lifecycle(op),
+            Op::Calendar(op) => self.calendar(op),
+            Op::With(terms, op) => self.with_terms(terms, op),
+            Op::Turn(turn) => {
+                let key = FlowTurns::row(self.view.home());
+                let turns: FlowTurns = self.row(&key)?.unwrap_or_default();
+                self.put_row(key, &turns.with(*turn)).map(|()| Reply::Done)
+            }
             Op::Reschedule(moved) => self.reschedule(moved),
             Op::Expire { key, at_ms } => self.expire(*key, *at_ms),
             Op::Trim { key, first } => self.trim(*key, *first),

@@ -35,11 +35,15 @@ pub enum AuxKind {
     AlertState,
     /// A message that has not reached its channel.
     AlertMessage,
+    /// The group's copy of a calendar.
+    Calendar,
+    /// When slow flows had their latest turns.
+    FlowTurns,
 }
 
 impl AuxKind {
     /// Every kind, in the order of the ordinals.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 11] = [
         Self::Recording,
         Self::AttemptDetail,
         Self::Run,
@@ -49,6 +53,8 @@ impl AuxKind {
         Self::AlertEvents,
         Self::AlertState,
         Self::AlertMessage,
+        Self::Calendar,
+        Self::FlowTurns,
     ];
 }
 

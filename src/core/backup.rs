@@ -125,7 +125,12 @@ impl BackupCheck {
             digest = digest.wrapping_add(replicated_digest(row)?);
             self.inventory.tasks += u64::from(matches!(row, BackupRow::Task(..)));
             // Each group of a restored cluster writes these anew.
-            let is_derived = |kind| matches!(kind, AuxKind::Recording | AuxKind::RunUsage);
+            let is_derived = |kind| {
+                matches!(
+                    kind,
+                    AuxKind::Recording | AuxKind::RunUsage | AuxKind::Calendar | AuxKind::FlowTurns
+                )
+            };
             if matches!(row, BackupRow::Auxiliary(key, _) if is_derived(key.kind)) {
                 continue;
             }

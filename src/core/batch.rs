@@ -9,9 +9,10 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::retry::{TargetAnswer, Wish};
-use crate::task::{BYTE_ORDER_MARK, BodyFault};
+use crate::task::BodyFault;
 use xcron_types::id::{FireId, TaskId};
 use xcron_types::instant::rfc3339_ms;
+use xcron_types::text_file::BYTE_ORDER_MARK;
 
 /// The most bytes of an item besides its task's id and its body.
 const ITEM_BYTES: usize = 160;

@@ -12,6 +12,7 @@ use crate::flow::{FlowLimits, FlowPause, Pace};
 use crate::quota::{FireQuota, FullQuota, Quota};
 use crate::release::{FIRST, SECOND};
 use crate::rule::Rule;
+use crate::schedule::{BusinessDays, Calendar};
 use xcron_types::id::NodeId;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits::{FLOWS_MAX, QUOTAS_MAX, TOKENS_MAX};
@@ -54,6 +55,10 @@ pub struct Directory {
     pub channels: BTreeMap<String, Channel>,
     /// The alert rules, with keys of the same form. Each of their channels exists.
     pub rules: BTreeMap<String, Rule>,
+    /// With keys of the same form.
+    pub calendars: BTreeMap<String, Calendar>,
+    /// Raised by each change or removal of a calendar; 0 before the first.
+    pub calendar_version: u64,
 }
 
 /// A change of the directory. Logs contain it: append-only.
@@ -84,6 +89,9 @@ pub enum Edit {
     /// Adds or replaces the alert rule with this key, if its channels exist.
     PutRule(String, Box<Rule>),
     RemoveRule(String),
+    /// Adds or changes the calendar with this key, at this instant in milliseconds since the Unix epoch.
+    PutCalendar(String, Box<BusinessDays>, u64),
+    RemoveCalendar(String),
 }
 
 impl Edit {
@@ -116,7 +124,9 @@ impl Edit {
             | Self::PutChannel(..)
             | Self::RemoveChannel(_)
             | Self::PutRule(..)
-            | Self::RemoveRule(_) => SECOND,
+            | Self::RemoveRule(_)
+            | Self::PutCalendar(..)
+            | Self::RemoveCalendar(_) => SECOND,
         }
     }
 }
@@ -201,6 +211,12 @@ impl Directory {
             Edit::RemoveChannel(key) => drop(next.channels.remove(key)),
             Edit::PutRule(key, rule) => drop(next.rules.insert(key.clone(), self.as_stored(key, rule))),
             Edit::RemoveRule(key) => drop(next.rules.remove(key)),
+            Edit::PutCalendar(key, days, at_ms) => {
+                let calendar = self.calendar_after(key, days, *at_ms);
+                next.calendar_version = next.calendar_version.max(calendar.version);
+                next.calendars.insert(key.clone(), calendar);
+            }
+            Edit::RemoveCalendar(key) => next.calendar_version += u64::from(next.calendars.remove(key).is_some()),
         }
         if next != *self {
             next.revision += 1;

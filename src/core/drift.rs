@@ -5,7 +5,7 @@
 
 use std::iter::successors;
 
-use crate::schedule::CronError;
+use crate::schedule::{CronError, Timetable};
 use crate::task::{Delivery, FireKey, Life, Task, TaskState};
 
 /// A due time that is nearer than this, in milliseconds, is never moved: it may be firing already, and the clocks of two leaders
@@ -42,7 +42,10 @@ pub fn corrected(task: &Task, state: &TaskState, now_ms: u64) -> Result<Option<u
         Delivery::AtLeastOnce => None,
     };
     let from_ms = near_ms.max(tried_ms.unwrap_or(0));
-    let timetable = task.timetable()?;
+    // One that is behind its calendar is moved by `core/calendar.rs`.
+    let is_current =
+        |timetable: &Timetable| (timetable.business()).is_none_or(|by| by.calendar.since_ms == state.calendar_ms);
+    let timetable = task.timetable()?.filter(is_current);
     let ahead_ms = now_ms.saturating_add(AHEAD_MS).min(stored_ms - 1);
     let due_ms = timetable.and_then(|timetable| {
         if timetable.next_after(ahead_ms) == Some(stored_ms) {

@@ -2,11 +2,15 @@
 //!
 //! Pure: the caller passes the task and the time.
 
+mod notes;
+
+pub use notes::notes;
+
 use crate::reason::{NoAnswer, Reason};
-use crate::schedule::{Cron, Seed, Timetable};
+use crate::schedule::{Cron, CronError, DayChoice, Seed, Series, Timetable};
 use crate::task::{
-    Bounds, Exclusion, FireKey, Life, LiveFire, LongJob, Outcome, Phase, Schedule, TaskState, TaskView, Trigger,
-    Verdict,
+    Bounds, CalendarUse, Dialect, Exclusion, FireKey, Life, LiveFire, LongJob, Outcome, Phase, Schedule, TaskState,
+    TaskView, Trigger, Verdict,
 };
 use xcron_types::instant::{duration, rfc3339_ms};
 use xcron_types::language::{Language, Phrase};
@@ -65,6 +69,20 @@ pub fn explain_due(view: &TaskView, history: &[Outcome], due_ms: u64, language: 
     if !told.is_empty() {
         return told;
     }
+    let is_unscheduled = |_: &&Timetable| !is_scheduled && state.next_due_ms != Some(due_ms);
+    if let Some(why) = timetable
+        .as_ref()
+        .filter(is_unscheduled)
+        .and_then(|table| removal(view, table, due_ms, language))
+    {
+        return vec![why];
+    }
+    let is_replaced =
+        is_scheduled && state.is_touched && state.latest_due_ms() < Some(due_ms) && due_ms > view.task.created_ms;
+    if let Some(next_ms) = state.next_due_ms.filter(|next_ms| is_replaced && *next_ms > due_ms) {
+        let sentence = language.t("There is no run at {}: the next run was rescheduled to {}.");
+        return vec![sentence.with(rfc3339_ms(due_ms)).with(rfc3339_ms(next_ms)).into()];
+    }
     let is_ahead = state
         .next_due_ms
         .is_some_and(|next_ms| next_ms == due_ms || (is_scheduled && next_ms < due_ms));
@@ -90,68 +108,128 @@ pub fn explain_due(view: &TaskView, history: &[Outcome], due_ms: u64, language: 
 
 /// When a schedule is due, in sentences.
 pub fn schedule(schedule: &Schedule, bounds: &Bounds, seed: Seed, created_ms: u64, language: Language) -> Vec<String> {
-    let mut told = vec![rule(schedule, seed, created_ms, language)];
+    let mut told = vec![rule(schedule, bounds.dialect, seed, created_ms, language)];
     if let Schedule::Any(list) = schedule {
-        told.extend(list.iter().map(|one| rule(one, seed, created_ms, language)));
+        told.extend(
+            list.iter()
+                .map(|one| rule(one, bounds.dialect, seed, created_ms, language)),
+        );
     }
+    told.extend(bounds.calendar.as_deref().map(|used| business_days(used, language)));
     told.extend(limits(bounds, language));
     told.extend(
         bounds
             .exclude
             .iter()
-            .map(|exclusion| excluded(exclusion, seed, language)),
+            .map(|exclusion| excluded(exclusion, bounds.dialect, seed, language)),
     );
     told
 }
 
 /// One schedule, or the introduction to a list of them.
-fn rule(schedule: &Schedule, seed: Seed, created_ms: u64, language: Language) -> String {
-    match schedule {
-        Schedule::Once { at_ms } => language.t("Runs once at {}.").with(rfc3339_ms(*at_ms)),
-        Schedule::After { after_ms } => language
-            .t("Runs once, {} after its creation at {}.")
-            .with(duration(*after_ms))
-            .with(rfc3339_ms(created_ms)),
-        Schedule::Every { interval_ms, anchor_ms } => language
+fn rule(schedule: &Schedule, dialect: Dialect, seed: Seed, created_ms: u64, language: Language) -> String {
+    let once = |at_ms| language.t("Runs once at {}.").with(rfc3339_ms(at_ms));
+    let every = |interval_ms, anchor_ms| {
+        language
             .t("Runs every {}, counted from {}.")
-            .with(duration(*interval_ms))
-            .with(rfc3339_ms(anchor_ms.unwrap_or(created_ms))),
-        Schedule::Cron { expression, timezone } => {
-            with_times(language.t("Runs {}."), expression, timezone, seed, language)
-        }
+            .with(duration(interval_ms))
+            .with(rfc3339_ms(anchor_ms))
+    };
+    match schedule {
+        Schedule::Once { at_ms } => once(*at_ms),
+        Schedule::After { after_ms } => language
+            .t("Runs once, {} after it is created or restarted.")
+            .with(duration(*after_ms)),
+        Schedule::Every { interval_ms, anchor_ms } => every(*interval_ms, anchor_ms.unwrap_or(created_ms)),
+        Schedule::Cron { expression, timezone } => match Series::parse(expression, timezone, dialect, seed, created_ms)
+        {
+            Ok(Series::Cron(cron)) => language.t("Runs {}.").with(cron.phrase(language)),
+            Ok(Series::Every { interval_ms, anchor_ms }) => every(interval_ms, anchor_ms),
+            Ok(Series::Once { at_ms }) => once(at_ms),
+            Err(error) => unreadable(expression, &error, language),
+        },
         Schedule::Any(_) => language.t("Runs on each of these schedules, and only once when they coincide."),
+        Schedule::Manual => language.t("Runs only when a client asks for it."),
     }
     .into()
 }
 
-fn excluded(exclusion: &Exclusion, seed: Seed, language: Language) -> String {
+fn business_days(used: &CalendarUse, language: Language) -> String {
+    let told = match used.choice {
+        DayChoice::Same => language.t("Only on the business days of calendar {}."),
+        DayChoice::Next => language.t("A run that is not on a business day of calendar {} moves to the next one."),
+        DayChoice::Previous => {
+            language.t("A run that is not on a business day of calendar {} moves to the previous one.")
+        }
+        DayChoice::Nth(-1) => language.t("Only on the last business day of each month, by calendar {}."),
+        DayChoice::Nth(nth @ ..0) => language
+            .t("Only on business day {} from the end of each month, by calendar {}.")
+            .with(nth.unsigned_abs()),
+        DayChoice::Nth(nth) => language
+            .t("Only on business day {} of each month, by calendar {}.")
+            .with(nth),
+    };
+    told.with(&used.name).into()
+}
+
+fn excluded(exclusion: &Exclusion, dialect: Dialect, seed: Seed, language: Language) -> String {
     match exclusion {
         Exclusion::Span { from_ms, end_ms } => language
             .t("Does not run from {} until {}.")
             .with(rfc3339_ms(*from_ms))
             .with(rfc3339_ms(*end_ms)),
-        Exclusion::Cron { expression, timezone } => {
-            with_times(language.t("Excluded: {}."), expression, timezone, seed, language)
-        }
+        Exclusion::Cron { expression, timezone } => match Cron::in_dialect(expression, timezone, dialect, seed) {
+            Ok(cron) => language.t("Excluded: {}.").with(cron.phrase(language)),
+            Err(error) => unreadable(expression, &error, language),
+        },
     }
     .into()
 }
 
-/// Completes `sentence` with the times of a cron expression.
-fn with_times(
-    sentence: Phrase<'static>,
-    expression: &str,
-    timezone: &str,
-    seed: Seed,
-    language: Language,
-) -> Phrase<'static> {
-    match Cron::of_task(expression, timezone, seed) {
-        Ok(cron) => sentence.with(cron.phrase(language)),
-        Err(error) => language
-            .t("This version cannot parse the cron expression `{}`: {}.")
-            .with(expression)
-            .with(error),
+fn unreadable(expression: &str, error: &CronError, language: Language) -> Phrase<'static> {
+    language
+        .t("This version cannot parse the cron expression `{}`: {}.")
+        .with(expression)
+        .with(error)
+}
+
+/// What has removed or moved the run of an instant that the schedule itself has.
+fn removal(view: &TaskView, timetable: &Timetable, due_ms: u64, language: Language) -> Option<String> {
+    let (task, at) = (&view.task, rfc3339_ms(due_ms));
+    let (bounds, seed) = (&task.definition.bounds, Seed::of(task.id.key()));
+    if let Some((business, used)) = timetable.business().zip(bounds.calendar.as_ref())
+        && let Some((date, day)) = business.fate(due_ms).filter(|(date, day)| Some(*date) != *day)
+    {
+        let days = &business.calendar.days;
+        let why = match (days.has(date), days.is_weekend(date)) {
+            (false, true) => language.t("{} is on the weekend of calendar {}."),
+            (false, false) => language.t("{} is a holiday in calendar {}."),
+            (true, _) if matches!(used.choice, DayChoice::Nth(_)) => {
+                language.t("{} is not the chosen business day of calendar {}.")
+            }
+            (true, _) => language.t("{} was not a business day in calendar {} in time for this run."),
+        };
+        let told = match day {
+            Some(day) => language
+                .t("{} The run for {} is on {} instead.")
+                .with(why.with(date).with(&used.name))
+                .with(at)
+                .with(day),
+            None => language
+                .t("{} There is no run for {}.")
+                .with(why.with(date).with(&used.name))
+                .with(at),
+        };
+        return Some(told.into());
     }
+    let covers = |exclusion: &&Exclusion| {
+        exclusion
+            .covers(bounds.dialect, seed)
+            .is_ok_and(|excluded| excluded.contains(due_ms))
+    };
+    let exclusion = bounds.exclude.iter().find(covers)?;
+    let told = language.t("{} falls under an exclusion. {}").with(at);
+    Some(told.with(excluded(exclusion, bounds.dialect, seed, language)).into())
 }
 
 fn limits(bounds: &Bounds, language: Language) -> Option<String> {
@@ -195,6 +273,11 @@ fn pause(state: &TaskState, is_periodic: bool, language: Language) -> Option<Str
 fn next(state: &TaskState, now_ms: u64, language: Language) -> String {
     let due_ms = match state.next_due_ms {
         Some(due_ms) => due_ms,
+        None if state.extract.stays_pending => {
+            return language
+                .t("No run is scheduled, but the task stays until it is deleted.")
+                .into();
+        }
         None if state.life == Life::Pending => {
             return language.t("No more runs are scheduled after those below.").into();
         }

@@ -3,7 +3,7 @@
 //!
 //! A line is `{"v":1,"task":{...},"state":{...}}`; `task` is a body for `POST /v1/tasks`. Lines are kept for years: a new field
 //! comes last and may be missing. Any other change needs a new `v`. `export/limits.rs` has the lines of flows and quotas,
-//! `export/alerting.rs` those of channels and alert rules, and `export/plan.rs` decides what an import makes of a task's line.
+//! `export/alerting.rs` those of channels, alert rules and calendars, and `export/plan.rs` decides what an import makes of a task's line.
 
 mod alerting;
 mod groups;
@@ -22,7 +22,7 @@ use crate::form::show;
 use crate::task::{BodyForm, Life, Task, TaskState, Trigger, secret};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Timestamp;
-use xcron_types::task::{NewTask, Schedule};
+use xcron_types::task::{NewTask, Progress, Schedule};
 use xcron_types::text::{escaped_json, is_control};
 
 pub const LINE_V1: u32 = 1;
@@ -37,6 +37,16 @@ pub struct Line<'a> {
     /// The exact text of a JSON body with control characters. In `task`, [`text`] turns them into spaces and escapes.
     #[serde(skip_serializing_if = "Option::is_none")]
     body: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    original: Option<Original>,
+}
+
+/// The schedule as its client wrote it, and how far it has come. `task` has both in one, for clusters that know no progress. But a
+/// later `PUT` of the unchanged definition would count as a change of that schedule.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Original {
+    pub schedule: Schedule,
+    pub progress: Progress,
 }
 
 /// The progress of the task.
@@ -90,6 +100,8 @@ pub struct ReadLine<'a> {
     pub state: ReadState<'a>,
     /// The exact text of a JSON body with line breaks.
     pub body: Option<String>,
+    #[serde(borrow, default)]
+    pub original: Option<&'a RawValue>,
 }
 
 /// The fields of a task's state that an import needs.
@@ -134,7 +146,9 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
         0
     };
     let mut definition = show::whole(stored, |url| secret::literal(url).into())?;
+    let schedule = definition.schedule.clone();
     go_on(&mut definition.schedule, created_ms - rounding_ms, state.begun);
+    let original = original(task, state, schedule, &definition.schedule);
     // A claimed run may have been sent, and a running job was: neither must be sent again.
     let mut waiting = (state.live.iter()).filter(|live| !live.is_claimed() && !live.is_running());
     let retry = waiting.find(|live| !is_periodic && live.fire.trigger == Trigger::Schedule);
@@ -142,11 +156,16 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
     if let Some(at_ms) = due_ms.filter(|_| !is_periodic) {
         definition.schedule = Schedule {
             jitter: definition.schedule.jitter,
+            timezone: definition.schedule.timezone,
             ..Schedule::at(Timestamp::from_millis(at_ms))
         };
     }
     // A task whose schedule is over may still have open runs.
-    let life = if due_ms.is_some() { state.life } else { Life::Finished };
+    let life = if due_ms.is_some() || state.extract.stays_pending {
+        state.life
+    } else {
+        Life::Finished
+    };
     let touched = state.next_due_ms.filter(|_| state.is_touched && is_periodic);
     let moved_from_ms = touched.and(Some(state.moved_from_ms)).filter(|from_ms| *from_ms > 0);
     let body = str::from_utf8(&stored.callback.body).ok();
@@ -172,7 +191,26 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
             retrying: retry.is_some(),
         },
         body: body.filter(|body| stored.callback.form == BodyForm::Json && body.contains(is_control)),
+        original,
     })
+}
+
+/// `None` if the schedule that goes on says all that there is to know.
+fn original(task: &Task, state: &TaskState, schedule: Schedule, going_on: &Schedule) -> Option<Original> {
+    let (stored, is_template) = (&task.definition.schedule, task.definition.callback.is_template());
+    let has_interval = stored
+        .lines()
+        .any(|(line, _)| line.contains("rate(") || line.contains("@every"));
+    let progress = Progress {
+        created_at: Some(Timestamp::from_millis(task.created_ms)),
+        runs: schedule.max_runs.zip(going_on.max_runs).map(|(all, left)| all - left),
+        last_success: state
+            .last_success_ms()
+            .filter(|_| is_template)
+            .map(Timestamp::from_millis),
+    };
+    let has_progress = stored.is_periodic() && (schedule != *going_on || has_interval || is_template);
+    has_progress.then_some(Original { schedule, progress })
 }
 
 /// Lets a copy of the task go on where it is: an interval counts from the same instant, and `begun` runs are over.
@@ -186,7 +224,7 @@ fn go_on(schedule: &mut Schedule, created_ms: u64, begun: u64) {
         .map(|entry| (entry.every, &mut entry.anchor));
     for (every, anchor) in listed.chain([(schedule.every, &mut schedule.anchor)]) {
         if every.is_some() {
-            anchor.get_or_insert(Timestamp::from_millis(created_ms));
+            anchor.get_or_insert(Timestamp::from_millis(created_ms).into());
         }
     }
 }

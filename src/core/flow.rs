@@ -15,8 +15,10 @@ use xcron_types::instant::rfc3339_ms;
 use xcron_types::language::Language;
 
 mod ledger;
+mod turns;
 
 pub use ledger::{Ask, FlowLedger, Grant, TELL_US};
+pub use turns::{FlowTurn, FlowTurns};
 
 /// So many callbacks in a time, evenly spread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

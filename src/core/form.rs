@@ -1,12 +1,14 @@
 //! Converts between the JSON types of the API and the stored definition of a task: `read.rs` checks a request, and `show.rs` builds
 //! a response. `/v1`, exports and imports use the same form.
 
+pub mod calendar;
 pub mod callback;
 pub mod channel;
 pub mod details;
 mod handling;
 pub mod headers;
 pub mod json;
+pub mod outset;
 mod range;
 pub mod read;
 pub mod rule;

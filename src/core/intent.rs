@@ -8,7 +8,7 @@ mod reject;
 
 pub use budget::{dues_to_backfill, first_due_of_new, too_many_steps};
 pub use decide::{Decision, Moment, Sends, Undecided, decide, decide_unread, decide_with, is_past, passed};
-pub use rehearse::rehearse;
+pub use rehearse::{rehearse, rehearse_with};
 pub use reject::Rejection;
 
 use serde::{Deserialize, Serialize};
@@ -88,6 +88,8 @@ pub enum Condition {
     Revision(u32),
     /// There is no such task.
     Absent,
+    /// The same for a request with a client's key: only its own repetition succeeds. Since 0.2.0.
+    Unclaimed,
 }
 
 /// An instant, as a client gives it.

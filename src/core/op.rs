@@ -10,6 +10,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub mod alert;
+pub mod calendar;
 mod entry;
 mod fire;
 pub mod job;
@@ -21,6 +22,7 @@ pub use fire::{AttemptResult, Claim, FireRef, Reschedule, Settle, Skipped};
 pub use lifecycle::{LifecycleOp, Rearm, Start};
 
 use crate::directory::Edit;
+use crate::flow::FlowTurn;
 use crate::release::{FIRST, SECOND};
 use crate::stored::{self, raw_cow};
 use crate::target::Target;
@@ -92,9 +94,22 @@ pub enum Op<'a> {
     Runs(runs::RunsOp),
     #[serde(borrow)]
     Lifecycle(LifecycleOp<'a>),
+    Calendar(Box<calendar::CalendarOp>),
+    /// Another operation, on further terms.
+    With(Box<calendar::Terms>, #[serde(borrow)] Box<Op<'a>>),
+    /// Records the turn that a slow flow has got, so that the next leader keeps its rate.
+    Turn(FlowTurn),
 }
 
 impl<'a> Op<'a> {
+    /// The operation without its terms.
+    pub fn bare(&self) -> &Self {
+        match self {
+            Self::With(_, op) => op,
+            op => op,
+        }
+    }
+
     /// The encoded task that this operation stores.
     pub fn task(&self) -> Option<&[u8]> {
         match self {
@@ -102,6 +117,7 @@ impl<'a> Op<'a> {
             Self::Replace(replace) | Self::ReplaceDelayed(replace, _) => Some(&replace.task),
             Self::Amend(amend) => Some(&amend.task),
             Self::Lifecycle(op) => op.task(),
+            Self::With(_, op) => op.task(),
             _ => None,
         }
     }
@@ -113,6 +129,7 @@ impl<'a> Op<'a> {
             Self::Replace(replace) | Self::ReplaceDelayed(replace, _) => Some(&mut replace.task),
             Self::Amend(amend) => Some(&mut amend.task),
             Self::Lifecycle(op) => op.task_mut(),
+            Self::With(_, op) => op.task_mut(),
             _ => None,
         }
     }
@@ -121,7 +138,13 @@ impl<'a> Op<'a> {
     pub fn starts_recording(&self) -> bool {
         matches!(
             self,
-            Self::Attempted(..) | Self::Job(_) | Self::Alert(_) | Self::Runs(_) | Self::Lifecycle(_)
+            Self::Attempted(..)
+                | Self::Job(_)
+                | Self::Alert(_)
+                | Self::Runs(_)
+                | Self::Lifecycle(_)
+                | Self::Calendar(_)
+                | Self::With(..)
         )
     }
 
@@ -137,6 +160,7 @@ impl<'a> Op<'a> {
             Self::Alert(op) => op.ends_fires_of(),
             Self::Runs(op) => op.ends_fires_of(),
             Self::Lifecycle(op) => op.ends_fires_of(),
+            Self::With(_, op) => op.ends_fires_of(),
             Self::Resume(resume) => Some(resume.key),
             Self::SkipNext(skip) => Some(skip.key),
             Self::Lead { .. }
@@ -151,6 +175,8 @@ impl<'a> Op<'a> {
             | Self::Backfill(_)
             | Self::Redrive(_)
             | Self::Trim { .. }
+            | Self::Calendar(_)
+            | Self::Turn(_)
             | Self::Edit(_) => None,
         }
     }
@@ -167,6 +193,9 @@ pub fn needs(op: &Op<'_>) -> u16 {
         | Op::Job(_)
         | Op::Alert(_)
         | Op::Runs(_)
+        | Op::Calendar(_)
+        | Op::With(..)
+        | Op::Turn(_)
         | Op::Lifecycle(_) => SECOND,
         Op::Lead { .. }
         | Op::Create(_)

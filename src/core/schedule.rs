@@ -1,11 +1,13 @@
-//! Computes when a periodic task is due: a crontab line in a time zone, or an interval.
+//! Computes when a periodic task is due: a cron expression in a time zone, an interval, or business days of a calendar.
 //!
-//! Owns the dialect (Linux crontab by the rules of vixie cron; doc/api/schedules.md) and the behaviour when clocks change. It reads no
-//! clock: a result depends only on the line, the zone and the release. Called by the API (checks), `core/due.rs` (next and missed
-//! due times) and `cli/cron.rs`.
+//! Owns the dialects (doc/api/schedules.md) and the behaviour when clocks change. It reads no clock: a result depends only on the
+//! schedule, its calendar and the release. Called by the API (checks), `core/due.rs` (next and missed due times) and `cli/cron.rs`.
 
+mod business;
+mod calendar;
 mod daily;
 mod days;
+mod dialect;
 mod error;
 mod field;
 mod line;
@@ -25,11 +27,16 @@ mod times;
 mod timetable;
 mod window;
 mod words;
+mod years;
 mod zone;
+mod zone_hint;
 
+pub use business::{Business, DayChoice};
+pub use calendar::{BusinessDays, Calendar, CalendarVersion, Day, TooManyVersions};
+pub use dialect::{is_classic, other_meanings};
 pub use error::{CronError, Field, Problem};
 pub use line::split_timezone;
-pub use local::local_time;
+pub use local::{LocalClock, Shift, local_time};
 pub use missed::Missed;
 pub use mixed::{Excluded, Mixed};
 pub use seed::Seed;
@@ -39,6 +46,7 @@ pub use timetable::{Rhythm, Timetable};
 use line::{Fields, Line};
 use pattern::Pattern;
 use times::DAY;
+use xcron_types::task::Dialect;
 use zone::{Change, LAST_SECOND, Stretch, Zone};
 
 /// More than the difference between any two offsets, in seconds. A local time that has passed cannot occur again after this span.
@@ -69,23 +77,31 @@ impl Cron {
 
     /// Reads the crontab line of a task.
     pub fn of_task(expression: &str, timezone: &str, seed: Seed) -> Result<Self, CronError> {
-        Self::of_line(&line::parse(expression, seed)?, timezone)
+        Self::in_dialect(expression, timezone, Dialect::Linux, seed)
+    }
+
+    pub fn in_dialect(expression: &str, timezone: &str, dialect: Dialect, seed: Seed) -> Result<Self, CronError> {
+        Self::of_line(&dialect::parse(expression, dialect, seed)?, timezone)
     }
 
     /// Reads a crontab line whose times are excluded from a schedule. With five fields it covers whole minutes.
     pub fn covering(expression: &str, timezone: &str, seed: Seed) -> Result<Self, CronError> {
-        let mut line = line::parse(expression, seed)?;
+        Self::covering_in(expression, timezone, Dialect::Linux, seed)
+    }
+
+    pub fn covering_in(expression: &str, timezone: &str, dialect: Dialect, seed: Seed) -> Result<Self, CronError> {
+        let mut line = dialect::parse(expression, dialect, seed)?;
         if !line.has_seconds {
             line.fields.second.bits = Field::Second.full();
         }
         Self::of_line(&line, timezone)
     }
 
-    fn of_line(line: &Line<'_>, timezone: &str) -> Result<Self, CronError> {
+    fn of_line(line: &Line, timezone: &str) -> Result<Self, CronError> {
         steps::count(READ_STEPS);
         Ok(Self {
-            pattern: Pattern::new(&line.fields)?,
-            zone: Zone::named(line.timezone.unwrap_or(timezone))?,
+            pattern: Pattern::new(&line.fields, line.years.clone())?,
+            zone: Zone::named(line.timezone.as_deref().unwrap_or(timezone))?,
             fields: line.fields,
         })
     }

@@ -33,6 +33,8 @@ pub enum Facet {
     Retrying,
     /// It has a running job with this flow and place ([`Facet::job`]). Only counted.
     Jobs(u64),
+    /// It is pending, and follows a calendar ([`crate::calendar::CalendarId::users`]). Only counted.
+    Calendar(u64),
 }
 
 /// What a list reads instead of all tasks.
@@ -118,6 +120,7 @@ pub fn facets_of(state: &TaskState) -> impl Iterator<Item = Facet> {
     let instants = state.failed.iter().map(|outcome| Facet::FailedAt(outcome.at_ms));
     let places = (0..=u8::MAX).take(state.jobs.running().len());
     let jobs = places.flat_map(|place| [Some(state.lane(Trigger::Schedule)), None].map(|flow| Facet::job(flow, place)));
+    let calendar = state.extract.calendar.filter(|_| state.life == Life::Pending);
     let all = iter::once(Facet::target(state.target))
         .chain(labels)
         .chain(failed)
@@ -126,6 +129,11 @@ pub fn facets_of(state: &TaskState) -> impl Iterator<Item = Facet> {
         .chain(state.is_running().then_some(Facet::Running))
         .chain(state.is_retry_indexed.then_some(Facet::Retrying))
         .chain(jobs)
+        .chain(
+            calendar
+                .into_iter()
+                .flat_map(|id| [id.users(), id.users_as_of(state.calendar_ms)]),
+        )
         .chain(instants);
     all.filter(move |_| is_listed)
 }

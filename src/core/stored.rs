@@ -17,7 +17,9 @@ mod task;
 
 pub use directory::{decode_directory, directory_revision, encode_directory};
 pub use state::{decode_page, decode_state, encode_page, encode_state};
-pub use task::{DefinitionRecord, decode_task, encode_new_task, encode_task, extract_of, task_since};
+pub use task::{
+    DefinitionRecord, decode_task, encode_new_task, encode_task, extract_of, has_rezoned_exclusion, task_since,
+};
 
 /// The stored bytes cannot be read by this release.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -14,27 +14,30 @@ mod history;
 pub mod job;
 pub mod lifecycle;
 mod outcome;
+mod outset;
 mod policy;
 pub mod secret;
 mod state;
+mod templated;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
 pub use alerted::{AlertMarks, Alerted, Lasting, RuleId};
 pub use callback::{BodyForm, Callback, OnResult, SEALED, Success};
-pub use definition::{Bounds, Definition, Exclusion, Schedule};
+pub use definition::{Bounds, CalendarUse, Definition, Exclusion, Schedule};
 pub use detail::{AttemptDetail, AttemptKey, Captured, StoredReport};
 pub use extract::{Extract, ResultCall};
 pub use fire::{FireKey, LiveFire, Origin, Phase, Trigger};
-pub(crate) use handling::BYTE_ORDER_MARK;
 pub use handling::{BodyFault, Completion, Handling, SuccessIf};
 pub use history::{AttemptRecord, HistoryLimit, HistoryPage, HistoryPages};
 pub use job::{EndedJob, JobTerms, LongJob, TaskJobs};
 pub use outcome::{GONE, Outcome, Verdicts};
+pub use outset::Outset;
 pub use policy::Misfire;
 pub use secret::{HIDDEN, is_secret};
 pub use state::{Answered, Counts, Life, PauseState, TaskState};
-pub use xcron_types::task::{Delivery, Method, MisfirePolicy, Overlap, Verdict};
+pub use templated::{Fixed, Templated};
+pub use xcron_types::task::{Delivery, Dialect, Method, MisfirePolicy, Overlap, Verdict};
 
 use std::iter;
 

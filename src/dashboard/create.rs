@@ -14,7 +14,7 @@ use crate::frame::redirect;
 use crate::visit::{PageResult, Visit};
 use crate::{fields, list};
 use xcron_types::explain::{Preview, PreviewRequest};
-use xcron_types::json::Timestamp;
+use xcron_types::json::{ScheduleTime, Timestamp};
 use xcron_types::task::{Callback, Delivery, Misfire, NewTask, Outcome, RetryPreset, Schedule, Verdict};
 use xcron_types::tasks::Filter;
 
@@ -160,11 +160,11 @@ fn schedule(v: &Visit) -> Result<Schedule, PageError> {
     let kind = v.fields.given("kind").unwrap_or("after");
     let mut pairs = vec![(kind, v.fields.get("value"))];
     pairs.extend(v.fields.among(&["jitter"]));
-    if kind == "cron" {
+    if matches!(kind, "cron" | "at") {
         pairs.extend(v.fields.among(&["timezone"]));
     }
     // The API responds to an invalid `at` with 422, as it does to an invalid cron expression.
-    if kind == "at" && v.fields.get("value").parse::<Timestamp>().is_err() {
+    if kind == "at" && v.fields.get("value").parse::<ScheduleTime>().is_err() {
         return fields::parse(&pairs).map_err(|error| PageError::new(StatusCode::UNPROCESSABLE_ENTITY, error.detail));
     }
     fields::parse(&pairs)

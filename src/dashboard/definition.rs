@@ -14,7 +14,7 @@ use xcron_types::task::{Definition, SuccessIf};
 use xcron_types::text::{JSON_BLANKS, escaped_except};
 
 /// The fields for which `xcron task create` has a flag.
-const FLAGS: [(&str, &str); 20] = [
+const FLAGS: [(&str, &str); 24] = [
     ("name", "name"),
     ("flow", "flow"),
     ("overlap", "overlap"),
@@ -23,6 +23,10 @@ const FLAGS: [(&str, &str); 20] = [
     ("schedule.at", "at"),
     ("schedule.after", "after"),
     ("schedule.every", "every"),
+    ("schedule.dialect", "dialect"),
+    ("schedule.calendar.name", "calendar"),
+    ("schedule.calendar.on_holiday", "on-holiday"),
+    ("schedule.calendar.business_day", "business-day"),
     ("schedule.end_at", "until"),
     ("schedule.max_runs", "times"),
     ("schedule.jitter", "jitter"),
@@ -183,6 +187,12 @@ fn flags(path: &str, json: &str) -> Option<String> {
         Some(flag("success-if", &format!("{pointer}={}", values.join(","))))
     } else if path == "callback.completion.rerun" {
         Some(if json == "true" { " --job-rerun" } else { "" }.to_owned())
+    } else if let ("callback.template" | "schedule.manual", Some((_, name))) = (path, path.split_once('.')) {
+        Some(if json == "true" {
+            format!(" --{name}")
+        } else {
+            String::new()
+        })
     } else if path == "delivery" {
         Some(if text == "at_most_once" { " --at-most-once" } else { "" }.to_owned())
     } else {

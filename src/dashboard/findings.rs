@@ -4,6 +4,7 @@ use crate::format::{TimestampExt, filter_of, short};
 use crate::list::List;
 use crate::visit::Visit;
 use xcron_types::alerts::Channel;
+use xcron_types::calendars::Calendar;
 use xcron_types::cluster::{ClusterStatus, NodeStatus};
 use xcron_types::fires::FailedFire;
 use xcron_types::flows::Flow;
@@ -117,6 +118,18 @@ pub(crate) fn of_channel(v: &Visit, channel: &Channel) -> Option<Finding> {
             .with(&channel.failing.as_ref()?.error),
         advice: v.t("To try it again:"),
         remedy: Remedy::Command(format!("xcron channel test {} {}", channel.name, v.flags())),
+    })
+}
+
+pub(crate) fn of_calendar(v: &Visit, calendar: &Calendar) -> Option<Finding> {
+    let last_day = calendar.warning.as_ref().and(calendar.definition.valid_until)?;
+    Some(Finding {
+        what: v
+            .t("Calendar {} has no holidays after {}: only its weekend counts then.")
+            .with(&calendar.name)
+            .with(last_day),
+        advice: v.t("To add the next ones:"),
+        remedy: Remedy::Command(format!("xcron calendar import {} FILE {}", calendar.name, v.flags())),
     })
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use askama::Template;
-use futures_util::future::join5;
+use futures_util::future::{join, join5};
 use tokio::time::timeout;
 
 use crate::findings::{self, Finding};
@@ -57,12 +57,15 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         v.sees_cluster().then_some(())?;
         v.api.cluster().param("cached", true).await.ok()
     };
-    let (cluster, flows, next, failed, channels) = join5(
+    let (cluster, flows, next, failed, (channels, calendars)) = join5(
         cluster,
         flows::list(&v),
         timeout(LIST_TIMEOUT, list::tasks(next, None, ROWS)),
         timeout(LIST_TIMEOUT, list::read(failed, None, 1)),
-        timeout(LIST_TIMEOUT, v.scoped(v.api.list_channels()).into_future()),
+        join(
+            timeout(LIST_TIMEOUT, v.scoped(v.api.list_channels()).into_future()),
+            timeout(LIST_TIMEOUT, v.scoped(v.api.list_calendars()).into_future()),
+        ),
     )
     .await;
     let next = match next {
@@ -80,13 +83,10 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
                 .map(|reason| findings::of_unready(&v, &reason)),
         );
     }
-    if let Ok(Ok(list)) = channels {
-        findings.extend(
-            list.channels
-                .iter()
-                .filter_map(|channel| findings::of_channel(&v, channel)),
-        );
-    }
+    let channels = channels.iter().flatten().flat_map(|list| &list.channels);
+    findings.extend(channels.filter_map(|channel| findings::of_channel(&v, channel)));
+    let calendars = calendars.iter().flatten().flat_map(|list| &list.calendars);
+    findings.extend(calendars.filter_map(|calendar| findings::of_calendar(&v, calendar)));
     findings.extend(findings::of_flows(&v, &flows.unwrap_or_default()));
     findings.extend(
         next.iter()

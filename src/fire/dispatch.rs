@@ -63,6 +63,7 @@ mod ahead;
 mod attempt;
 mod batch;
 mod bursts;
+mod calendar;
 mod count;
 mod enqueue;
 mod fired;

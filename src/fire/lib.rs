@@ -3,6 +3,7 @@
 //! `window.rs` holds the next due times of a group, and `group.rs` is its loop. `queues.rs` shares the limits fairly among
 //! namespaces and targets, `dispatch.rs` makes the attempts, and `deliver.rs` is the HTTP part and the only user of reqwest.
 pub mod alerts;
+pub mod calendars;
 pub mod channels;
 pub mod deliver;
 pub mod dispatch;

@@ -76,7 +76,7 @@ impl Scrub {
                             group = group.id().0,
                             unlogged,
                             "corrected next run times that did not match their schedules: the clock was wrong when \
-                             they were computed, or time zone rules have changed"
+                             they were computed, or the rules of a time zone or a release have changed"
                         );
                     }
                 }
@@ -120,6 +120,14 @@ impl Scrub {
                 continue;
             }
             let Some(task) = store.task(*key)? else { continue };
+            if !task.definition.bounds.exclude.is_empty() && store.has_rezoned_exclusion(*key)? {
+                tracing::warn!(
+                    task = task.id.as_str(),
+                    timezone = task.definition.timezone(),
+                    "this task's exclusions now follow the CRON_TZ= of its cron expression, which may move its runs; check it \
+                     with 'xcron task explain'. Any update of the task ends this warning"
+                );
+            }
             // A schedule that this release cannot read is reported when it is due.
             let correct = move |task: &Task, state: &TaskState| corrected(task, state, now_ms).unwrap_or_default();
             let due_ms = self

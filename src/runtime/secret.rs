@@ -9,6 +9,9 @@ mod page_tokens;
 mod reports;
 
 use std::fmt;
+use std::fs::File;
+use std::io;
+use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -19,6 +22,7 @@ use tokio::sync::watch;
 use crate::entropy::Entropy;
 use xcron_core::access::{TOKEN_PREFIX, TokenDigest};
 use xcron_types::signature::SigningSecret;
+use xcron_types::text_file::{self, Comments};
 
 /// Minimum number of characters of a key. Shorter keys can be guessed.
 const KEY_CHARACTERS_MIN: usize = 16;
@@ -250,6 +254,19 @@ pub fn derive(line: &str, purpose: &[u8]) -> Key {
         .and_then(|material| material.fill(&mut key))
         .expect("HKDF-SHA256 gives keys of its digest's length");
     key
+}
+
+/// What a user must know if the byte order mark of a file is part of its first key.
+pub const BOM_WARNING: &str = "this file begins with a byte order mark (BOM), which counts as part of its first key: a copy without it is \
+     another secret. To get rid of it, rotate to a new key";
+
+/// Reads a file of keys, and whether [`BOM_WARNING`] applies. A UTF-8 file that is valid with its BOM keeps it: clusters run on such keys.
+pub fn read_key_file(path: &Path) -> io::Result<(String, bool)> {
+    let bytes = text_file::bytes_of(File::open(path)?)?;
+    match std::str::from_utf8(&bytes) {
+        Ok(text) if key_lines(text).is_ok() => Ok((text.to_owned(), text.starts_with('\u{feff}'))),
+        _ => Ok((text_file::decode(&bytes, Comments::Lines)?, false)),
+    }
 }
 
 #[cfg(test)]

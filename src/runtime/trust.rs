@@ -24,9 +24,7 @@ pub struct Trust {
 /// The certificates in the bytes of a PEM file. `None` if it has none, or a broken one.
 pub fn certificates_in(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
     // The parser silently skips a block whose first line has anything in front: a byte order mark, an indent, the end of another block.
-    // Without its zero bytes, UTF-16 is the same text.
-    let text = String::from_utf8_lossy(pem)
-        .replace('\0', "")
+    let text = String::from_utf8_lossy(&xcron_types::text_file::as_text_if_possible(pem.to_vec()))
         .replace("-----BEGIN", "\n-----BEGIN");
     if text.contains("BEGIN TRUSTED CERTIFICATE") {
         tracing::warn!("ignoring a TRUSTED CERTIFICATE in a PEM file: convert it with 'openssl x509'");

@@ -53,6 +53,7 @@ pub struct ApiState {
     /// Changes facts about the whole cluster.
     pub directory: Arc<dyn DirectoryCalls>,
     pub alerts: Arc<dyn xcron_cluster::router::alerts::AlertCalls>,
+    pub calendars: Arc<dyn xcron_cluster::router::calendars::CalendarCalls>,
     pub channels: ChannelParts,
     /// Reads the state of the cluster, and drains nodes.
     pub cluster: Arc<dyn ClusterCalls>,

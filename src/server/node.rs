@@ -318,6 +318,7 @@ impl Node {
             secret,
             tasks: self.router.clone(),
             alerts: self.router.clone(),
+            calendars: self.router.clone(),
             directory: self.directory.clone(),
             channels: self.channels.clone(),
             cluster: Arc::new(self.cluster.clone()),

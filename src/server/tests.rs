@@ -395,6 +395,7 @@ pub(crate) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
         tasks: Arc::new(tasks),
         directory: Arc::new(FakeDirectory),
         alerts: Arc::new(deliveries::FakeAlerts),
+        calendars: Arc::new(deliveries::FakeAlerts),
         channels: channels::parts(),
         cluster: Arc::new(FakeCluster {
             held_ms: Mutex::new(Some(2_592_000_000)),

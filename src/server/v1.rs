@@ -14,6 +14,7 @@ mod backup;
 mod batch;
 mod bulk;
 mod bursts;
+mod calendars;
 mod channels;
 mod cluster;
 pub(crate) mod directory;
@@ -55,6 +56,7 @@ pub(crate) fn routes() -> Routes {
         .merge(explain::routes())
         .merge(events::routes())
         .merge(forecast::routes())
+        .merge(calendars::routes())
         .merge(flows::routes())
         .merge(channels::routes())
         .merge(alerts::routes())

@@ -1,9 +1,16 @@
 //! Types that are written as one string.
 
-/// Implements `Serialize` and `Deserialize` for a type through its `Display` and `FromStr`.
+/// Implements `Serialize` and `Deserialize` for a type through its `Display` and `FromStr`. With `or a number`, a JSON number is read
+/// like its digits.
 #[macro_export]
 macro_rules! as_text {
     ($type:ty) => {
+        $crate::as_text!($type, deserialize_string);
+    };
+    ($type:ty, or a number) => {
+        $crate::as_text!($type, deserialize_any, visit_u64(u64), visit_f64(f64));
+    };
+    ($type:ty, $deserialize:ident $(, $visit:ident($number:ty))*) => {
         impl serde::Serialize for $type {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 serializer.collect_str(self)
@@ -14,6 +21,7 @@ macro_rules! as_text {
             fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
                 // The string is parsed inside the visitor, so that the deserializer can add the field's name to an error.
                 struct Text;
+
                 impl serde::de::Visitor<'_> for Text {
                     type Value = $type;
 
@@ -24,8 +32,13 @@ macro_rules! as_text {
                     fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<$type, E> {
                         text.parse().map_err(E::custom)
                     }
+
+                    $(fn $visit<E: serde::de::Error>(self, number: $number) -> Result<$type, E> {
+                        self.visit_str(&number.to_string())
+                    })*
                 }
-                deserializer.deserialize_string(Text)
+
+                deserializer.$deserialize(Text)
             }
         }
     };

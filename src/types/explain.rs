@@ -1,5 +1,7 @@
 //! Explanations of tasks and previews of schedules.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -67,9 +69,24 @@ pub struct Explanation {
     pub text: Vec<String>,
     /// The next runs.
     pub next: Vec<ScheduledRun>,
-    /// How upcoming clock changes, such as daylight saving time, affect the schedule.
+    /// Clock changes that affect the schedule, and what people often mean otherwise.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    /// In a dry run of a task with placeholders: the request of its next run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<RenderedRequest>,
+}
+
+/// A callback with its placeholders replaced. Secret values are hidden.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RenderedRequest {
+    /// The URL.
+    pub url: String,
+    /// The task's own headers.
+    pub headers: BTreeMap<String, String>,
+    /// The body as text; absent if the task has `body_base64`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub body: Option<String>,
 }
 
 /// A schedule to preview.
@@ -94,7 +111,7 @@ pub struct Preview {
     pub text: String,
     /// The next runs.
     pub next: Vec<ScheduledRun>,
-    /// How upcoming clock changes, such as daylight saving time, affect the schedule.
+    /// Clock changes that affect the schedule, and what people often mean otherwise.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }

@@ -1,4 +1,8 @@
-//! Reads and writes instants and durations of the API: RFC 3339, the HTTP date of `Retry-After`, and durations such as `90s`.
+//! Reads and writes instants and durations: RFC 3339, the HTTP date of `Retry-After`, and durations such as `90s`.
+
+mod read;
+
+pub use read::{Written, read_date, read_duration, read_instant};
 
 use std::time::UNIX_EPOCH;
 
@@ -13,9 +17,6 @@ use crate::limits::INSTANT_MS_MAX;
 /// day before the end of the year 9999.
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
-/// The forms of date and time and of the offset in RFC 3339; a 0 stands for any digit.
-const MOMENT: &str = "0000-00-00T00:00:00";
-const OFFSET: &str = "00:00";
 
 /// An instant as RFC 3339 in UTC with milliseconds. Later instants are shown as the last one that xcron supports.
 pub fn rfc3339_ms(ms: u64) -> String {
@@ -27,64 +28,14 @@ pub fn rfc3339_ms(ms: u64) -> String {
     text + "Z"
 }
 
-/// Reads an RFC 3339 instant, in milliseconds. One between two milliseconds is the later one, because no fire may be early.
-/// `None` for any other text, for an instant before 1970, and for one after the last instant that xcron supports.
+/// [`read_instant`] for a text with an offset, in milliseconds. `None` for any other.
 pub fn instant_ms(text: &str) -> Option<u64> {
-    let (moment, rest) = text.split_at_checked(MOMENT.len())?;
-    let digits = rest
-        .strip_prefix('.')
-        .map(|rest| rest.bytes().take_while(u8::is_ascii_digit).count());
-    let (fraction, offset) = rest.split_at(digits.map_or(0, |digits| 1 + digits));
-    // The library reads second 60 as second 59, which would be early.
-    if !has_form(moment, MOMENT) || digits == Some(0) || moment.ends_with(":60") {
-        return None;
-    }
-    let (fraction, rest) = fraction.split_at(fraction.len().min(".000".len()));
-    let is_between = rest.bytes().any(|digit| digit != b'0');
-    let local: DateTime = text[..moment.len() + fraction.len()].parse().ok()?;
-    let ms = local.duration_since(EPOCH).as_millis() - i128::from(offset_minutes(offset)?) * 60_000;
-    u64::try_from(ms + i128::from(is_between))
-        .ok()
-        .filter(|ms| *ms <= INSTANT_MS_MAX)
+    read_instant(text).and_then(Written::absolute_ms).ok()
 }
 
-/// The offset from UTC in minutes: 60 for `+01:00`. Always less than a day.
-fn offset_minutes(text: &str) -> Option<i64> {
-    if text == "Z" {
-        return Some(0);
-    }
-    let (sign, rest) = text.split_at_checked(1)?;
-    let sign = match sign {
-        "+" => 1,
-        "-" => -1,
-        _ => return None,
-    };
-    let (hours, minutes) = rest.split_once(':').filter(|_| has_form(rest, OFFSET))?;
-    let part = |text: &str, end: i64| text.parse::<i64>().ok().filter(|part| *part < end);
-    Some(sign * (part(hours, 24)? * 60 + part(minutes, 60)?))
-}
-
-fn has_form(text: &str, form: &str) -> bool {
-    let fits = |(byte, form): (u8, u8)| {
-        if form == b'0' {
-            byte.is_ascii_digit()
-        } else {
-            byte == form
-        }
-    };
-    text.len() == form.len() && text.bytes().zip(form.bytes()).all(fits)
-}
-
-/// Reads a duration such as `90s`, `1h30m`, `7d` or `PT30M`, in milliseconds. `None` for any other text and for negative durations.
+/// [`read_duration`] without the reason for a refusal.
 pub fn duration_ms(text: &str) -> Option<u64> {
-    let days = text
-        .split_once('d')
-        .and_then(|(days, rest)| Some((days.parse::<u32>().ok()?, rest)));
-    let (days_ms, rest) = days.map_or((0, text), |(days, rest)| (u64::from(days) * DAY_MS, rest));
-    let rest = if days.is_some() && rest.is_empty() { "0s" } else { rest };
-    let duration: SignedDuration = rest.parse().ok()?;
-    let ms = u64::try_from(duration.as_millis()).ok()?.checked_add(days_ms);
-    ms.filter(|ms| *ms <= INSTANT_MS_MAX)
+    read_duration(text).ok()
 }
 
 /// Writes a duration for [`duration_ms`], such as `1d12h`, `1m30s` or `1500ms`.
@@ -204,23 +155,16 @@ mod tests {
         assert_eq!(instant_ms("9999-12-31T23:59:59.999Z"), Some(INSTANT_MS_MAX));
         for text in [
             "",
-            "1772323200",
             "2026-03-01",
             "2026-03-01T00:00:00",
-            "2026-03-01 00:00:00Z",
             "2026-02-30T00:00:00Z",
-            "2026-03-01T00:00:00+01:00[Europe/Berlin]",
             "1969-12-31T23:59:59Z",
             "9999-12-31T23:59:59-00:01",
             "2026-03-01T00:00:00+24:00",
             "2026-03-01T00:00:00+25:00",
             "2026-03-01T00:00:00+01:60",
-            "2026-03-01T00:00:00+01",
-            "2026-03-01T00:00:00+0100",
             "2026-03-01T00:00:00+01:00:00",
             "2026-03-01T00:00:00.Z",
-            "2026-03-01T00:00Z",
-            "20260301T000000Z",
             "+002026-03-01T00:00:00Z",
             "2026-03-01T24:00:00Z",
             "2026-06-30T23:59:60Z",

@@ -25,7 +25,7 @@ use crate::query;
 pub use invalid::{Fault, Invalid, malformed, must_be};
 pub use named::one_of;
 pub use object::{JsonMembers, wrong_type};
-pub use scalars::{Bounded, Duration, Patch, RawJson, Timestamp};
+pub use scalars::{Bounded, Date, Duration, Patch, RawJson, ScheduleTime, Timestamp};
 pub(crate) use strict::{NAME_OR_OBJECT, last_key_wins, schedule_time};
 
 /// Parses a request body, which must be a JSON object.

@@ -24,6 +24,26 @@ pub const URL_BYTES_MAX: usize = 2_048;
 pub const CRON_BYTES_MAX: usize = 256;
 /// Longest time-zone name, in bytes.
 pub const TIMEZONE_BYTES_MAX: usize = 64;
+/// Largest text file that is read as a whole, in bytes.
+pub const TEXT_FILE_BYTES_MAX: usize = 64 << 20;
+/// Most holidays and workdays of one calendar together, and the last year in which they may be.
+pub const CALENDAR_DATES_MAX: usize = 4_000;
+pub const CALENDAR_YEAR_MAX: i16 = 2199;
+/// A calendar keeps the versions that differ within so many days of their end, for that long, and at most so many.
+pub const CALENDAR_RECENT_DAYS: i32 = 100;
+pub const CALENDAR_VERSIONS_MAX: usize = 64;
+/// How long after a group has got a change of a calendar it takes effect, in milliseconds. The clocks of two leaders differ by less.
+pub const CALENDAR_DELAY_MS: u64 = 1_000;
+/// So many days before `valid_until`, xcron begins to warn.
+pub const CALENDAR_WARNING_DAYS: i32 = 30;
+/// Most tasks that the dry run of a calendar reads, and most changes that it lists.
+pub const CALENDAR_DRY_RUN_TASKS_MAX: usize = 1_000;
+pub const CALENDAR_DRY_RUN_CHANGES_MAX: usize = 1_000;
+/// The highest `business_day`, and the most business days in the offset of a placeholder.
+pub const BUSINESS_DAYS_MAX: i8 = 31;
+/// Most placeholders of one callback, and the bytes of one, before and after it is replaced.
+pub const PLACEHOLDERS_MAX: usize = 64;
+pub const PLACEHOLDER_BYTES_MAX: usize = 128;
 /// Largest callback body, in bytes.
 pub const BODY_BYTES_MAX: usize = 64 << 10;
 /// Most headers that a client can set for a callback, and the bytes of their names and values together.

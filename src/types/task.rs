@@ -17,8 +17,8 @@ pub use callback::{
 pub use declare::{ID_PATTERN, NAMESPACE_PATTERN};
 pub use definition::{
     BatchItem, Definition, DefinitionPatch, DeleteTask, Delivery, History, HistoryPatch, Misfire, MisfirePatch,
-    MisfirePolicy, NewTask, Overlap,
+    MisfirePolicy, NewTask, Overlap, Progress,
 };
 pub use outcome::{Outcome, ResultNotification, Trigger, Verdict};
 pub use retry::{Retry, RetryPatch, RetryPreset, RetryRule};
-pub use schedule::{Exclusion, Schedule, ScheduleEntry};
+pub use schedule::{CalendarRule, Dialect, Exclusion, OnHoliday, Schedule, ScheduleEntry};

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::common::Consistency;
-use crate::explain::{Explanation, ScheduledRun};
+use crate::explain::{Explanation, RenderedRequest, ScheduledRun};
 use crate::json::{Duration, Timestamp};
 use crate::task::{Definition, Outcome, Trigger};
 use crate::{flattened, named_enum};
@@ -204,6 +204,9 @@ pub struct WriteResponse {
     /// changes affect the schedule.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    /// In a dry run of a task with placeholders: the request of its next run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<RenderedRequest>,
 }
 
 impl From<TaskRevision> for WriteResponse {
@@ -217,13 +220,22 @@ impl From<TaskRevision> for WriteResponse {
 }
 
 impl From<Explanation> for WriteResponse {
-    fn from(Explanation { id, text, next, notes }: Explanation) -> Self {
+    fn from(
+        Explanation {
+            id,
+            text,
+            next,
+            notes,
+            request,
+        }: Explanation,
+    ) -> Self {
         Self {
             id,
             revision: None,
             text: Some(text),
             next: Some(next),
             notes,
+            request,
         }
     }
 }

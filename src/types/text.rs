@@ -71,6 +71,21 @@ pub fn last_line(output: &str) -> &str {
     output.trim_end().rsplit(['\n', '\r']).next().unwrap_or_default()
 }
 
+/// The text with ASCII in place of what input methods and word processors put there: full-width forms, and other spaces. Invisible
+/// characters are dropped.
+pub fn plain(text: &str) -> Cow<'_, str> {
+    if text.is_ascii() {
+        return Cow::Borrowed(text);
+    }
+    let ascii = |c: char| match c {
+        '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2060}' | '\u{feff}' => None,
+        '\u{ff01}'..='\u{ff5e}' => char::from_u32(u32::from(c) - 0xfee0),
+        c if c.is_whitespace() && !c.is_ascii() => Some(' '),
+        c => Some(c),
+    };
+    text.chars().filter_map(ascii).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use xcron::core::facet::{flow, id_text, label, periodic};
+use xcron::core::calendar::CalendarId;
+use xcron::core::facet::{Facet, flow, id_text, label, periodic};
 use xcron::core::task::{Life, LiveFire, Phase, Task as StoredTask, TaskState, Trigger};
 
 use crate::history::Violation;
@@ -25,6 +26,7 @@ const RUNNING: u8 = 8;
 const RETRYING: u8 = 9;
 /// Like [`PENDING`].
 const JOBS: u8 = 10;
+const CALENDAR: u8 = 11;
 
 /// Checks every replica of every group.
 pub fn check(run: &Run<'_>) -> Vec<Violation> {
@@ -59,7 +61,7 @@ fn wrong(view: &GroupView) -> Option<String> {
     let mut counts: BTreeMap<(u8, u64), u64> = BTreeMap::new();
     for (kind, value, _) in wanted
         .iter()
-        .filter(|(kind, ..)| [TARGET, FAILED, PENDING, JOBS].contains(kind))
+        .filter(|(kind, ..)| [TARGET, FAILED, PENDING, JOBS, CALENDAR].contains(kind))
     {
         *counts.entry((*kind, *value)).or_default() += 1;
     }
@@ -72,7 +74,8 @@ fn wrong(view: &GroupView) -> Option<String> {
             "there are {counts:?} tasks with these facets, and {stored:?} are counted"
         ));
     }
-    wanted.retain(|(kind, value, _)| ![PENDING, JOBS].contains(kind) && !common.contains_key(&(*kind, *value)));
+    wanted
+        .retain(|(kind, value, _)| ![PENDING, JOBS, CALENDAR].contains(kind) && !common.contains_key(&(*kind, *value)));
     let differ = wanted.symmetric_difference(&view.facets).next();
     differ.map(|(kind, value, key)| {
         let side = if view.facets.contains(&(*kind, *value, *key)) {
@@ -95,6 +98,15 @@ fn facets(spec: Option<&StoredTask>, state: &TaskState) -> BTreeSet<(u8, u64)> {
     facets.extend(other_namespace.map(|name| (LABEL, label("", name))));
     let own_flow = spec.and_then(|spec| spec.definition.flow.as_deref());
     facets.extend(own_flow.map(|name| (LABEL, flow(name))));
+    if let Some((spec, used)) = spec.and_then(|spec| Some((spec, spec.definition.bounds.calendar.as_ref()?))) {
+        let calendar = CalendarId::of(spec.id.namespace(), &used.name);
+        facets.insert((LABEL, calendar.label()));
+        for counted in [calendar.users(), calendar.users_as_of(state.calendar_ms)] {
+            if let (Facet::Calendar(value), Life::Pending) = (counted, state.life) {
+                facets.insert((CALENDAR, value));
+            }
+        }
+    }
     let is_periodic = spec.is_some_and(|spec| spec.definition.schedule.is_periodic());
     facets.extend(is_periodic.then(|| (LABEL, periodic())));
     facets.extend(state.pause.iter().map(|_| (PAUSED, 0)));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::history::calendars::PREFIX;
 use xcron::core::task::{Outcome, Task as StoredTask, TaskState, Trigger};
 
 use crate::history::runs::{Completion, Report, ShownRun, Status};
@@ -226,8 +227,10 @@ pub struct Run<'a> {
     pub history: &'a History,
     /// The nodes that run at the end.
     pub nodes: &'a [NodeState],
-    /// Every task that a client named.
+    /// Every task that a client named, except those of the calendar.
     pub tasks: BTreeMap<&'a str, Facts<'a>>,
+    /// The tasks of the calendar that have had an attempt.
+    pub calendar_tasks: Vec<Facts<'a>>,
     /// The stored state of each key, from the most advanced replica of its group.
     pub stored: BTreeMap<[u8; 16], Stored<'a>>,
 }
@@ -247,6 +250,7 @@ impl<'a> Run<'a> {
             history,
             nodes,
             tasks: BTreeMap::new(),
+            calendar_tasks: Vec::new(),
             stored: rows.map(|(key, stored)| (*key, stored)).collect(),
         };
         for op in &history.ops {
@@ -276,6 +280,11 @@ impl<'a> Run<'a> {
                 .chain(&state.outcomes)
                 .collect();
         }
+        run.calendar_tasks = run
+            .tasks
+            .extract_if(.., |id, _| id.starts_with(PREFIX))
+            .map(|(_, facts)| facts)
+            .collect();
         run
     }
 

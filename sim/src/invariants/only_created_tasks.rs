@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::history::calendars::PREFIX;
 use crate::history::{Violation, task_id};
 use crate::invariants::facts::{Facts, Run, broken, describe_attempt, ms};
 
@@ -21,7 +22,8 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
         .collect();
     let stored = run.stored.iter().filter_map(|(key, stored)| {
         let facts = keys.get(key);
-        if facts.is_some_and(|facts| facts.births().next().is_some()) {
+        let is_of_calendar = stored.0.as_ref().is_some_and(|spec| spec.id.id().starts_with(PREFIX));
+        if is_of_calendar || facts.is_some_and(|facts| facts.births().next().is_some()) {
             return None;
         }
         Some(Violation {

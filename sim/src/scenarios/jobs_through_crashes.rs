@@ -27,7 +27,7 @@ pub(super) async fn play(stage: Stage) {
     stage.demand(history.runs.posted.iter().any(|posted| posted.has_arrived), "a message has arrived");
 }
 
-async fn crashes(stage: &Stage) {
+pub(super) async fn crashes(stage: &Stage) {
     let mut dice = stage.dice("crashes");
     for node in 0..3 {
         stage.sleep_ms(dice.within(6_000..10_000)).await;

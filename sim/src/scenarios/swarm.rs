@@ -2,8 +2,9 @@
 //!
 //! First there are faults under load (safety). Then all faults end, and the cluster must become stable and serve (liveness).
 
-use futures_util::future::{join3, join5};
+use futures_util::future::{OptionFuture, join, join3, join5};
 
+use crate::workload::calendars::Keeper;
 use xcron::raft::LogSteps;
 
 use crate::dice::Dice;
@@ -29,6 +30,9 @@ const RUNS_LOAD_PERMILLE: u64 = 500;
 /// How much longer those take, so that jobs end and messages are sent, in milliseconds.
 const RUNS_SETTLE_MS: u64 = 20_000;
 
+/// Part of the runs in which a calendar changes, in thousandths, and how often it does.
+const CALENDAR_PERMILLE: u64 = 350;
+const CALENDAR_CHANGES: usize = 8;
 /// Most changes of the directory.
 const CHANGES_MAX: u64 = 12;
 
@@ -104,6 +108,8 @@ pub(super) async fn play(stage: Stage) {
     if runs.is_some() {
         workload::alerts::set_up(&stage).await;
     }
+    let has_calendar = stage.dice("calendars").chance(CALENDAR_PERMILLE);
+    let mut keeper = OptionFuture::from(has_calendar.then(|| Keeper::set_up(&stage))).await;
     // Sometimes during the first moves.
     stage.sleep_ms(dice.pick(&[0, 500, 10_000])).await;
     if first < nodes {
@@ -119,7 +125,8 @@ pub(super) async fn play(stage: Stage) {
     };
     let mut operator = Operator::new(&stage, CHANGES_MAX);
     let faults = join3(nemesis::run(&stage, &plan), nemesis::store::stall(&stage), nemesis::store::lose_row(&stage, &plan));
-    let further = workload::runs::run(&stage, runs.unwrap_or_default());
+    let calendar = OptionFuture::from(keeper.as_mut().map(|keeper| keeper.change(CALENDAR_CHANGES)));
+    let further = join(workload::runs::run(&stage, runs.unwrap_or_default()), calendar);
     join5(workload::run(&stage, load, "w", 0), faults, grow, operator.work(), further).await;
     stage.heal().await;
     for node in 0..stage.options.nodes {
@@ -131,6 +138,7 @@ pub(super) async fn play(stage: Stage) {
         stage.demand_intact().await;
     }
     stage.fixed(0);
+    OptionFuture::from(keeper.as_mut().map(Keeper::settle)).await;
     let afterwards = Load {
         clients: 2,
         calls: 12,

@@ -6,6 +6,8 @@ use anyhow::{Context, ensure};
 use comfy_table::{Cell, CellAlignment, Table, presets};
 use serde_json::Value;
 
+use xcron_types::text_file::{self, Comments};
+
 /// The figures that are compared, and where a report has them.
 const FIGURES: [(&str, &str); 13] = [
     ("tasks", "/tasks"),
@@ -25,8 +27,9 @@ const FIGURES: [(&str, &str); 13] = [
 
 /// Reads an earlier report.
 pub fn read(path: &Path) -> anyhow::Result<Value> {
-    let text = std::fs::read(path).with_context(|| format!("--compare: cannot read {}", path.display()))?;
-    let report: Value = serde_json::from_slice(&text).unwrap_or_default();
+    let text =
+        text_file::read(path, Comments::None).with_context(|| format!("--compare: cannot read {}", path.display()))?;
+    let report: Value = serde_json::from_str(&text).unwrap_or_default();
     ensure!(
         report["creates"].is_object(),
         "--compare: {} is not a report; create one with `xcron bench --json > FILE`",

@@ -9,54 +9,65 @@ use serde_json::{Map, Value, json};
 
 use crate::cli::import::found::{Command, Found, Job, SIGNED_WITH, Setting};
 
+mod columns;
+
+pub(super) use columns::Columns;
+use columns::Line;
+
 /// Longest readable part of an id. A digest follows it.
 const NAME_CHARS_MAX: usize = 40;
-
-/// A schedule line, split.
-struct Line<'a> {
-    schedule: String,
-    user: Option<&'a str>,
-    command: &'a str,
-}
 
 /// What cron sets unless the crontab does.
 const CRON_VARIABLES: [(&str, &str); 2] = [("PATH", "/usr/bin:/bin"), ("SHELL", "/bin/sh")];
 
-pub(super) fn read(text: &str, has_users: bool, setting: &Setting<'_>) -> Found {
-    read_lines(text, has_users, setting, false)
+pub(super) fn read(text: &str, columns: Columns, setting: &Setting<'_>) -> Found {
+    read_lines(text, columns, setting, false)
 }
 
 /// The same for `xcron worker`: the callbacks only name their jobs, and the commands are in [`Found::commands`].
-pub(super) fn read_for_worker(text: &str, has_users: bool, setting: &Setting<'_>) -> Found {
-    read_lines(text, has_users, setting, true)
+pub(super) fn read_for_worker(text: &str, columns: Columns, setting: &Setting<'_>) -> Found {
+    read_lines(text, columns, setting, true)
 }
 
-fn read_lines(text: &str, has_users: bool, setting: &Setting<'_>, is_for_worker: bool) -> Found {
-    let text = text.trim_start_matches('\u{feff}');
+fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker: bool) -> Found {
     let mut found = Found::default();
     let mut timezone = setting.timezone.to_owned();
     let mut variables = BTreeMap::new();
-    for (index, line) in text.lines().enumerate() {
-        let (place, line) = (format!("line {}", index + 1), line.trim());
-        if line.is_empty() || line.starts_with('#') {
-            continue;
-        }
+    let lines = (1..).zip(text.lines().map(str::trim));
+    let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    let schedule_lines = lines
+        .clone()
+        .map(|(_, line)| line)
+        .filter(|line| variable(line).is_none());
+    let guessed = columns.guess_users(schedule_lines);
+    if guessed.is_some() {
+        found.note(
+            "all lines",
+            "the word after the schedule is read as a user; if it is a program, pass --no-users",
+        );
+    }
+    let columns = guessed.unwrap_or(columns);
+    for (number, line) in lines {
+        let place = format!("line {number}");
         if let Some((name, value)) = variable(line) {
             match name {
                 "CRON_TZ" => value.clone_into(&mut timezone),
-                "MAILTO" | "MAILFROM" => {
-                    found.leave(
-                        &place,
-                        format!(
-                            "{name}: xcron does not send mail with each output; 'xcron alert' notifies you of failures"
-                        ),
-                    );
-                }
+                "MAILTO" | "MAILFROM" => {}
                 _ => drop(variables.insert(name, value)),
             }
+            report_variable(&mut found, &place, name, &timezone);
             continue;
         }
-        let job = split(line, has_users).and_then(|line| {
+        let job = columns.split(line).and_then(|line| {
+            if let Some(doubt) = columns.doubt(&line) {
+                found.note(&place, doubt);
+            }
+            if command_and_input(line.command, is_for_worker).1.is_some() {
+                found.note(
+                    &place,
+                    r"as in cron, % ends the command, and the rest is its input; \% is a percent sign",
+                );
+            }
             if is_for_worker {
                 worker_job(&mut found, &place, &line, &variables, &timezone, setting)
             } else {
@@ -74,6 +85,22 @@ fn read_lines(text: &str, has_users: bool, setting: &Setting<'_>, is_for_worker:
     found
 }
 
+/// Names a variable that cron has acted on, or that people think it has.
+fn report_variable(found: &mut Found, place: &str, name: &str, timezone: &str) {
+    let why = match name {
+        "MAILTO" | "MAILFROM" => "xcron does not send mail with each output; 'xcron alert' notifies you of failures",
+        "RANDOM_DELAY" => "for a delay, use 'xcron task update --jitter'",
+        "TZ" => {
+            return found.note(
+                place,
+                format!("TZ goes to the commands; the schedules are in {timezone}"),
+            );
+        }
+        _ => return,
+    };
+    found.leave(place, format!("{name}: {why}"));
+}
+
 /// Name and value of a line that sets a variable. A schedule has a blank before its first `=`.
 fn variable(line: &str) -> Option<(&str, &str)> {
     let (name, value) = line.split_once('=')?;
@@ -84,33 +111,6 @@ fn variable(line: &str) -> Option<(&str, &str)> {
     let (name, value) = (unquoted(name.trim()), unquoted(value.trim()));
     let is_name = !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
     is_name.then_some((name, value))
-}
-
-fn split(line: &str, has_users: bool) -> Result<Line<'_>, String> {
-    let mut rest = line;
-    let mut next = || {
-        let (word, after) = rest.split_once([' ', '\t']).unwrap_or((rest, ""));
-        rest = after.trim_start();
-        word
-    };
-    let first = next();
-    if first == "@reboot" {
-        return Err("@reboot: it runs when a machine starts, but xcron schedules only by time".to_owned());
-    }
-    let schedule = if first.starts_with('@') {
-        first.to_owned()
-    } else {
-        [first, next(), next(), next(), next()].join(" ")
-    };
-    let user = has_users.then(&mut next);
-    if rest.is_empty() {
-        return Err("it has no command: check whether the crontab has a user column (--users)".to_owned());
-    }
-    Ok(Line {
-        schedule,
-        user,
-        command: rest,
-    })
 }
 
 fn job(
@@ -142,6 +142,8 @@ fn job(
         place: place.to_owned(),
         task: Map::from_iter([("schedule".to_owned(), schedule), ("callback".to_owned(), callback)]),
         id,
+        command,
+        user: user.map(str::to_owned),
         dues_ms: Some(dues_ms),
     })
 }
@@ -190,6 +192,7 @@ fn worker_job(
     callback["sign_with"] = json!(SIGNED_WITH);
     // cron has no timeout, and this is the longest. The heartbeat reveals a dead machine.
     callback["completion"] = json!({ "timeout": "7d", "heartbeat": "5m" });
+    let shell = command.shell.clone();
     found.commands.insert(id.clone(), command);
     let task = [
         ("schedule", json!({ "cron": line.schedule, "timezone": timezone })),
@@ -201,6 +204,9 @@ fn worker_job(
         place: place.to_owned(),
         task: task.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
         id,
+        command: shell,
+        // The worker's file names the user.
+        user: None,
         dues_ms: Some(dues_ms),
     })
 }
@@ -227,7 +233,7 @@ fn command_and_input(text: &str, pairs_backslashes: bool) -> (String, Option<Str
 }
 
 /// The name of the program, as far as an id can have it.
-fn program(command: &str) -> String {
+pub(super) fn program(command: &str) -> String {
     let word = command.split_whitespace().next().unwrap_or_default();
     let name = word.rsplit('/').next().unwrap_or_default();
     let is_plain = |c: &char| c.is_ascii_alphanumeric() || "._-".contains(*c);
@@ -246,10 +252,93 @@ mod tests {
         to: Some("http://h/run/{id}"),
     };
 
+    const PLAIN: Columns = Columns {
+        has_users: None,
+        has_seconds: false,
+    };
+    const USERS: Columns = Columns {
+        has_users: Some(true),
+        ..PLAIN
+    };
+
+    fn commands(found: &Found) -> Vec<(Option<&str>, &str)> {
+        found
+            .jobs
+            .iter()
+            .map(|job| (job.user.as_deref(), &*job.command))
+            .collect()
+    }
+
+    #[test]
+    fn a_column_of_users_is_recognised_and_named() {
+        let text = "PATH=/bin\n12 * * * * root cd / && a\n@daily deploy /opt/b\n";
+        let found = read(text, PLAIN, &SETTING);
+        assert_eq!(
+            commands(&found),
+            [(Some("root"), "cd / && a"), (Some("deploy"), "/opt/b")]
+        );
+        assert!(found.notes[0].1.contains("--no-users"), "{:?}", found.notes);
+        let found = read(
+            text,
+            Columns {
+                has_users: Some(false),
+                ..PLAIN
+            },
+            &SETTING,
+        );
+        assert_eq!(commands(&found), [(None, "root cd / && a"), (None, "deploy /opt/b")]);
+    }
+
+    #[test]
+    fn a_word_that_may_be_a_user_is_never_taken_for_a_program_in_silence() {
+        let found = read(
+            "@daily root /opt/a\n@daily /opt/b\n@daily deploy /opt/c\n@daily python3 /opt/d\n",
+            PLAIN,
+            &SETTING,
+        );
+        assert_eq!(
+            commands(&found),
+            [(None, "/opt/b"), (None, "deploy /opt/c"), (None, "python3 /opt/d")]
+        );
+        for (said, line) in [(&found.left, "line 1"), (&found.notes, "line 3")] {
+            assert!(
+                matches!(&said[..], [(place, text)] if place == line && text.contains("--users")),
+                "{said:?}"
+            );
+        }
+        assert!(
+            read("@daily /opt/a --all", USERS, &SETTING).left[0]
+                .1
+                .contains("not a user")
+        );
+    }
+
+    #[test]
+    fn further_time_fields_never_become_part_of_the_command() {
+        let text = "*/5 * * * * * a\n0 0 12 * * MON-FRI b\n0 0 12 * * ? 2027 c\n0 1 * * * 7z x\n";
+        let found = read(text, PLAIN, &SETTING);
+        assert_eq!((commands(&found), found.left.len()), (vec![(None, "7z x")], 3));
+        assert!(
+            found.left[0].1.contains("--seconds") && found.left[2].1.contains("7 time fields"),
+            "{:?}",
+            found.left
+        );
+        let found = read(
+            text,
+            Columns {
+                has_seconds: true,
+                ..PLAIN
+            },
+            &SETTING,
+        );
+        assert_eq!(commands(&found), [(None, "a"), (None, "b"), (None, "7z x")]);
+        assert_eq!(found.jobs[1].task["schedule"]["cron"], "0 0 12 * * MON-FRI");
+    }
+
     #[test]
     fn lines_become_tasks_with_their_command_variables_and_zone() {
         let text = "# nightly\nSHELL=/bin/bash\n30 1 * * *\t/opt/backup.sh --all\n\nCRON_TZ = \"Asia/Tokyo\"\n@daily mail -s 50\\% x%one%two\n";
-        let found = read(text, false, &SETTING);
+        let found = read(text, PLAIN, &SETTING);
         assert_eq!(found.left, []);
         let [backup, mail] = &found.jobs[..] else {
             panic!("{found:?}");
@@ -277,8 +366,8 @@ mod tests {
 
     #[test]
     fn a_worker_gets_the_command_as_cron_runs_it_and_the_task_only_its_name() {
-        let text = "\u{feff}@daily a \\% \\\\%one%two\r\nSHELL=/bin/bash\nHOME=/srv\n@daily b\n";
-        let found = read_for_worker(text, false, &SETTING);
+        let text = "@daily a \\% \\\\%one%two\r\nSHELL=/bin/bash\nHOME=/srv\n@daily b\n";
+        let found = read_for_worker(text, PLAIN, &SETTING);
         let commands: Vec<_> = found.jobs.iter().map(|job| json!(found.commands[&job.id])).collect();
         let first = json!({"shell": r"a % \\", "stdin": "one\ntwo\n", "directory": "~",
             "environment": {"PATH": "/usr/bin:/bin", "SHELL": "/bin/sh"}});
@@ -290,23 +379,27 @@ mod tests {
 
     #[test]
     fn a_worker_takes_the_lines_of_one_user() {
-        let found = read_for_worker("@daily root a\n@daily ann b\n@daily root c\n", true, &SETTING);
+        let found = read_for_worker("@daily root a\n@daily ann b\n@daily root c\n", USERS, &SETTING);
         assert_eq!((found.jobs.len(), found.user.as_deref()), (2, Some("root")));
         assert!(found.left[0].1.contains("runs as ann"), "{:?}", found.left);
     }
 
     #[test]
     fn the_system_s_crontab_names_a_user() {
-        let found = read("17 * * * * root cd / && run-parts x\n", true, &SETTING);
+        let found = read("17 * * * * root cd / && run-parts x\n", USERS, &SETTING);
         let body = &found.jobs[0].task["callback"]["body"];
         assert_eq!(*body, json!({"command": "cd / && run-parts x", "user": "root"}));
-        assert!(read("17 * * * * root", true, &SETTING).left[0].1.contains("no command"));
+        assert!(
+            read("17 * * * * root", USERS, &SETTING).left[0]
+                .1
+                .contains("no command")
+        );
     }
 
     #[test]
     fn what_cannot_be_taken_over_has_its_reason() {
         let text = "@reboot x\n61 * * * * x\n0 0 30 2 * x\nMAILTO=a@b\n0 1 * * * x\n0 1 * * * x\n0 1 * * *\n";
-        let found = read(text, false, &SETTING);
+        let found = read(text, PLAIN, &SETTING);
         assert_eq!(found.jobs.len(), 1);
         let reasons = [
             "when a machine starts",
@@ -321,6 +414,6 @@ mod tests {
             assert!(why.contains(reason), "{place}: {why}");
         }
         let without = Setting { to: None, ..SETTING };
-        assert!(read("0 1 * * * x", false, &without).left[0].1.contains("--to"));
+        assert!(read("0 1 * * * x", PLAIN, &without).left[0].1.contains("--to"));
     }
 }

@@ -8,23 +8,27 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use comfy_table::Table;
-use comfy_table::presets::UTF8_FULL_CONDENSED;
+use futures_util::TryStreamExt;
 use serde_json::{Value, json};
 
 use crate::cli::exit::{Exit, explain, usage};
+use crate::cli::import::crontab::Columns;
 use crate::cli::import::found::{Found, Job, SHOWN_DUES, Setting};
+use crate::cli::import::reimport::{Existing, Updates, reconcile};
 use crate::cli::import::worker::{self, WorkerFile};
-use crate::cli::import::{crontab, dkron};
+use crate::cli::import::{crontab, dkron, plan};
 use crate::cli::online::{Api, is_only_printed};
 use crate::cli::{complain, print};
 use xcron_runtime::clock::Clock;
 use xcron_types::explain::{Preview, PreviewRequest};
-use xcron_types::instant::rfc3339_ms;
+use xcron_types::limits::LABEL_CHARS_MAX;
 use xcron_types::task::NewTask;
+use xcron_types::tasks::{Filter, KindFilter};
+use xcron_types::text_file::{self, Comments};
 
 /// The flags for the jobs of another scheduler.
 #[derive(Debug, clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(super) struct Foreign {
     /// Import another scheduler's jobs: a crontab, or the JSON from dkron's /v1/jobs
     #[arg(long, value_enum, value_name = "SCHEDULER")]
@@ -38,9 +42,18 @@ pub(super) struct Foreign {
     /// With --from: time zone of the machine that ran the jobs [default: this machine's]
     #[arg(long, value_name = "ZONE", requires = "from")]
     timezone: Option<String>,
-    /// The crontab has a user column, like /etc/crontab and the files in /etc/cron.d
+    /// The crontab has a user column, like /etc/crontab and the files in /etc/cron.d [default: recognised by names such as root]
     #[arg(long, requires = "from")]
     users: bool,
+    /// The crontab has no user column
+    #[arg(long, requires = "from", conflicts_with = "users")]
+    no_users: bool,
+    /// Lines of the crontab with six time fields begin with the second
+    #[arg(long, requires = "from")]
+    seconds: bool,
+    /// The crontab's name: an import updates the tasks that were imported under the same name [default: the file's name]
+    #[arg(long, value_name = "NAME", requires = "from")]
+    source: Option<String>,
     /// Create the tasks without confirmation
     #[arg(long, requires = "from")]
     yes: bool,
@@ -67,8 +80,11 @@ impl Foreign {
     ) -> anyhow::Result<ExitCode> {
         let to = self.callback_url(api, scheduler)?;
         let text = match file {
-            Some(path) => std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?,
-            None => io::read_to_string(io::stdin()).context("cannot read standard input")?,
+            Some(path) => {
+                text_file::read(path, Comments::Lines).with_context(|| format!("cannot read {}", path.display()))?
+            }
+            None => text_file::decode(&text_file::bytes_of(io::stdin())?, Comments::Lines)
+                .context("cannot read standard input")?,
         };
         let timezone = match &self.timezone {
             Some(named) => named.clone(),
@@ -79,41 +95,80 @@ impl Foreign {
             timezone: &timezone,
             to: to.as_deref(),
         };
-        let has_users = self.users || file.is_some_and(is_system);
+        let has_users = (self.users || file.is_some_and(is_system)).then_some(true);
+        let columns = Columns {
+            has_users: self.no_users.then_some(false).or(has_users),
+            has_seconds: self.seconds,
+        };
         let mut found = match scheduler {
-            Scheduler::Crontab if self.worker.is_some() => crontab::read_for_worker(&text, has_users, &setting),
-            Scheduler::Crontab => crontab::read(&text, has_users, &setting),
+            Scheduler::Crontab if self.worker.is_some() => crontab::read_for_worker(&text, columns, &setting),
+            Scheduler::Crontab => crontab::read(&text, columns, &setting),
             Scheduler::Dkron => dkron::read(&text, &setting).context("the input is not JSON from dkron's /v1/jobs")?,
         };
         if api.only_prints() {
             // Standard output has nothing but the commands.
-            found
-                .left
-                .iter()
-                .for_each(|(place, why)| complain(&format!("not imported: {place}: {why}")));
-            return create(api, &found.jobs).await;
+            for (kind, entries) in [("note", &found.notes), ("not imported", &found.left)] {
+                for (place, text) in entries {
+                    complain(&format!("{kind}: {place}: {text}"));
+                }
+            }
+            return create(api, &found.jobs, &Updates::new()).await;
         }
+        let updates = match to.as_deref().filter(|_| scheduler == Scheduler::Crontab) {
+            Some(to) => reconcile(&mut found, self.existing(api, to).await?, &self.source(file), to)?,
+            None => Updates::new(),
+        };
         let previews = preview(api, &mut found).await?;
         let worker_file = match self.worker.as_ref().zip(to.as_ref()) {
             Some((path, to)) if !found.jobs.is_empty() => Some(WorkerFile::prepare(path, to, &found, api).await?),
             _ => None,
         };
-        print(&plan(&found, &previews))?;
+        print(&plan::text(&found, &previews, &updates))?;
         if found.jobs.is_empty() || !(self.yes || agrees(file.is_some(), found.jobs.len())?) {
             complain("nothing was created");
             return Ok(Exit::Failed.into());
         }
         let Some(worker_file) = worker_file else {
-            return create(api, &found.jobs).await;
+            return create(api, &found.jobs, &updates).await;
         };
         worker_file.write()?;
-        let exit = create(api, &found.jobs).await?;
+        let exit = create(api, &found.jobs, &updates).await?;
         if exit == ExitCode::SUCCESS {
             print(&worker_file.next_steps())?;
         } else {
             complain("some tasks were not created: keep the crontab, fix the cause, and repeat this command");
         }
         Ok(exit)
+    }
+
+    /// The crontab's name, as far as a label can hold it.
+    fn source(&self, file: Option<&Path>) -> String {
+        let of_file = file
+            .and_then(Path::file_name)
+            .map(|name| name.to_string_lossy().into_owned());
+        let name = self.source.clone().or(of_file).unwrap_or("stdin".to_owned());
+        name.chars()
+            .filter(|c| !c.is_control() && *c != '=')
+            .take(LABEL_CHARS_MAX)
+            .collect()
+    }
+
+    /// The tasks that imports of crontabs have made for this URL.
+    async fn existing(&self, api: &Api, to: &str) -> anyhow::Result<Vec<Existing>> {
+        let shells = self.worker.as_deref().map(worker::shells).unwrap_or_default();
+        let origin = url::Url::parse(to).ok().map(|url| url.origin().ascii_serialization());
+        let filter = Filter {
+            kind: Some(KindFilter::Periodic),
+            target: origin.filter(|origin| origin.starts_with("http") && !origin.contains("{id}")),
+            ..Filter::default()
+        };
+        let tasks = api.lookup().list_tasks(&filter).items();
+        let tasks =
+            tasks.try_filter_map(|task| std::future::ready(Ok(Existing::of(task.id, task.definition, to, &shells))));
+        tasks
+            .try_collect()
+            .await
+            .context("cannot list the tasks of a previous import")
     }
 
     fn callback_url(&self, api: &Api, scheduler: Scheduler) -> anyhow::Result<Option<String>> {
@@ -168,49 +223,6 @@ async fn preview(api: &Api, found: &mut Found) -> anyhow::Result<Vec<Preview>> {
     Ok(previews)
 }
 
-/// What would be created, and what not.
-fn plan(found: &Found, previews: &[Preview]) -> String {
-    let mut text = String::new();
-    let mut differing = 0;
-    if !found.jobs.is_empty() {
-        let mut table = Table::new();
-        let header = ["from", "task", "schedule", "next until now", "next in xcron"];
-        table.load_style(UTF8_FULL_CONDENSED).set_header(header);
-        for (job, Preview { next, .. }) in found.jobs.iter().zip(previews) {
-            let new: Vec<String> = next.iter().map(|due| due.at.to_string()).collect();
-            let old: Option<Vec<String>> = job
-                .dues_ms
-                .as_ref()
-                .map(|dues| dues.iter().map(|due| rfc3339_ms(*due)).collect());
-            differing += usize::from(old.as_ref().is_some_and(|old| *old != new));
-            let local: Vec<String> = next
-                .iter()
-                .map(|due| due.local.clone().unwrap_or_else(|| due.at.to_string()))
-                .collect();
-            // The same instants are easier to read in their zone.
-            let old = old.map_or("counted from its start".to_owned(), |old| {
-                if old == new { local.join("\n") } else { old.join("\n") }
-            });
-            table.add_row([&job.place, &job.id, &schedule(job), &old, &local.join("\n")]);
-        }
-        text = format!("{table}\n");
-    }
-    if differing > 0 {
-        text = format!("{text}! {differing} of them would run at different times than before\n");
-    }
-    if !found.left.is_empty() {
-        text += "not imported:\n";
-    }
-    let line = |text, (place, why): &(String, String)| format!("{text}  {place}: {why}\n");
-    found.left.iter().fold(text, line)
-}
-
-fn schedule(job: &Job) -> String {
-    let schedule = &job.task["schedule"];
-    let parts = ["cron", "at", "every"].map(|field| schedule[field].as_str());
-    parts.into_iter().flatten().collect()
-}
-
 /// Asks the user. If the jobs came from standard input, nobody can answer there.
 fn agrees(is_answerable: bool, count: usize) -> anyhow::Result<bool> {
     if !is_answerable {
@@ -218,24 +230,30 @@ fn agrees(is_answerable: bool, count: usize) -> anyhow::Result<bool> {
         return Ok(false);
     }
     let mut stderr = crate::cli::terminal::errors();
-    write!(stderr, "create these {count} tasks? [y/N] ")?;
+    write!(stderr, "import these {count} tasks? [y/N] ")?;
     stderr.flush()?;
     let mut answer = String::new();
     io::stdin().lock().read_line(&mut answer)?;
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
 
-async fn create(api: &Api, jobs: &[Job]) -> anyhow::Result<ExitCode> {
+async fn create(api: &Api, jobs: &[Job], updates: &Updates) -> anyhow::Result<ExitCode> {
     let (mut created, mut exit) = (0, ExitCode::SUCCESS);
     for job in jobs {
         let mut task = job.task.clone();
         task.insert("id".to_owned(), json!(job.id));
-        let request = api.sdk().create_task(&NewTask::default());
-        match request
-            .json(Value::from(task).to_string())
-            .await
-            .map_err(anyhow::Error::new)
-        {
+        let request = match updates.get(&job.id) {
+            None => api
+                .sdk()
+                .create_task(&NewTask::default())
+                .json(Value::from(task).to_string()),
+            Some(Some(update)) => api.sdk().update_task(&job.id, &update.patch),
+            Some(None) => {
+                created += 1;
+                continue;
+            }
+        };
+        match request.await.map_err(anyhow::Error::new) {
             Ok(_) => created += 1,
             Err(error) if is_only_printed(&error) => {}
             Err(error) => {
@@ -251,34 +269,4 @@ async fn create(api: &Api, jobs: &[Job]) -> anyhow::Result<ExitCode> {
         ))?;
     }
     Ok(exit)
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::Map;
-
-    use super::*;
-
-    fn preview(at: &str) -> Preview {
-        serde_json::from_value(json!({ "text": "", "notes": [], "next": [{ "at": at }] }))
-            .expect("the answer for an interval")
-    }
-
-    #[test]
-    fn a_plan_says_where_due_times_differ_and_what_is_left() {
-        let job = Job {
-            place: "line 7".to_owned(),
-            id: "backup-1".to_owned(),
-            task: Map::from_iter([("schedule".to_owned(), json!({"cron": "@daily"}))]),
-            dues_ms: Some(vec![1_772_323_200_000]),
-        };
-        let mut found = Found::default();
-        found.jobs.push(job);
-        let text = plan(&found, &[preview("2026-03-01T00:00:00.000Z")]);
-        assert!(text.contains("@daily") && !text.contains('!'), "{text}");
-        found.leave("line 8", "no reason");
-        let text = plan(&found, &[preview("2026-03-01T01:00:00.000Z")]);
-        assert!(text.contains("! 1 of them"), "{text}");
-        assert!(text.ends_with("not imported:\n  line 8: no reason\n"), "{text}");
-    }
 }

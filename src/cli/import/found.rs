@@ -28,6 +28,9 @@ pub(super) struct Job {
     /// Where it stands, for people: `line 7`.
     pub(super) place: String,
     pub(super) id: String,
+    /// What it does, for people: its command, or its request.
+    pub(super) command: String,
+    pub(super) user: Option<String>,
     /// The task as `POST /v1/tasks` takes it, without the id.
     pub(super) task: Map<String, Value>,
     /// Its next due times by the rules of where it comes from, in milliseconds. `None` if they depend on when that was started.
@@ -39,6 +42,8 @@ pub(super) struct Found {
     pub(super) jobs: Vec<Job>,
     /// Place and reason of what is not taken over.
     pub(super) left: Vec<(String, String)>,
+    /// Place and text of what the user should know of jobs that are taken over.
+    pub(super) notes: Vec<(String, String)>,
     /// For a worker: the command of each job by its id, and the user that runs them, if the crontab names one.
     pub(super) commands: BTreeMap<String, Command>,
     pub(super) user: Option<String>,
@@ -47,6 +52,10 @@ pub(super) struct Found {
 impl Found {
     pub(super) fn leave(&mut self, place: &str, why: impl Into<String>) {
         self.left.push((place.to_owned(), why.into()));
+    }
+
+    pub(super) fn note(&mut self, place: &str, text: impl Into<String>) {
+        self.notes.push((place.to_owned(), text.into()));
     }
 }
 

@@ -9,13 +9,14 @@ use xcron_core::export::{
 };
 use xcron_runtime::clock::Clock;
 use xcron_types::alerts::{AlertDefinition, ChannelDefinition};
+use xcron_types::calendars::CalendarDefinition;
+use xcron_types::text_file::BYTE_ORDER_MARK;
 
 /// Longest line in bytes: a task whose body has the largest size and is all escapes.
 const LINE_BYTES_MAX: usize = 1 << 20;
 /// Most lines and bytes of one part.
 const LINES_MAX: usize = 1_000;
 const BYTES_MAX: usize = 1 << 20;
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// The parts of the input. After an invalid line nothing follows.
 pub(super) struct Parts<'a, R> {
@@ -36,6 +37,7 @@ pub(super) struct Part {
     pub(super) quotas: Vec<QuotaLine>,
     pub(super) channels: Vec<NamedLine<ChannelDefinition>>,
     pub(super) alerts: Vec<NamedLine<AlertDefinition>>,
+    pub(super) calendars: Vec<NamedLine<CalendarDefinition>>,
     /// Each with its name for messages.
     pub(super) tasks: Vec<(String, PlannedTask)>,
     pub(super) losses: Vec<(String, Loss)>,
@@ -60,9 +62,6 @@ impl<'a, R: BufRead> Parts<'a, R> {
         self.line += 1;
         let mut input = self.input.by_ref().take((LINE_BYTES_MAX + 1 - text.len()) as u64);
         let read = input.read_until(b'\n', text)?;
-        if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
-            bail!("the input is UTF-16: save it as UTF-8");
-        }
         if text.len() > LINE_BYTES_MAX {
             bail!(
                 "line {} is longer than {LINE_BYTES_MAX} bytes: is it an export?",
@@ -85,12 +84,18 @@ impl<'a, R: BufRead> Parts<'a, R> {
             }
         }
         let number = self.line;
-        let is_line = || format!("line {number} is not valid xcron export output; the lines before it were imported");
+        let advice = if number == 1 {
+            "for a crontab or dkron's jobs, pass --from"
+        } else {
+            "the lines before it were imported"
+        };
+        let is_line = || format!("line {number} is not valid xcron export output; {advice}");
         let head = self.complete(&mut text)?.with_context(is_line)?;
         if head.v != LINE_V1 {
             bail!("line {number} has version {}: this release reads {LINE_V1}", head.v);
         }
-        if head.flow.is_none() && head.quota.is_none() && head.channel.is_none() && head.alert.is_none() {
+        let is_limit = head.flow.is_some() || head.quota.is_some();
+        if !is_limit && head.channel.is_none() && head.alert.is_none() && head.calendar.is_none() {
             let line: ReadLine<'_> = serde_json::from_slice(&text).with_context(is_line)?;
             let plan = plan(&line, self.overdue, self.clock.wall_ms()).with_context(is_line)?;
             part.losses
@@ -101,6 +106,7 @@ impl<'a, R: BufRead> Parts<'a, R> {
         part.quotas.extend(head.quota);
         part.channels.extend(head.channel);
         part.alerts.extend(head.alert);
+        part.calendars.extend(head.calendar);
         (part.lines, part.bytes) = (part.lines + 1, part.bytes + text.len());
         Ok(true)
     }
@@ -191,13 +197,10 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_was_saved_on_windows_is_read_or_named() {
+    fn a_file_that_was_saved_on_windows_is_read() {
         let clean = line("a", r#""pending""#) + &line("b", r#""pending""#);
         let tasks = |text: &str| parts(text.as_bytes()).remove(0).expect("valid").tasks;
         let saved = format!("\u{feff}{}", clean.replace('\n', "\r\n\r\n").trim_end());
         assert_eq!(tasks(&saved), tasks(&clean));
-        let wide: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let error = parts(&wide).remove(0).expect_err("refused").to_string();
-        assert!(error.contains("UTF-16"), "{error}");
     }
 }

@@ -1,5 +1,6 @@
 //! Creates the tasks of a part: most with one request, and those that must be paused or touched one by one.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -32,15 +33,63 @@ type Imported = (String, Result<(), Problem>);
 
 /// Creates the tasks. Their results have no particular order.
 pub(super) async fn create_tasks(client: &Client, tasks: Vec<(String, PlannedTask)>) -> anyhow::Result<Vec<Imported>> {
-    let (mut plain, single): (Vec<_>, Vec<_>) = tasks
+    let (mut imported, tasks) = create_originals(client, tasks).await?;
+    let (plain, single): (Vec<_>, Vec<_>) = tasks
         .into_iter()
         .partition(|(_, task)| !is_staged(task) && !task.is_oversize() && task.definition.len() < BATCH_ITEM_BYTES_MAX);
-    // One request takes the tasks of one namespace.
-    plain.sort_by(|(_, one), (_, other)| one.namespace.cmp(&other.namespace));
     let single =
         stream::iter(single).map(|(name, task)| async move { anyhow::Ok((name, create(client, task).await?)) });
     let single = single.buffer_unordered(SINGLE_AT_ONCE).collect::<Vec<_>>().await;
-    let mut imported = single.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
+    imported.extend(single.into_iter().collect::<anyhow::Result<Vec<_>>>()?);
+    imported.extend(create_plain(client, plain).await?);
+    Ok(imported)
+}
+
+/// Creates tasks as their clients wrote them, with their progress and pause, so that a later `PUT` of the same definition changes nothing.
+/// Also returns the tasks that need the other way: the cluster may be of a release that knows neither, or have them in the other form.
+async fn create_originals(
+    client: &Client,
+    tasks: Vec<(String, PlannedTask)>,
+) -> anyhow::Result<(Vec<Imported>, Vec<(String, PlannedTask)>)> {
+    let (mut originals, mut others, mut imported) = (Vec::new(), Vec::new(), Vec::new());
+    let mut tried = BTreeMap::new();
+    for (name, task) in tasks {
+        match as_original(&task).filter(|_| !tried.contains_key(&name)) {
+            Some(original) => {
+                originals.push((name.clone(), original));
+                tried.insert(name, task);
+            }
+            None => others.push((name, task)),
+        }
+    }
+    for (name, result) in create_plain(client, originals).await? {
+        match (result, tried.remove(&name)) {
+            (Err(_), Some(task)) => others.push((name, task)),
+            (result, _) => imported.push((name, result)),
+        }
+    }
+    Ok((imported, others))
+}
+
+fn as_original(task: &PlannedTask) -> Option<PlannedTask> {
+    let mut definition = task
+        .with_original()
+        .filter(|_| task.touches.is_empty() && !task.is_oversize())?;
+    if let Some(pause) = &task.pause {
+        definition = merge(&definition, &format!(r#"{{"paused":{pause}}}"#));
+    }
+    (definition.len() < BATCH_ITEM_BYTES_MAX).then(|| PlannedTask {
+        definition,
+        when_past: None,
+        ..task.clone()
+    })
+}
+
+/// Creates tasks in batches.
+async fn create_plain(client: &Client, mut plain: Vec<(String, PlannedTask)>) -> anyhow::Result<Vec<Imported>> {
+    // One request takes the tasks of one namespace.
+    plain.sort_by(|(_, one), (_, other)| one.namespace.cmp(&other.namespace));
+    let mut imported = Vec::new();
     for tries in 1.. {
         let results = create_all(client, &plain).await?;
         let (mut left, mut must_wait) = (Vec::new(), false);
@@ -134,7 +183,7 @@ async fn create(client: &Client, mut task: PlannedTask) -> anyhow::Result<Result
     Ok(created)
 }
 
-/// No request creates a paused or touched task, and the task could run before a second one. So a stand-in that is not due is created and
+/// No request creates a touched task, nor in older releases a paused one, and the task could run before a second request. So a stand-in that is not due is created and
 /// paused, gets the definition and the touches, and last its own pause or none. The next import goes on where one was interrupted.
 async fn create_staged(client: &Client, task: &PlannedTask) -> anyhow::Result<Result<(), Problem>> {
     let id = &task.id;
@@ -193,7 +242,7 @@ fn stand_in(task: &PlannedTask) -> NewTask {
     }
     let Target { callback } = serde_json::from_str(&task.definition).unwrap_or_default();
     let schedule = Schedule {
-        start_at: Some(NEVER),
+        start_at: Some(NEVER.into()),
         ..Schedule::every(Interval::from_secs(86_400))
     };
     NewTask {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{ErrorKind, Write};
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
@@ -16,6 +17,7 @@ use crate::cli::online::Api;
 use crate::cli::worker::config::{Config, DEFAULT_CONCURRENCY, DEFAULT_LISTEN};
 use xcron_types::limits::WORKER_RUNS_MAX;
 use xcron_types::text::shell_word;
+use xcron_types::text_file::{self, Comments};
 
 const HEADING: &str = "# The jobs of 'xcron worker', imported from a crontab.\n";
 
@@ -23,6 +25,8 @@ const HEADING: &str = "# The jobs of 'xcron worker', imported from a crontab.\n"
 pub(super) struct WorkerFile {
     path: PathBuf,
     text: String,
+    /// The file of a previous import.
+    previous: Option<String>,
     /// The command that gets the secret, if the cluster would not give it to this user.
     secret_command: Option<String>,
 }
@@ -71,8 +75,62 @@ fn listen_address(to: &str) -> anyhow::Result<SocketAddr> {
     })
 }
 
+/// The text of the file, if an import has written it. Another file is an error.
+fn previous(path: &Path) -> anyhow::Result<Option<String>> {
+    let name = path.display();
+    match text_file::read(path, Comments::Trailing) {
+        Ok(text) if text.starts_with(HEADING) => Ok(Some(text)),
+        Ok(_) => Err(CliError::new(
+            Exit::Conflict,
+            format!(
+                "{name} exists with other content: it lacks the first line of an imported file; nothing was changed"
+            ),
+        )
+        .next("pass another file to --worker, and merge its jobs by hand")
+        .into()),
+        Err(cause) if cause.kind() == ErrorKind::NotFound => Ok(None),
+        Err(cause) => Err(cause).context(format!("cannot read {name}")),
+    }
+}
+
+/// The command of each job in the file of a previous import. [`WorkerFile::prepare`] reports a file that cannot be read.
+pub(super) fn shells(path: &Path) -> BTreeMap<String, String> {
+    let file: Option<toml::Table> = previous(path).ok().flatten().and_then(|text| text.parse().ok());
+    let jobs = file.iter().filter_map(|file| file.get("jobs")?.as_table()).flatten();
+    jobs.filter_map(|(id, job)| Some((id.clone(), job.get("shell")?.as_str()?.to_owned())))
+        .collect()
+}
+
+/// Sets these commands, and keeps all other settings and jobs.
+fn with_jobs(text: &str, commands: &BTreeMap<&str, &Command>) -> anyhow::Result<String> {
+    fn table<'t>(parent: &'t mut toml::Table, name: &str) -> anyhow::Result<&'t mut toml::Table> {
+        let entry = parent.entry(name).or_insert_with(|| toml::Table::new().into());
+        entry
+            .as_table_mut()
+            .with_context(|| format!("`{name}` must be a table"))
+    }
+    // The library's own text quotes the line, which may hold the secret.
+    let old: toml::Table = text
+        .parse()
+        .map_err(|error: toml::de::Error| anyhow::anyhow!("{}", error.message()))?;
+    let mut new = old.clone();
+    for (id, command) in commands {
+        let job = table(table(&mut new, "jobs")?, id)?;
+        // Without HOME, the crontab says nothing of the directory.
+        let is_kept = |name: &str| name == "directory" && command.directory == "~" && job.contains_key(name);
+        let mut fields = toml::Table::try_from(command)?;
+        fields.retain(|name, _| !is_kept(name));
+        job.extend(fields);
+    }
+    Ok(if new == old {
+        text.to_owned()
+    } else {
+        format!("{HEADING}{}", toml::to_string(&new)?)
+    })
+}
+
 impl WorkerFile {
-    /// Fails if the worker would refuse the file, or if another one is in its place.
+    /// Fails if the worker would refuse the file, or if one that no import wrote is in its place.
     pub(super) async fn prepare(path: &Path, to: &str, found: &Found, api: &Api) -> anyhow::Result<Self> {
         let secret = match api.lookup().get_secret(SIGNED_WITH).await.map_err(anyhow::Error::new) {
             Ok(response) => Some(response.secrets.join(" ")),
@@ -105,47 +163,55 @@ impl WorkerFile {
             secret_command = Some(format!("(umask 077; xcron secret {SIGNED_WITH}{flag} > {file})"));
         }
         settings.secret = secret;
-        let file = Self {
-            path: path.to_owned(),
-            text: format!("{HEADING}{}", toml::to_string(&settings)?),
-            secret_command,
+        let previous = previous(path)?;
+        let text = match &previous {
+            Some(previous) => {
+                with_jobs(previous, &settings.jobs).with_context(|| format!("cannot update {}", path.display()))?
+            }
+            None => format!("{HEADING}{}", toml::to_string(&settings)?),
         };
-        file.exists()?;
-        Ok(file)
-    }
-
-    /// Whether the file is there already. Another content is an error.
-    fn exists(&self) -> anyhow::Result<bool> {
-        let name = self.path.display();
-        match fs::read(&self.path) {
-            Ok(bytes) if bytes == self.text.as_bytes() => Ok(true),
-            Ok(_) => Err(CliError::new(
-                Exit::Conflict,
-                format!("{name} exists with other content; nothing was changed"),
-            )
-            .next("pass another file to --worker, and merge its jobs by hand")
-            .into()),
-            Err(cause) if cause.kind() == ErrorKind::NotFound => Ok(false),
-            Err(cause) => Err(cause).context(format!("cannot read {name}")),
-        }
+        Ok(Self {
+            path: path.to_owned(),
+            text,
+            previous,
+            secret_command,
+        })
     }
 
     /// Only its owner can read the file: it has the secret.
     pub(super) fn write(&self) -> anyhow::Result<()> {
-        if self.exists()? {
-            return Ok(());
-        }
-        let write = || {
+        let write = |path: &Path, text: &str| {
             let mut draft = tempfile::NamedTempFile::new_in(self.path.parent().unwrap_or(Path::new(".")))?;
-            draft.write_all(self.text.as_bytes())?;
+            draft.write_all(text.as_bytes())?;
             draft.as_file().sync_all()?;
-            anyhow::Ok(draft.persist_noclobber(&self.path).map(drop)?)
+            // The worker's user may own it by now.
+            if let Ok(old) = fs::metadata(&self.path) {
+                std::os::unix::fs::fchown(draft.as_file(), Some(old.uid()), Some(old.gid()))?;
+                draft.as_file().set_permissions(old.permissions())?;
+            }
+            anyhow::Ok(draft.persist(path).map(drop)?)
         };
-        write().with_context(|| format!("cannot write {}", self.path.display()))
+        let written = match &self.previous {
+            Some(previous) if *previous == self.text => Ok(()),
+            Some(previous) => write(&self.backup(), previous).and_then(|()| write(&self.path, &self.text)),
+            None => write(&self.path, &self.text),
+        };
+        written.with_context(|| format!("cannot write {}", self.path.display()))
+    }
+
+    fn backup(&self) -> PathBuf {
+        self.path.with_added_extension("bak")
     }
 
     pub(super) fn next_steps(&self) -> String {
         let path = self.path.to_string_lossy();
+        if self.previous.as_ref().is_some_and(|previous| *previous != self.text) {
+            let backup = self.backup();
+            return format!(
+                "updated {path}; {} has its last version, with any comments. Next: send SIGHUP to the worker\n",
+                backup.display()
+            );
+        }
         let secret =
             (self.secret_command.as_ref()).map(|command| format!("get the secret with an admin token: {command}"));
         let steps = secret.into_iter().chain([

@@ -8,6 +8,7 @@ use anyhow::{Context, bail};
 use crate::cli::exit::usage;
 use xcron_types::json::{JsonMembers, RawJson};
 use xcron_types::limits::BODY_BYTES_MAX;
+use xcron_types::text_file;
 
 /// Reading stops here. It leaves room for UTF-16 and surrounding whitespace; the server enforces the exact limit.
 const FILE_BYTES_MAX: usize = 4 * BODY_BYTES_MAX;
@@ -37,23 +38,8 @@ fn parse(argument: &str) -> anyhow::Result<RawJson> {
     if bytes.len() > FILE_BYTES_MAX {
         bail!("{name} is too large: a body can have at most {BODY_BYTES_MAX} bytes");
     }
-    let text = decode(&bytes).with_context(|| format!("{name} is not valid UTF-8"))?;
+    let text = text_file::decode_exact(&bytes).with_context(|| format!("cannot read {name}"))?;
     text.parse().with_context(|| format!("{name} is not valid JSON"))
-}
-
-/// Decodes UTF-8, or UTF-16 with a byte order mark, which is what Windows PowerShell writes.
-pub(in crate::cli) fn decode(bytes: &[u8]) -> Option<String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (units, []) = bytes.as_chunks() else { return None };
-        char::decode_utf16(units.iter().copied().map(unit))
-            .map(Result::ok)
-            .collect()
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
-    }
 }
 
 /// The members of an object. `None` for any other JSON value.
@@ -87,7 +73,7 @@ pub(super) fn kept(stored: &RawJson, patch: &RawJson) -> Vec<String> {
 /// The merge patch that turns `stored` into `new`. Fails if `new` adds a null field, which a merge patch cannot express.
 ///
 /// A `PUT` could, but it would also restart an `after` countdown, and so run a finished task again.
-pub(super) fn replacing(stored: Option<&RawJson>, new: &RawJson) -> anyhow::Result<RawJson> {
+pub(in crate::cli) fn replacing(stored: Option<&RawJson>, new: &RawJson) -> anyhow::Result<RawJson> {
     if new.as_str() == "null" {
         return Err(usage(
             "--replace-body cannot set a field to null: leave it out, or replace the task with PUT /v1/tasks/ID",
@@ -146,7 +132,7 @@ mod tests {
     fn a_bad_file_is_refused_with_the_reason() {
         let large = vec![b' '; FILE_BYTES_MAX + 1];
         for (bytes, reason) in [
-            (&b"\"\xfc\""[..], "not valid UTF-8"),
+            (&b"\"\xfc\""[..], "line 1 is not UTF-8"),
             (b"{}\n{}", "line 2"),
             (b"", "not valid JSON"),
             (&large, "too large"),

@@ -57,6 +57,9 @@ struct CallbackFlags {
     /// JSON body of the callback; @FILE reads it from a file, and @- from standard input
     #[arg(long, value_name = "JSON|@FILE")]
     body: Option<String>,
+    /// Replace placeholders such as {{due-1d:%Y-%m-%d}} in the URL, the headers and the body
+    #[arg(long)]
+    template: bool,
     /// HTTP method of the callback: POST, PUT, PATCH, DELETE, GET or HEAD
     #[arg(long, value_parser = |method: &str| method.to_uppercase().parse::<Method>())]
     method: Option<Method>,
@@ -118,6 +121,9 @@ pub(super) enum Reset {
     JobHeartbeat,
     JobRerun,
     Batch,
+    Template,
+    Calendar,
+    Any,
 }
 
 impl Reset {
@@ -155,8 +161,13 @@ impl DefinitionFlags {
             max_age: Patch::or_keep(self.history),
             ..HistoryPatch::default()
         };
+        let schedule = self.schedule.schedule();
+        Reset::Calendar.or(
+            resets,
+            schedule.as_ref().and_then(|schedule| schedule.calendar.as_ref()),
+        )?;
         Ok(DefinitionPatch {
-            schedule: Patch::or_keep(self.schedule.schedule()),
+            schedule: Patch::or_keep(schedule),
             callback: Patch::or_keep(given(self.callback.patch(resets)?)),
             name: Reset::Name.or(resets, self.name)?,
             labels: Reset::Label.or(resets, given(labels))?,
@@ -191,6 +202,7 @@ impl CallbackFlags {
             headers: Reset::Header.or(resets, given(headers))?,
             secret_headers: Patch::or_keep(given(self.secret_headers.iter().map(name).collect())),
             body: Patch::or_keep(self.body.as_deref().map(body::read).transpose()?),
+            template: Reset::Template.or(resets, self.template.then_some(true))?,
             timeout: Reset::Timeout.or(resets, self.timeout)?,
             success_if: Reset::SuccessIf.or(resets, self.success_if)?,
             capture: Reset::Capture.or(resets, self.capture)?,

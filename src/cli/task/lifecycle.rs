@@ -6,6 +6,7 @@ use crate::cli::complain;
 use crate::cli::online::Api;
 use crate::cli::output::Show;
 use crate::cli::task::ids::{checked, for_each};
+use crate::cli::task::written;
 use xcron_types::json::Duration;
 use xcron_types::task::Definition;
 use xcron_types::tasks::Fired;
@@ -16,7 +17,7 @@ pub(super) struct ArmingFlags {
     #[arg(long, requires = "id")]
     revive: bool,
     /// Debounce: count --after from now, and replace the task if it exists or has finished
-    #[arg(long, requires = "id", conflicts_with_all = ["cron", "at", "every"])]
+    #[arg(long, requires = "id", conflicts_with_all = ["cron", "at", "every", "manual"])]
     restart: bool,
     /// With --restart: run at most this long after the first restart since the last run, such as 1h
     #[arg(long, value_name = "DURATION", requires = "restart")]
@@ -55,7 +56,9 @@ impl ArmingFlags {
         } else {
             "restarted"
         };
-        show.done(id, &response.body, &format!("{verb} {id}"))
+        show.done(id, &response.body, &format!("{verb} {id}"))?;
+        written::report_notes(&response.body);
+        Ok(())
     }
 }
 

@@ -7,12 +7,13 @@ use crate::cli::online::Api;
 use crate::cli::output::Show;
 use crate::cli::task::definition::{DefinitionFlags, Reset};
 use crate::cli::task::ids::checked;
-use crate::cli::task::{body, schedule};
+use crate::cli::task::{body, written};
 use xcron_types::json::{Patch, RawJson, is_default};
-use xcron_types::task::DefinitionPatch;
-use xcron_types::task::Verdict;
+use xcron_types::task::{DefinitionPatch, Schedule, Verdict};
 use xcron_types::tasks::Task;
 use xcron_types::text::escaped;
+
+mod schedule;
 
 /// The help of `--body`, which means something else here than in `create`.
 pub(super) const BODY_HELP: &str = "JSON that is merged into the existing body: fields that it does not mention are kept, and null \
@@ -27,15 +28,21 @@ pub(super) struct Update {
     /// JSON that replaces the whole body; it cannot add null fields. Exits with 4 if the task is updated concurrently
     #[arg(long, value_name = "JSON|@FILE", conflicts_with = "body")]
     replace_body: Option<String>,
-    /// Reset an option to its default; can be repeated
+    /// Reset an option to its default; `any` lets --cron replace all entries of a combined schedule; can be repeated
     #[arg(long, value_name = "OPTION")]
     pub(super) reset: Vec<Reset>,
+    /// Only check the update, and show the next runs
+    #[arg(long)]
+    dry_run: bool,
 }
 
 impl Update {
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = checked(&self.id)?;
         let mut patch = self.definition.patch(&self.reset)?;
+        if patch.schedule.is_keep() && schedule::RESETS.iter().any(|reset| self.reset.contains(reset)) {
+            patch.schedule = Schedule::default().into();
+        }
         let new_body = self.replace_body.as_deref().map(body::read).transpose()?;
         if is_default(&patch) && new_body.is_none() {
             return Err(usage("nothing to change: give an option such as --cron '0 2 * * *'"));
@@ -49,13 +56,18 @@ impl Update {
             // A replacement removes the fields that were read, so it must not apply to a later revision.
             revision = new_body.is_some().then_some(stored.revision);
             had_jobs = stored.running.iter().map(|job| job.fire_id.clone()).collect();
-            complete(&mut patch, stored, new_body.as_ref())?;
+            complete(&mut patch, stored, new_body.as_ref(), &self.reset)?;
         }
         let mut request = api.sdk().update_task(id, &patch);
         if let Some(revision) = revision {
             request = request.if_match(revision);
         }
-        show.done(id, &request.raw().await?.body, &format!("updated {id}"))?;
+        if self.dry_run {
+            return written::dry_run(show, request).await;
+        }
+        let response = request.raw().await?;
+        show.done(id, &response.body, &format!("updated {id}"))?;
+        written::report_notes(&response.body);
         if !had_jobs.is_empty() {
             report_cancelled(api, id, &had_jobs).await;
         }
@@ -67,10 +79,27 @@ impl Update {
 }
 
 /// Adds what depends on the stored task. The API replaces a schedule and the list of secret headers as a whole, but merges a body.
-fn complete(patch: &mut DefinitionPatch, task: Task, new_body: Option<&RawJson>) -> anyhow::Result<()> {
+fn complete(
+    patch: &mut DefinitionPatch,
+    task: Task,
+    new_body: Option<&RawJson>,
+    resets: &[Reset],
+) -> anyhow::Result<()> {
     let stored = task.definition;
     if let Patch::Set(new) = &mut patch.schedule {
-        *new = schedule::completed(std::mem::take(new), stored.schedule, task.next_due_at);
+        let is_patched = patch
+            .callback
+            .value()
+            .is_some_and(|callback| callback.template.value().is_some());
+        let circumstances = schedule::Circumstances {
+            next_due_at: task.next_due_at,
+            is_template: is_patched || stored.callback.template == Some(true),
+            resets,
+        };
+        *new = schedule::completed(std::mem::take(new), stored.schedule.clone(), circumstances)?;
+        for part in schedule::dropped(&stored.schedule, new, resets) {
+            complain(&format!("note: the new schedule does not keep the task's {part}"));
+        }
     }
     let mut callback = patch.callback.value().cloned().unwrap_or_default();
     if let Patch::Set(names) = &mut callback.secret_headers {

@@ -21,6 +21,7 @@ use xcron_types::id::TaskId;
 use xcron_types::json;
 use xcron_types::limits::{WORKER_CONFIG_BYTES_MAX, WORKER_RUNS_MAX};
 use xcron_types::signature::SigningSecret;
+use xcron_types::text_file::{self, Comments};
 
 pub(in crate::cli) const DEFAULT_LISTEN: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 8700));
 pub(in crate::cli) const DEFAULT_CONCURRENCY: usize = 16;
@@ -116,8 +117,6 @@ impl Config {
         text: &str,
         variable: &dyn Fn(&str) -> Option<String>,
     ) -> anyhow::Result<Self> {
-        // A carriage return in a multi-line string would become part of a command.
-        let text = &text.strip_prefix('\u{feff}').unwrap_or(text).replace("\r\n", "\n");
         let source = Source { path, text, variable };
         let file: Document = toml::from_str(text).map_err(|error| source.syntax_error(&error))?;
         let concurrency = match &file.concurrency {
@@ -176,8 +175,7 @@ fn read_text(path: &Path) -> anyhow::Result<String> {
         length <= WORKER_CONFIG_BYTES_MAX,
         "{name} is larger than {WORKER_CONFIG_BYTES_MAX} bytes"
     );
-    let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-    text.with_context(|| format!("{name} must be UTF-8 text: save it in that encoding"))
+    text_file::decode(&bytes, Comments::Trailing).with_context(|| format!("cannot read {name}"))
 }
 
 impl Source<'_> {
@@ -227,7 +225,7 @@ impl Source<'_> {
     fn secrets(&self, file: &Document) -> anyhow::Result<Vec<SigningSecret>> {
         const FORM: &str = "must hold what 'xcron secret NAME' prints, which starts with whsec_";
         let parsed = |text: &str| {
-            let secrets = text.trim_start_matches('\u{feff}').split_whitespace();
+            let secrets = text.split_whitespace();
             let secrets: Option<Vec<_>> = secrets.map(SigningSecret::parse).collect();
             secrets.filter(|secrets| !secrets.is_empty())
         };
@@ -384,6 +382,9 @@ mod tests {
     fn a_file_from_windows_has_the_same_jobs() {
         let text = format!("{HEAD}[jobs.a]\nshell = '''\none\ntwo\n'''\nstdin = \"\"\"\nthree\n\"\"\"\n");
         let from_windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        let file = tempfile::NamedTempFile::new().expect("writable");
+        std::fs::write(&file, from_windows).expect("writable");
+        let from_windows = read_text(file.path()).expect("text");
         assert_eq!(
             parse(&from_windows).expect("valid").jobs,
             parse(&text).expect("valid").jobs

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::raft::applier::{Applier, Priority};
+use crate::raft::calendar::ProposedChange;
 use crate::raft::demand::Demand;
 use crate::raft::departing::Departing;
 use crate::raft::error::ProposeError;
@@ -67,6 +68,7 @@ pub(super) struct Inner {
     pub(super) claims: Running,
     /// The number of transfers that are waiting for callbacks in flight. While it is not zero, no new attempt starts.
     pub(super) pauses: AtomicUsize,
+    pub(super) calendar_changes: Mutex<Vec<ProposedChange>>,
 }
 
 /// One group on this node.
@@ -85,6 +87,7 @@ impl Group {
             replica: Mutex::new(replica),
             machine,
             leadership,
+            calendar_changes: Mutex::default(),
             places: Arc::new(Semaphore::new(PROPOSALS_PER_GROUP_MAX)),
             fires: Running::default(),
             claims: Running::default(),

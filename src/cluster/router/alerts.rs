@@ -45,7 +45,7 @@ impl AlertsCall {
     }
 }
 
-/// All rows of a kind that begin with `prefix`. Only for the kinds of alerts, whose number the rules bound.
+/// All rows of a kind that begin with `prefix`. Only for kinds whose number the directory bounds.
 pub async fn alert_rows<R: AuxRow>(store: &GroupStore, prefix: &[u8]) -> Result<Vec<(AuxKey, R)>, StoreError> {
     let (mut rows, mut from) = (Vec::new(), Vec::new());
     loop {

@@ -4,10 +4,12 @@
 //! Owns the meaning of a failed search: without an answer the result is unknown, never "not done". `batch.rs` does the same for
 //! many writes at once.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 
 use crate::net::{CallError, Service};
 use crate::peer::{BoxFuture, Call};
@@ -33,6 +35,7 @@ use xcron_types::id::{GroupId, Namespace, NodeId, TaskId};
 mod alerts;
 mod backup;
 mod batch;
+mod calendars;
 mod details;
 mod flow;
 mod jobs;
@@ -51,6 +54,11 @@ const SEARCH_PAUSE: Duration = Duration::from_millis(25);
 const FORWARD_DEADLINE: Duration = Duration::from_millis(1_500);
 /// How long each node may take for a read that any replica can answer.
 const STALE_DEADLINE: Duration = Duration::from_millis(500);
+
+/// Groups that are called at the same time, when all are.
+const GROUPS_AT_ONCE: usize = 64;
+/// How long a write to all groups waits for them.
+const SPREAD_DEADLINE: Duration = Duration::from_secs(3);
 
 pub struct RouterParts {
     pub node: NodeId,
@@ -94,6 +102,7 @@ impl Router {
             | GroupCall::Details(_)
             | GroupCall::Jobs(_)
             | GroupCall::Runs(_)
+            | GroupCall::Calendars(_)
             | GroupCall::Alerts(_) => Some(SECOND),
             _ => None,
         };
@@ -120,6 +129,24 @@ impl Router {
             }
             tokio::time::sleep(SEARCH_PAUSE).await;
         }
+    }
+
+    /// Sends every group its call, and returns the groups that have not answered in time.
+    async fn tell_all(&self, call: impl Fn(GroupId) -> GroupCall) -> Vec<GroupId> {
+        let mut lacking: BTreeSet<GroupId> = self.groups().count().iter().collect();
+        let mut replies = stream::iter(lacking.clone())
+            .map(|group| (group, call(group)))
+            .map(|(group, call)| async move { (group, self.search(group, &call).await) })
+            .buffer_unordered(GROUPS_AT_ONCE);
+        let all = async {
+            while let Some((group, reply)) = replies.next().await {
+                if reply.is_ok() {
+                    lacking.remove(&group);
+                }
+            }
+        };
+        let _ = tokio::time::timeout(SPREAD_DEADLINE, all).await;
+        lacking.into_iter().collect()
     }
 
     /// Does the call on this node's own replica, or sends it to another node.
@@ -168,10 +195,18 @@ impl Router {
     async fn write(&self, request: Request) -> CallResult<Written> {
         self.check_release(&request)?;
         let group = self.group_of(&request.id);
-        match self.search(group, &GroupCall::Write(Box::new(request))).await? {
-            GroupReply::Written(written) => Ok(written),
-            _ => Err(Failed::Unknown),
+        let call = GroupCall::Write(Box::new(request));
+        let mut result = match self.search(group, &call).await {
+            Ok(GroupReply::Written(written)) => return Ok(written),
+            other => [Err(other.err().unwrap_or(Failed::Unknown))],
+        };
+        if let GroupCall::Write(request) = &call
+            && calendars::lacks_calendar(&result[0])
+        {
+            Box::pin(self.check_unknown_calendars(std::slice::from_ref(request), &mut result)).await;
         }
+        let [result] = result;
+        result
     }
 
     async fn read(&self, id: TaskId, consistency: Consistency) -> CallResult<TaskView> {
@@ -335,7 +370,13 @@ impl Tasks for Router {
     }
 
     fn write_all<'r>(&'r self, requests: &'r [Request]) -> BoxFuture<'r, Vec<CallResult<Written>>> {
-        Box::pin(self.write_all(requests))
+        Box::pin(async move {
+            let mut results = self.write_all(requests).await;
+            if results.iter().any(calendars::lacks_calendar) {
+                Box::pin(self.check_unknown_calendars(requests, &mut results)).await;
+            }
+            results
+        })
     }
 
     fn read(&self, id: TaskId, consistency: Consistency) -> BoxFuture<'_, CallResult<TaskView>> {

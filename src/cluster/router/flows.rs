@@ -1,6 +1,6 @@
 //! The ledgers of the flows whose home is on this node. Other nodes ask them through `call/flow.rs`.
 //!
-//! The home of a flow is a group, as for a task; its leader keeps the ledger, in memory alone. `core/flow/ledger.rs` says what a new
+//! The home of a flow is a group, as for a task; its leader keeps the ledger in memory. `core/flow/ledger.rs` says what a new
 //! leader does without the old ledger.
 
 use std::collections::HashMap;
@@ -42,8 +42,16 @@ impl FlowLedgers {
         inner.led.len()
     }
 
-    /// Answers a node that asks for callbacks of a flow. This node leads the flow's home under this generation.
-    pub(super) fn grant(&self, home: (GroupId, u64), flow: Target, asked: Asked, clock: &dyn Clock) -> Grant {
+    /// Answers a node that asks for callbacks of a flow. This node leads the flow's home under this generation. The recorded
+    /// turn, if there is one, was `recorded_ago_ms` before now.
+    pub(super) fn grant(
+        &self,
+        home: (GroupId, u64),
+        flow: Target,
+        asked: Asked,
+        recorded_ago_ms: Option<u64>,
+        clock: &dyn Clock,
+    ) -> Grant {
         let now_us = micros(clock);
         let (group, generation) = home;
         let mut inner = self.0.lock();
@@ -56,7 +64,14 @@ impl FlowLedgers {
         if ledger.0 != generation {
             *ledger = (generation, FlowLedger::new(since_us));
         }
+        if let Some(ago_ms) = recorded_ago_ms {
+            ledger.1.learn_recorded(ago_ms.saturating_mul(1_000), now_us);
+        }
         ledger.1.grant(asked.node, asked.ask, asked.pace, now_us)
+    }
+
+    pub(super) fn forget(&self, flow: Target) {
+        self.0.lock().flows.remove(&flow);
     }
 }
 

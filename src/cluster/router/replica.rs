@@ -14,7 +14,7 @@ use crate::router::LeaderHints;
 use crate::router::backups::BackupViews;
 use crate::router::dues::Dues;
 use crate::router::fires::read_fires;
-use crate::router::flows::{Asked, FlowLedgers, home_of};
+use crate::router::flows::FlowLedgers;
 use crate::router::forecast;
 use crate::router::pages::{Rows, read_tasks};
 use crate::router::quotas::Quotas;
@@ -22,12 +22,10 @@ use crate::router::read::{READS_MAX, look_up};
 use crate::router::refusal::Refusal;
 use crate::router::wire::{self, GroupCall, GroupReply};
 use xcron_core::apply::View;
-use xcron_core::flow::Grant;
 use xcron_core::intent::{Decision, Moment, Request, Undecided, Written, decide_unread};
 use xcron_core::op::{self, EncodedOps, LifecycleOp, Op, Reply};
 use xcron_core::release::RELEASE;
 use xcron_core::schedule::steps;
-use xcron_core::target::Target;
 use xcron_core::task::{Life, TaskView};
 use xcron_runtime::clock::Clock;
 use xcron_runtime::disk::Space;
@@ -36,8 +34,10 @@ use xcron_types::id::{GroupId, TaskId};
 
 mod alerts;
 mod batch;
+mod calendars;
 mod details;
 mod directory;
+mod flows;
 mod jobs;
 mod lifecycle;
 mod lists;
@@ -161,7 +161,7 @@ impl Replicas {
             }
             GroupCall::BackupNext(cursor) => self.0.backups.next(self.groups(), cursor).await.map(GroupReply::Backup),
             GroupCall::Usage(names) => Ok(GroupReply::Usage(self.quotas().own(self.groups(), names))),
-            GroupCall::Begin(flow, asked) => self.grant(*flow, *asked).map(GroupReply::Granted),
+            GroupCall::Begin(flow, asked) => self.grant(*flow, *asked).await.map(GroupReply::Granted),
             GroupCall::Dues {
                 group,
                 from,
@@ -182,19 +182,12 @@ impl Replicas {
             GroupCall::Jobs(call) => Box::pin(self.jobs(call)).await.map(GroupReply::Jobs),
             GroupCall::Runs(call) => Box::pin(self.runs(call)).await.map(GroupReply::Runs),
             GroupCall::Alerts(call) => Box::pin(self.alerts(call)).await.map(GroupReply::Alerts),
+            GroupCall::Calendars(call) => Box::pin(self.calendars(call)).await.map(GroupReply::Calendars),
             GroupCall::Tasks(group, keys) => {
                 let (tasks, read) = read_tasks(&self.held(*group).await?, keys)?;
                 Ok(GroupReply::Tasks { tasks, read })
             }
         }
-    }
-
-    /// Grants callbacks of a flow, if this node leads its home.
-    fn grant(&self, flow: Target, asked: Asked) -> Result<Grant, Refusal> {
-        let home = self.led(home_of(self.groups(), flow))?;
-        let lead = home.leads().ok_or(Refusal::NotLeader(None))?;
-        let home = (home.id(), lead.generation);
-        Ok(self.0.flows.grant(home, flow, asked, self.0.clock.as_ref()))
     }
 
     /// The group, if this node leads it and has its lease.
@@ -297,7 +290,7 @@ impl Replicas {
         let mut adds = written.is_new;
         if !adds
             && matches!(
-                op,
+                op.bare(),
                 Op::Replace(_) | Op::ReplaceDelayed(..) | Op::Lifecycle(LifecycleOp::Rearm(_))
             )
         {
@@ -327,12 +320,10 @@ impl Replicas {
             let what = format!("the task is {} bytes, too large for a log entry", ops.bytes());
             return Err(Refusal::Failed(what));
         }
-        match while_leading(group, self.0.deadline, pin!(group.propose_barred(ops, bars))).await {
-            Some(Ok(replies)) => Ok(replies),
-            Some(Err(ProposeError::NotLeader)) => Err(Refusal::NotLeader(group.leader())),
-            Some(Err(ProposeError::Overloaded)) => Err(Refusal::Overloaded),
-            Some(Err(ProposeError::Unknown)) | None => Err(Refusal::Unknown),
-        }
+        replied(
+            group,
+            while_leading(group, self.0.deadline, pin!(group.propose_barred(ops, bars))).await,
+        )
     }
 
     /// Reads a task, linearizably; `None` if it does not exist or was deleted.
@@ -397,6 +388,16 @@ impl Limits {
             return Err(Refusal::StoreBehind);
         }
         Ok(())
+    }
+}
+
+/// The result of a proposal; `None` if it was not awaited to its end.
+fn replied<T>(group: &Group, result: Option<Result<T, ProposeError>>) -> Result<T, Refusal> {
+    match result {
+        Some(Ok(replies)) => Ok(replies),
+        Some(Err(ProposeError::NotLeader)) => Err(Refusal::NotLeader(group.leader())),
+        Some(Err(ProposeError::Overloaded)) => Err(Refusal::Overloaded),
+        Some(Err(ProposeError::Unknown)) | None => Err(Refusal::Unknown),
     }
 }
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::router::alerts::{AlertsCall, AlertsReply};
 use crate::router::backups::{BackupCursor, BackupPage};
+use crate::router::calendars::{CalendarsCall, CalendarsReply};
 use crate::router::details::{DetailsCall, DetailsReply};
 use crate::router::dues::{DueCursor, Dues};
 use crate::router::fires::Fires;
@@ -110,6 +111,7 @@ pub(super) enum GroupCall<R = Request> {
     Jobs(JobsCall),
     Runs(RunsCall),
     Alerts(AlertsCall),
+    Calendars(CalendarsCall),
 }
 
 /// The answer of the group.
@@ -141,6 +143,7 @@ pub(super) enum GroupReply {
     Jobs(JobsReply),
     Runs(RunsReply),
     Alerts(AlertsReply),
+    Calendars(CalendarsReply),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -185,6 +188,7 @@ enum ReplyV1<'a> {
     Deleted(Written, Fired),
     /// [`Self::Batch`] with the verdicts of its deletes, by the place of the write.
     BatchWithVerdicts(Vec<Result<Written, Refusal>>, Vec<Option<Fired>>),
+    Calendars(CalendarsReply),
 }
 
 impl GroupCall {
@@ -192,6 +196,7 @@ impl GroupCall {
     pub(super) fn is_write(&self) -> bool {
         match self {
             Self::Write(_) | Self::Batch(_) | Self::Edit(_) | Self::EditAt(..) => true,
+            Self::Calendars(call) => matches!(call, CalendarsCall::Set(..)),
             Self::Details(call) => call.is_write(),
             Self::Jobs(call) => call.is_write(),
             Self::Runs(call) => call.is_write(),
@@ -244,6 +249,7 @@ pub(super) fn encode_answer(answer: &Result<GroupReply, Refusal>) -> Bytes {
         Ok(GroupReply::Jobs(reply)) => ReplyV1::Jobs(reply.clone()),
         Ok(GroupReply::Runs(reply)) => ReplyV1::Runs(reply.clone()),
         Ok(GroupReply::Alerts(reply)) => ReplyV1::Alerts(reply.clone()),
+        Ok(GroupReply::Calendars(reply)) => ReplyV1::Calendars(reply.clone()),
         Err(refusal) => ReplyV1::Refused(refusal.clone()),
     };
     stored::versioned(MESSAGE_V1, &reply).into()
@@ -302,6 +308,7 @@ pub(super) fn decode_answer(bytes: &[u8]) -> Result<GroupReply, Refusal> {
         ReplyV1::Jobs(reply) => Ok(GroupReply::Jobs(reply)),
         ReplyV1::Runs(reply) => Ok(GroupReply::Runs(reply)),
         ReplyV1::Alerts(reply) => Ok(GroupReply::Alerts(reply)),
+        ReplyV1::Calendars(reply) => Ok(GroupReply::Calendars(reply)),
         ReplyV1::Deleted(written, fired) => Ok(GroupReply::Written(with_verdict(written, Some(fired)))),
         ReplyV1::BatchWithVerdicts(results, verdicts) => {
             let results = results.into_iter().zip(verdicts);

@@ -17,7 +17,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    fn at_once(kind: EventKind) -> Self {
+    pub fn at_once(kind: EventKind) -> Self {
         Self { kind, elapsed_ms: None }
     }
 

@@ -4,8 +4,7 @@
 
 use crate::alert::conditions::Finding;
 use crate::alert::message::{AlertEvent, EventRun};
-use crate::schedule::split_timezone;
-use crate::task::{AttemptDetail, Schedule, Task, TaskState};
+use crate::task::{AttemptDetail, Task, TaskState};
 use xcron_types::limits::{ALERT_EXCERPT_BYTES_MAX, ALERT_TARGET_BYTES_MAX};
 
 /// Marks where a text was cut.
@@ -17,7 +16,7 @@ pub fn describe(finding: Finding, at_ms: u64, task: &Task, state: &TaskState, ru
         kind: finding.kind,
         at_ms,
         task: task.id.id().to_owned(),
-        timezone: timezone(&task.definition.schedule).map(str::to_owned),
+        timezone: task.definition.timezone().map(str::to_owned),
         target: target(&task.definition.callback.url),
         run,
         count: 1,
@@ -58,14 +57,6 @@ fn tail(text: &str, bytes_max: usize) -> String {
     .concat()
 }
 
-fn timezone(schedule: &Schedule) -> Option<&str> {
-    match schedule {
-        Schedule::Cron { expression, timezone } => Some(split_timezone(expression.trim()).0.unwrap_or(timezone)),
-        Schedule::Any(schedules) => schedules.iter().find_map(timezone),
-        Schedule::Once { .. } | Schedule::After { .. } | Schedule::Every { .. } => None,
-    }
-}
-
 /// Scheme, host and port. The rest of a URL may hold a secret.
 fn target(url: &str) -> String {
     let (scheme, rest) = url.split_once(':').unwrap_or_default();
@@ -90,20 +81,6 @@ mod tests {
         ] {
             assert_eq!(target(url), "https://api.example:8443", "{url}");
         }
-    }
-
-    #[test]
-    fn a_zone_in_the_expression_is_the_zone_of_the_task() {
-        let cron = |expression: &str| Schedule::Cron {
-            expression: expression.to_owned(),
-            timezone: "Europe/Berlin".to_owned(),
-        };
-        assert_eq!(
-            timezone(&cron("CRON_TZ=Asia/Shanghai 0 1 * * *")),
-            Some("Asia/Shanghai")
-        );
-        let any = Schedule::Any(vec![Schedule::Once { at_ms: 1 }, cron("0 1 * * *")]);
-        assert_eq!(timezone(&any), Some("Europe/Berlin"));
     }
 
     #[test]

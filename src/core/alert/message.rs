@@ -22,10 +22,12 @@ pub enum EventKind {
     NoSuccess,
     /// A run has succeeded after the rule had alerted for its task.
     Recovered,
+    /// The calendar of the task is near or past `valid_until`. Every rule reports it.
+    CalendarExpires,
 }
 
 impl EventKind {
-    /// The name of its condition in a rule, or `recovered`.
+    /// The name of its condition in a rule, if it has one.
     pub fn name(self) -> &'static str {
         match self {
             Self::Failed => "failed",
@@ -34,6 +36,7 @@ impl EventKind {
             Self::RunningTooLong => "running_longer_than",
             Self::NoSuccess => "no_success_for",
             Self::Recovered => "recovered",
+            Self::CalendarExpires => "calendar_expires",
         }
     }
 }
@@ -61,7 +64,7 @@ pub struct AlertEvent {
     pub timezone: Option<String>,
     /// Scheme, host and port of the callback.
     pub target: String,
-    /// `None` for [`EventKind::NoSuccess`].
+    /// `None` for [`EventKind::NoSuccess`] and [`EventKind::CalendarExpires`].
     pub run: Option<EventRun>,
     /// How many runs it stands for. More than 1 only for skipped runs.
     pub count: u64,

@@ -8,12 +8,15 @@ use crate::alert::message::{AlertEvent, EventKind, EventRun};
 use crate::alert::rows::{Outbox, OutboxId};
 use crate::alert::rules::{GroupRule, RuleSet};
 use crate::apply::{Batch, TaskChange, View};
+use crate::calendar::{CalendarCopy, expiry_warning};
+use crate::flow::parts_of;
 use crate::op::Reply;
 use crate::op::alert::AlertOp;
 use crate::rule::Conditions;
 use crate::stored::decode_task;
 use crate::task::{Alerted, FireKey, Lasting, Life, Outcome, RuleId, Task, TaskState, Verdict};
 use xcron_types::id::TaskKey;
+use xcron_types::language::Language;
 
 mod relay;
 #[cfg(test)]
@@ -92,6 +95,34 @@ impl<V: View> Batch<'_, V> {
         }
         if let Some(state) = self.state_mut(key) {
             remember(key, state, outcome, &rules, &raised);
+        }
+        Ok(())
+    }
+
+    /// Raises one event for each rule that matches any of these tasks.
+    pub(super) fn warn_of_expiry(
+        &mut self,
+        copy: &CalendarCopy,
+        tasks: &[TaskKey],
+        at_ms: u64,
+    ) -> Result<(), V::Error> {
+        let mut rules = RuleSet::clone(&*self.alert_rules()?);
+        let warning = expiry_warning(parts_of(&copy.key).1, &copy.calendar.days, at_ms, Language::English);
+        for key in tasks {
+            self.touch(*key)?;
+            let find = |rule: &GroupRule, state: &TaskState, _| Vec::from_iter(rule.matches(*key, state).then_some(()));
+            let Some((task, found)) = self.findings(*key, &rules, find)? else {
+                continue;
+            };
+            for (rule, ()) in found {
+                let Some(state) = self.state_mut(*key) else { break };
+                let event = AlertEvent {
+                    excerpt: warning.clone().unwrap_or_default(),
+                    ..event::describe(Finding::at_once(EventKind::CalendarExpires), at_ms, &task, state, None)
+                };
+                self.add_event(rule, event)?;
+                rules.rules.retain(|other| other.id != rule);
+            }
         }
         Ok(())
     }

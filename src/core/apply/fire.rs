@@ -185,6 +185,9 @@ pub(super) fn take(
 ) -> Option<LiveFire> {
     if let Some(at) = state.live.iter().position(|live| live.fire == of.fire) {
         let is_next = attempt > state.live[at].attempts;
+        if is_next {
+            state.fix(of.fire, of.revision);
+        }
         return is_next.then(|| state.live.remove(at));
     }
     if of.fire.trigger != Trigger::Schedule || state.next_due_ms != Some(of.expected_ms) {
@@ -200,6 +203,9 @@ pub(super) fn take(
     state.dues_past += 1;
     state.begun += u64::from(attempt > 0);
     state.next_due_ms = of.next_due_ms;
+    // A run from before a change of the calendar may have begun under the old one, and so may its next due time.
+    state.calendar_ms = state.calendar_ms.min(of.fire.due_ms.saturating_sub(1));
+    state.fix(of.fire, of.revision);
     state.forget_move();
     Some(LiveFire {
         fire: of.fire,
@@ -254,6 +260,9 @@ pub(super) fn conclude(state: &mut TaskState, outcome: Outcome, tally: &mut Tall
         *state.counts.of(outcome.verdict) += outcome.count;
     }
     tally.count(&outcome);
+    if state.extract.is_template {
+        state.templated.note_success(outcome.success_ms());
+    }
     if trigger == Trigger::Result {
         state.results.retain(|(result, _)| *result != number);
     } else {
@@ -300,6 +309,7 @@ fn keep_failed(state: &mut TaskState, outcome: Outcome) {
 pub(super) fn cancel_all(state: &mut TaskState, at_ms: u64, reason: Reason, tally: &mut Tally) {
     let next = state.next_due_ms.take().map(FireKey::scheduled);
     state.dues_past += u64::from(next.is_some());
+    state.extract.stays_pending &= reason != Reason::Gone;
     // The target ends the task, but the client is still told of it.
     let is_kept = |live: &LiveFire| reason == Reason::Gone && live.fire.trigger == Trigger::Result;
     cancel(state, is_kept, next, (at_ms, reason), tally);
@@ -357,7 +367,7 @@ pub(super) fn cancel(
 
 /// Marks the task as finished if nothing is due any more.
 pub(super) fn finish_if_done(state: &mut TaskState, expire_ms: u64) {
-    if state.next_due_ms.is_none() && state.live.is_empty() {
+    if state.next_due_ms.is_none() && state.live.is_empty() && !state.extract.stays_pending {
         state.life = Life::Finished;
         state.expire_ms = Some(expire_ms);
         state.pause = None;

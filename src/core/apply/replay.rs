@@ -61,7 +61,9 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = found.filter(|state| state.next_due_ms.is_none()) else {
             return Ok(Reply::Changed);
         };
-        let extract = extract_of(&amend.task);
+        let mut extract = extract_of(&amend.task);
+        // The schedule stays over.
+        extract.stays_pending = false;
         if extract.on_result.is_none() {
             cancel_results(state, amend.stamp.at_ms, Reason::Updated, tally);
         }

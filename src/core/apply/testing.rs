@@ -75,7 +75,10 @@ impl View for MemoryGroup {
 
     fn task(&self, key: TaskKey) -> Result<Option<Task>, Infallible> {
         let task = self.tasks.get(&key);
-        Ok(task.map(|bytes| stored::decode_task(bytes).expect("a stored task decodes")))
+        let mut task = task.map(|bytes| stored::decode_task(bytes).expect("a stored task decodes"));
+        task.iter_mut()
+            .try_for_each(|task| crate::calendar::attach(self, task))?;
+        Ok(task)
     }
 
     fn page(&self, key: TaskKey, number: u32) -> Result<Option<HistoryPage>, Infallible> {

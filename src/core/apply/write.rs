@@ -70,7 +70,7 @@ impl<V: View> Batch<'_, V> {
             .live
             .iter()
             .any(|live| live.fire == FireKey::scheduled(replace.due_ms));
-        state.next_due_ms = Some(replace.due_ms).filter(|_| !has_come);
+        state.next_due_ms = Some(replace.due_ms).filter(|due_ms| !has_come && *due_ms != TaskState::NO_DUE);
         state.delay_ms = delay_ms;
         state.expire_ms = None;
         answered(state, replace.stamp);

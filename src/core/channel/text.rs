@@ -125,6 +125,7 @@ impl Writer<'_> {
             EventKind::RunningTooLong => format!("{task} has been running for {elapsed}"),
             EventKind::NoSuccess => format!("{task} has had no success for {elapsed}"),
             EventKind::Recovered => format!("{task} recovered"),
+            EventKind::CalendarExpires => format!("the calendar of {task} needs new dates"),
         }
     }
 
@@ -267,5 +268,6 @@ fn word(kind: EventKind) -> &'static str {
         EventKind::RunningTooLong => "running too long",
         EventKind::NoSuccess => "without success",
         EventKind::Recovered => "recovered",
+        EventKind::CalendarExpires => "with an expiring calendar",
     }
 }

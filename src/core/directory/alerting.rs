@@ -1,4 +1,4 @@
-//! The channels and alert rules of the directory: what refers to what, and how much room they have.
+//! The channels, alert rules and calendars of the directory: what refers to what, and how much room they have.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -9,6 +9,7 @@ use crate::channel::Channel;
 use crate::directory::{Directory, Edit};
 use crate::flow::parts_of;
 use crate::rule::Rule;
+use crate::schedule::{BusinessDays, Calendar, TooManyVersions};
 use crate::share::has_room;
 use xcron_types::limits::{
     ALERTING_BYTES_MAX, ALERTING_BYTES_PER_NAMESPACE_MAX, ALERTING_ENTRIES_MAX, ALERTING_ENTRIES_PER_NAMESPACE_MAX,
@@ -17,7 +18,7 @@ use xcron_types::limits::{
 /// Namespaces share the bytes in places of this size.
 const PLACE_BYTES: usize = 1 << 10;
 
-/// Why an edit of a channel or a rule cannot be made.
+/// Why an edit of a channel, a rule or a calendar cannot be made.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Conflict {
     #[error("the namespace has no channel named {0:?}: create it first")]
@@ -30,9 +31,11 @@ pub enum Conflict {
     Bytes(&'static str, usize),
     #[error("the cluster has no room for more {0}: delete one first")]
     Full(&'static str),
+    #[error(transparent)]
+    Versions(#[from] TooManyVersions),
 }
 
-/// A channel or a rule.
+/// A channel, a rule or a calendar.
 trait Entry: Serialize {
     const PLURAL: &'static str;
 
@@ -44,6 +47,10 @@ trait Entry: Serialize {
 
 impl Entry for Channel {
     const PLURAL: &'static str = "channels";
+}
+
+impl Entry for Calendar {
+    const PLURAL: &'static str = "calendars";
 }
 
 impl Entry for Rule {
@@ -130,6 +137,22 @@ impl Directory {
         within(&self.rules, namespace)
     }
 
+    /// The calendars of a namespace, by name.
+    pub fn calendars_of<'d>(&'d self, namespace: &str) -> impl Iterator<Item = (&'d str, &'d Calendar)> + use<'d> {
+        within(&self.calendars, namespace)
+    }
+
+    /// The calendar as an edit stores it under this key. One that has not changed stays as it is.
+    pub fn calendar_after(&self, key: &str, days: &BusinessDays, at_ms: u64) -> Calendar {
+        // With the time in it, a version exceeds those that groups keep from before the loss of a directory.
+        let version = at_ms.max(self.calendar_version + 1);
+        match self.calendars.get(key) {
+            Some(old) if old.days == *days => old.clone(),
+            Some(old) => old.changed(version, at_ms, days.clone()),
+            None => Calendar::new(version, at_ms, days.clone()),
+        }
+    }
+
     /// The names of the rules that send to the channel with this key.
     pub fn users_of<'d>(&'d self, key: &'d str) -> impl Iterator<Item = &'d str> {
         let (namespace, channel) = parts_of(key);
@@ -137,7 +160,7 @@ impl Directory {
         rules.filter_map(move |(name, rule)| rule.channels.iter().any(|own| own == channel).then_some(name))
     }
 
-    /// Whether an edit of a channel or a rule can be made. Other edits pass.
+    /// Whether an edit of a channel, a rule or a calendar can be made. Other edits pass.
     pub fn check_alerting(&self, edit: &Edit) -> Result<(), Conflict> {
         match edit {
             Edit::RemoveChannel(key) => {
@@ -150,6 +173,11 @@ impl Directory {
                 if let Some(name) = rule.channels.iter().find(is_unknown) {
                     return Err(Conflict::UnknownChannel(name.clone()));
                 }
+            }
+            Edit::PutCalendar(key, days, at_ms) => {
+                self.calendars
+                    .get(key)
+                    .map_or(Ok(()), |old| old.check_room(days, *at_ms))?;
             }
             _ => {}
         }
@@ -166,6 +194,11 @@ impl Directory {
         match edit {
             Edit::PutChannel(key, channel) => Some(Usage::after(&self.channels, key, channel)),
             Edit::PutRule(key, rule) => Some(Usage::after(&self.rules, key, &self.as_stored(key, rule))),
+            Edit::PutCalendar(key, days, at_ms) => Some(Usage::after(
+                &self.calendars,
+                key,
+                &self.calendar_after(key, days, *at_ms),
+            )),
             _ => None,
         }
     }

@@ -20,6 +20,7 @@ enum Subject {
     Quota(Option<String>),
     Channel(String),
     Rule(String),
+    Calendar(String),
     Cluster,
 }
 
@@ -43,6 +44,7 @@ impl Edit {
             Self::SetQuota(name, ..) => Subject::Quota(name.clone()),
             Self::PutChannel(key, _) | Self::RemoveChannel(key) => Subject::Channel(key.clone()),
             Self::PutRule(key, _) | Self::RemoveRule(key) => Subject::Rule(key.clone()),
+            Self::PutCalendar(key, ..) | Self::RemoveCalendar(key) => Subject::Calendar(key.clone()),
             Self::Replicas(_) | Self::HoldFiring(_) | Self::RemoveNode(_) => Subject::Cluster,
         }
     }
@@ -51,7 +53,7 @@ impl Edit {
         matches!(self, Self::RemoveToken(_))
     }
 
-    /// The namespace of the flow, channel or rule that it changes, or of the token that it adds.
+    /// The namespace of the flow, channel, rule or calendar that it changes, or of the token that it adds.
     pub fn namespace(&self) -> Option<&str> {
         match self {
             Self::PaceFlow(key, _)
@@ -59,7 +61,9 @@ impl Edit {
             | Self::PutChannel(key, _)
             | Self::RemoveChannel(key)
             | Self::PutRule(key, _)
-            | Self::RemoveRule(key) => Some(parts_of(key).0),
+            | Self::RemoveRule(key)
+            | Self::PutCalendar(key, ..)
+            | Self::RemoveCalendar(key) => Some(parts_of(key).0),
             Self::AddToken(_, token) => token.namespace.as_deref(),
             _ => None,
         }

@@ -46,7 +46,12 @@ impl Directory {
                 has_room.then_some(()).ok_or(Denied::Tokens(own))
             }
             Edit::RemoveToken(name) if self.tokens.get(name).is_some_and(is_own) => Ok(()),
-            Edit::PutChannel(..) | Edit::RemoveChannel(_) | Edit::PutRule(..) | Edit::RemoveRule(_)
+            Edit::PutChannel(..)
+            | Edit::RemoveChannel(_)
+            | Edit::PutRule(..)
+            | Edit::RemoveRule(_)
+            | Edit::PutCalendar(..)
+            | Edit::RemoveCalendar(_)
                 if edit.namespace() == Some(namespace) =>
             {
                 self.beyond_share(edit).map_or(Ok(()), |what| Err(Denied::Share(what)))

@@ -1,4 +1,4 @@
-//! The lines of channels and alert rules in an export: `{"v":1,"channel":{...}}` and `{"v":1,"alert":{...}}`.
+//! The lines of channels, alert rules and calendars in an export, such as `{"v":1,"channel":{...}}`.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +7,7 @@ use crate::export::LINE_V1;
 use crate::flow::parts_of;
 use crate::form::{channel, rule};
 
-/// A channel or a rule, with the body of the `PUT` that creates it.
+/// A channel, a rule or a calendar, with the body of the `PUT` that creates it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct NamedLine<T> {
     pub namespace: String,
@@ -36,7 +36,7 @@ pub fn alerting_lines(directory: &Directory, only: Option<&str>) -> Result<Strin
     Ok(lines)
 }
 
-fn line(field: &str, key: &str, definition: impl Serialize) -> String {
+pub(super) fn line(field: &str, key: &str, definition: impl Serialize) -> String {
     let (namespace, name) = parts_of(key);
     let named = NamedLine {
         namespace: namespace.to_owned(),

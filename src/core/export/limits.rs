@@ -4,12 +4,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::directory::Directory;
 use crate::export::LINE_V1;
-use crate::export::alerting::NamedLine;
+use crate::export::alerting::{NamedLine, line};
 use crate::flow::parts_of;
+use crate::form::calendar;
 use crate::quota::FullQuota;
 use xcron_types::alerts::{AlertDefinition, ChannelDefinition};
+use xcron_types::calendars::CalendarDefinition;
 
-/// One line. It has a flow, a quota, a channel or an alert rule.
+/// One line. It has a flow, a quota, a channel, an alert rule or a calendar.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct LimitLine {
     pub v: u32,
@@ -21,6 +23,8 @@ pub struct LimitLine {
     pub channel: Option<NamedLine<ChannelDefinition>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alert: Option<NamedLine<AlertDefinition>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub calendar: Option<NamedLine<CalendarDefinition>>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -51,7 +55,7 @@ impl QuotaLine {
     pub const DEFAULT: &str = "*";
 }
 
-/// The lines of all flows and quotas, each with its end.
+/// The lines of all flows, quotas and calendars, each with its end.
 pub fn limit_lines(directory: &Directory) -> String {
     limit_lines_of(directory, None)
 }
@@ -90,5 +94,7 @@ pub fn limit_lines_of(directory: &Directory, only: Option<&str>) -> String {
         }
     });
     let text = |line| serde_json::to_string(&line).expect("plain structs always encode") + "\n";
-    flows.chain(quotas).map(text).collect()
+    let calendars = directory.calendars.iter().filter(|(key, _)| is_wanted(parts_of(key).0));
+    let calendars = calendars.map(|(key, stored)| line("calendar", key, calendar::show(&stored.days)));
+    flows.chain(quotas).map(text).chain(calendars).collect()
 }

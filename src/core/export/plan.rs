@@ -56,6 +56,8 @@ pub struct PlannedTask {
     /// The body to send if `definition` is refused because its instant has passed. It does not depend on the time, so a repeated import
     /// finds the same task.
     pub when_past: Option<String>,
+    /// A merge patch of `definition` that gives it the original schedule and its progress, for a cluster that accepts these.
+    pub original: Option<String>,
     /// The instants for `/touch`, in this order.
     pub touches: Vec<u64>,
     /// The body for its `/pause`, if it is paused.
@@ -63,6 +65,14 @@ pub struct PlannedTask {
 }
 
 impl PlannedTask {
+    /// The body that creates it with its original schedule.
+    pub fn with_original(&self) -> Option<String> {
+        Some(merge(
+            &merge(&self.definition, r#"{"schedule":null}"#),
+            self.original.as_ref()?,
+        ))
+    }
+
     /// Whether it exceeds a limit of new tasks. A node takes it only as an import, and not in a batch.
     pub fn is_oversize(&self) -> bool {
         let read = || {
@@ -90,6 +100,7 @@ struct ScheduleOutline {
     at: Option<String>,
     after: Option<String>,
     jitter: Option<String>,
+    timezone: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -129,6 +140,7 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
         namespace: (outline.namespace.clone()).unwrap_or_else(|| Namespace::default().to_string()),
         definition: definition(line),
         when_past: None,
+        original: line.original.map(|raw| raw.get().to_owned()),
         touches: Vec::new(),
         pause: pause(state, now_ms),
     };
@@ -220,6 +232,7 @@ fn plan_periodic(
     let Some(first_ms) = first_ms else {
         // The last run was moved beyond the end of the schedule.
         task.definition = with_schedule(&task.definition, outline, "at", &rfc3339_ms(next_ms));
+        task.original = None;
         return Ok(None);
     };
     if touched_ms.is_none() {
@@ -246,6 +259,9 @@ fn timetable(task: &PlannedTask, now_ms: u64) -> Option<Timetable> {
 /// The same task as a one-shot. `kind` is `at` or `after`.
 fn with_schedule(definition: &str, outline: &Outline, kind: &str, value: &str) -> String {
     let mut patch = json!({"schedule": {kind: value, "jitter": outline.schedule.jitter}});
+    if outline.schedule.at.is_some() || outline.schedule.after.is_some() {
+        patch["schedule"]["timezone"] = json!(outline.schedule.timezone);
+    }
     if outline.misfire.is_some() {
         patch["misfire"] = json!({"policy": null});
     }

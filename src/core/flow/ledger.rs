@@ -2,7 +2,8 @@
 //!
 //! The rate is kept by turns: each callback has a moment of its own, one interval after the one before, whichever node has it. So no
 //! window of time has more of them than the rate allows. Turns are given for a short time ahead. A new leader does not know those that
-//! the old one has given, and waits until they are over and one interval more, but at most ten seconds.
+//! the old one has given, and waits until they are over and one interval more. The turns of slower flows
+//! are recorded (`turns.rs`).
 //! The concurrency is kept by counting what each node has: it tells with every question.
 
 use std::collections::BTreeMap;
@@ -14,8 +15,7 @@ use xcron_types::id::NodeId;
 
 /// Turns begin at most this far ahead, in microseconds. Those of a node that dies are lost: 2 % of ten seconds.
 const AHEAD_US: u64 = 200_000;
-/// A new leader does not wait longer than this for a turn that the old one may have given, in microseconds. So a flow with a lower rate
-/// may get one callback too early then, if the node that made the last one does not tell of it.
+/// A new leader does not wait longer than this for a turn that the old one may have given, in microseconds.
 const FORMER_US: u64 = 10_000_000;
 /// A node with callbacks on the way tells so at least this often, in microseconds.
 pub const TELL_US: u64 = 1_000_000;
@@ -59,6 +59,8 @@ pub struct FlowLedger {
     since_us: u64,
     /// The last turn that is known.
     last_us: Option<u64>,
+    /// The age of the recorded turn, and when it was read.
+    recorded: Option<(u64, u64)>,
     /// What each node has, and when it has told so.
     held: BTreeMap<NodeId, (u32, u64)>,
 }
@@ -69,8 +71,19 @@ impl FlowLedger {
         Self {
             since_us,
             last_us: None,
+            recorded: None,
             held: BTreeMap::new(),
         }
+    }
+
+    /// Whether the turns of a flow with this pace must be recorded.
+    pub fn needs_record(pace: Pace) -> bool {
+        pace.rate.is_some_and(|rate| rate.interval_us() > FORMER_US)
+    }
+
+    /// Takes over the recorded turn, which was `ago_us` before now.
+    pub fn learn_recorded(&mut self, ago_us: u64, now_us: u64) {
+        self.recorded.get_or_insert((ago_us, now_us));
     }
 
     /// Answers a node. `now_us` is by the same clock.
@@ -97,7 +110,9 @@ impl FlowLedger {
             self.learn_former(ask, now_us);
             let former_us = self.since_us + AHEAD_US + interval_us.min(FORMER_US);
             let next_us = self.last_us.map_or(0, |last_us| last_us + interval_us);
-            let first_us = next_us.max(former_us).max(now_us);
+            let recorded_us =
+                (self.recorded).map_or(0, |(ago_us, read_us)| (read_us + interval_us).saturating_sub(ago_us));
+            let first_us = next_us.max(former_us).max(recorded_us).max(now_us);
             let room = (now_us + AHEAD_US)
                 .checked_sub(first_us)
                 .map_or(0, |room_us| room_us / interval_us + 1);

@@ -34,6 +34,7 @@ pub fn read(given: api::Callback) -> Result<Callback, Invalid> {
         capture,
         completion,
         batch,
+        template,
         sign_with,
         on_result,
     } = given;
@@ -65,6 +66,7 @@ pub fn read(given: api::Callback) -> Result<Callback, Invalid> {
             .transpose()?,
         completion: completion.as_ref().map(handling::completion).transpose()?,
         batch_max: batch.as_ref().map(handling::batch_max).transpose()?,
+        is_template: template == Some(true),
     };
     let callback = Callback {
         url,

@@ -5,9 +5,12 @@
 
 use crate::form::callback::{self, check_name};
 use crate::form::range::{duration_within, integer_within};
-use crate::form::{json, schedule, show, sizes};
+use crate::form::{json, outset, schedule, show, sizes};
 use crate::retry::{AGE_MS_MAX, ATTEMPTS_MAX, DELAY_MS_MAX, RetryPolicy};
-use crate::task::{BodyForm, Callback, Definition, HistoryLimit, Misfire, MisfirePolicy, Overlap, secret};
+use crate::task::{
+    BodyForm, Bounds, Callback, Definition, HistoryLimit, Misfire, MisfirePolicy, Overlap, Schedule, secret,
+};
+use crate::template;
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::merge::merge;
 use xcron_types::json::{Fault, Invalid, JsonMembers, check_fields, from_members, malformed, must_be, parse};
@@ -23,12 +26,12 @@ pub fn new_task(bytes: &[u8], namespace: &Namespace, now_ms: u64) -> Result<(Opt
 
 fn read_new(mut task: NewTask, namespace: &Namespace, now_ms: u64) -> Result<(Option<TaskId>, Definition), Invalid> {
     check_namespace(task.namespace.as_deref(), namespace.as_str())?;
-    if task.paused.value().is_some() {
-        let what = "null: set `schedule.start_at`, or call POST /v1/tasks/{id}/pause after creating the task";
-        return Err(must_be("paused", what));
+    let (id, outset) = (task.id.take(), outset::read(task.paused.value(), task.progress.take())?);
+    let mut definition = definition(task.into(), now_ms)?;
+    if let Some(outset) = outset {
+        outset::check(&outset, &definition)?;
+        definition.outset = Some(outset);
     }
-    let id = task.id.take();
-    let definition = definition(task.into(), now_ms)?;
     let id = id.map(|id| check_name("id", &id)).transpose()?;
     Ok((id.map(|id| id.within(namespace)), definition))
 }
@@ -89,13 +92,20 @@ pub fn whole(bytes: &[u8], namespace: &str, now_ms: u64) -> Result<Definition, I
     if task.id.is_some() {
         return Err(malformed("`id` belongs in the path, not in the body"));
     }
-    // Even a null is rejected: it would look like the end of a pause.
-    if !task.paused.is_keep() {
+    if task.progress.is_some() {
+        return Err(malformed("`progress` applies only to POST /v1/tasks"));
+    }
+    let outset = outset::read(task.paused.value(), None)?;
+    // A null would look like the end of a pause.
+    if outset.is_none() && !task.paused.is_keep() {
         return Err(malformed(
             "`paused` cannot be changed here: call POST /v1/tasks/{id}/pause or /resume",
         ));
     }
-    definition(task.into(), now_ms)
+    Ok(Definition {
+        outset,
+        ..definition(task.into(), now_ms)?
+    })
 }
 
 /// Checks the names of the fields in a merge patch, and returns its text. The result of the patch is checked when it is applied.
@@ -114,10 +124,10 @@ pub fn check_patch(bytes: &[u8], namespace: &str) -> Result<String, Invalid> {
     if patch.get("retry").is_some_and(json::is_object) {
         check_fields::<api::Retry>(&patch.object("retry")?, Some("retry"))?;
     }
-    Ok(String::from_utf8_lossy(bytes).into_owned())
+    Ok(String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned())
 }
 
-/// Whether a merge patch has what [`Callback::needs_second_release`].
+/// Whether a merge patch has what [`Definition::needs_second_release`].
 pub fn patch_needs_second_release(patch: &str) -> bool {
     fn member<'j>(object: &'j str, name: &str) -> Option<&'j str> {
         json::fields(object.as_bytes()).get(name).map(|raw| raw.get())
@@ -125,8 +135,19 @@ pub fn patch_needs_second_release(patch: &str) -> bool {
     let callback = member(patch, "callback").unwrap_or_default();
     let objects = [Some(callback), member(callback, "on_result")].into_iter().flatten();
     let mut urls = objects.filter_map(|object| serde_json::from_str::<String>(member(object, "url")?).ok());
-    let fields = ["secret_headers", "capture", "success_if", "completion", "batch"];
-    fields.iter().any(|name| member(callback, name).is_some()) || urls.any(|url| secret::has_hidden(&url))
+    let fields = [
+        "secret_headers",
+        "capture",
+        "success_if",
+        "completion",
+        "batch",
+        "template",
+    ];
+    let schedule = member(patch, "schedule").and_then(|text| parse(text.as_bytes()).ok());
+    let is_newer = |(schedule, bounds): (Schedule, Bounds)| schedule.needs_second_release(&bounds);
+    fields.iter().any(|name| member(callback, name).is_some())
+        || urls.any(|url| secret::has_hidden(&url))
+        || schedule.is_some_and(|given| schedule::read(given, 0).is_ok_and(is_newer))
 }
 
 /// Applies a merge patch (RFC 7396) to a definition. The schedule is replaced as a whole. Also returns whether the patch has one. Secret
@@ -227,6 +248,9 @@ fn definition(given: api::Definition, now_ms: u64) -> Result<Definition, Invalid
     } = given;
     let callback = callback::read(callback)?;
     let (schedule, bounds) = schedule::read(schedule, now_ms)?;
+    if callback.is_template() {
+        template::check_host(&callback.url)?;
+    }
     check_url(&callback.url)?;
     if callback.completion().is_some() && delivery == Some(api::Delivery::AtMostOnce) {
         return Err(malformed(
@@ -234,7 +258,7 @@ fn definition(given: api::Definition, now_ms: u64) -> Result<Definition, Invalid
         ));
     }
     crate::form::handling::check_batch(&callback, delivery)?;
-    Ok(Definition {
+    let definition = Definition {
         name: self::name(name)?,
         labels: self::labels(labels.into_iter().collect())?,
         misfire: self::misfire(misfire.unwrap_or_default(), schedule.is_periodic())?,
@@ -247,7 +271,12 @@ fn definition(given: api::Definition, now_ms: u64) -> Result<Definition, Invalid
         retention_ms: duration_within("retention", retention, 0..=RETENTION_MS_MAX)?,
         flow: self::flow(flow)?,
         history: self::history(history.unwrap_or_default())?,
-    })
+        outset: None,
+    };
+    if definition.callback.is_template() {
+        template::check(&definition)?;
+    }
+    Ok(definition)
 }
 
 fn name(name: Option<String>) -> Result<String, Invalid> {

@@ -1,12 +1,14 @@
 //! Checks the schedule of a task in a request, and converts it.
 
+use crate::form::callback::check_name;
 use crate::form::range::{duration_within, integer_within};
-use crate::schedule::{Cron, CronError, Timetable};
-use crate::task::{Bounds, Exclusion, Schedule};
-use xcron_types::instant::duration;
-use xcron_types::json::{Fault, Invalid, Timestamp, malformed, must_be};
+use crate::schedule::{Cron, CronError, DayChoice, LocalClock, Seed, Series, Timetable, is_classic, split_timezone};
+use crate::task::{Bounds, CalendarUse, Dialect, Exclusion, Schedule};
+use xcron_types::instant::{Written, duration};
+use xcron_types::json::{Fault, Invalid, ScheduleTime, malformed, must_be};
 use xcron_types::limits::{
-    CRON_BYTES_MAX, EXCLUSIONS_MAX, INSTANT_MS_MAX, INTERVAL_MS_MIN, JITTER_MS_MAX, SCHEDULES_MAX, TIMEZONE_BYTES_MAX,
+    BUSINESS_DAYS_MAX, CRON_BYTES_MAX, EXCLUSIONS_MAX, INSTANT_MS_MAX, INTERVAL_MS_MIN, JITTER_MS_MAX, SCHEDULES_MAX,
+    TIMEZONE_BYTES_MAX,
 };
 use xcron_types::task as api;
 
@@ -15,44 +17,59 @@ pub const TIMEZONE_DEFAULT: &str = "UTC";
 /// Longest `after` and `every`, in milliseconds: about 80 years.
 pub const INTERVAL_MS_MAX: u64 = INSTANT_MS_MAX / 100;
 
+/// What all parts of one schedule are read with.
+#[derive(Clone, Copy)]
+struct Reading<'r> {
+    dialect: Dialect,
+    /// `None` if the client has named none.
+    zone: Option<&'r str>,
+    now_ms: u64,
+}
+
 /// Checks the field `schedule` of a request.
-pub fn read(given: api::Schedule, now_ms: u64) -> Result<(Schedule, Bounds), Invalid> {
-    let schedule = kind(&given, "schedule", now_ms)?
-        .ok_or_else(|| malformed("`schedule` must have exactly one of `cron`, `at`, `after`, `every` and `any`"))?;
-    let api::Schedule {
-        cron: _,
-        timezone: _,
-        at: _,
-        after: _,
-        every: _,
-        anchor: _,
-        any: _,
-        start_at,
-        end_at,
-        max_runs,
-        exclude,
-        jitter,
-    } = given;
+pub fn read(mut given: api::Schedule, now_ms: u64) -> Result<(Schedule, Bounds), Invalid> {
+    let exclude = given.exclude.take();
+    let mut reading = Reading {
+        dialect: given.dialect.unwrap_or_default(),
+        zone: None,
+        now_ms,
+    };
+    let schedule = kind(&given, "schedule", reading)?.ok_or_else(|| {
+        malformed("`schedule` must have exactly one of `cron`, `at`, `after`, `every`, `any` and `manual`")
+    })?;
     let recurring_only = [
-        ("start_at", start_at.is_some()),
-        ("end_at", end_at.is_some()),
-        ("max_runs", max_runs.is_some()),
+        ("start_at", given.start_at.is_some()),
+        ("end_at", given.end_at.is_some()),
+        ("max_runs", given.max_runs.is_some()),
         ("exclude", exclude.is_some()),
+        ("jitter", given.jitter.is_some() && given.manual),
     ];
     if let Some((name, _)) = recurring_only.iter().find(|(_, is_given)| *is_given)
-        && !schedule.is_periodic()
+        && (!schedule.is_periodic() || given.manual)
     {
         return Err(malformed(format!(
             "`schedule.{name}` requires a recurring schedule: `cron`, `every` or `any`"
         )));
     }
-    let exclusion = |given, path: &str| exclusion(given, path, zone_of(&schedule), now_ms);
+    reading.zone = named_zone(&given);
+    let exclusion = |given, path: &str| exclusion(given, path, reading, &schedule);
     let bounds = Bounds {
-        start_ms: start_at.map(Timestamp::as_millis),
-        end_ms: end_at.map(Timestamp::as_millis),
-        runs_max: integer_within("schedule.max_runs", max_runs, 1..=u32::MAX)?.unwrap_or(0),
+        start_ms: instant_ms(given.start_at, "schedule", "start_at", reading.zone)?,
+        end_ms: instant_ms(given.end_at, "schedule", "end_at", reading.zone)?,
+        runs_max: integer_within("schedule.max_runs", given.max_runs, 1..=u32::MAX)?.unwrap_or(0),
         exclude: exclude.map_or(Ok(Vec::new()), |list| each(list, "exclude", EXCLUSIONS_MAX, exclusion))?,
-        jitter_ms: duration_within("schedule.jitter", jitter, 0..=JITTER_MS_MAX)?.unwrap_or(0),
+        jitter_ms: duration_within("schedule.jitter", given.jitter, 0..=JITTER_MS_MAX)?.unwrap_or(0),
+        dialect: reading.dialect,
+        timezone: given
+            .timezone
+            .as_deref()
+            .filter(|_| given.cron.is_none())
+            .map(Into::into),
+        calendar: given
+            .calendar
+            .as_ref()
+            .map(|rule| calendar(rule, &schedule, reading.dialect))
+            .transpose()?,
     };
     if bounds
         .end_ms
@@ -68,9 +85,19 @@ pub fn read(given: api::Schedule, now_ms: u64) -> Result<(Schedule, Bounds), Inv
     Ok((schedule, bounds))
 }
 
+/// The time zone that the client has named for the schedule, or else for its first cron expression.
+fn named_zone(given: &api::Schedule) -> Option<&str> {
+    fn of_line<'g>(cron: Option<&'g str>, timezone: Option<&'g str>) -> Option<&'g str> {
+        cron.and_then(|line| split_timezone(line.trim()).0).or(timezone)
+    }
+    let first = given.any.iter().flatten().find(|entry| entry.cron.is_some());
+    of_line(given.cron.as_deref(), given.timezone.as_deref())
+        .or_else(|| of_line(first?.cron.as_deref(), first?.timezone.as_deref()))
+}
+
 /// Reads the one field that says what kind of schedule it is, and those that belong to it. `None` if there is no such field, or if
 /// there are several.
-fn kind(given: &api::Schedule, path: &str, now_ms: u64) -> Result<Option<Schedule>, Invalid> {
+fn kind(given: &api::Schedule, path: &str, outer: Reading<'_>) -> Result<Option<Schedule>, Invalid> {
     let api::Schedule {
         cron,
         timezone,
@@ -79,6 +106,7 @@ fn kind(given: &api::Schedule, path: &str, now_ms: u64) -> Result<Option<Schedul
         every,
         anchor,
         any,
+        manual,
         ..
     } = given;
     let kinds = [
@@ -87,14 +115,17 @@ fn kind(given: &api::Schedule, path: &str, now_ms: u64) -> Result<Option<Schedul
         after.is_some(),
         every.is_some(),
         any.is_some(),
+        *manual,
     ];
     if kinds.into_iter().filter(|is_given| *is_given).count() != 1 {
         return Ok(None);
     }
-    if timezone.is_some() && cron.is_none() {
-        return Err(malformed(format!(
-            "`{path}.timezone` requires `{path}.cron`; a timestamp has its own offset"
-        )));
+    let reading = Reading {
+        zone: timezone.as_deref().or(outer.zone),
+        ..outer
+    };
+    if let Some(zone) = timezone.as_ref().filter(|_| cron.is_none()) {
+        clock(zone, path)?;
     }
     if anchor.is_some() && every.is_none() {
         return Err(malformed(format!("`{path}.anchor` requires `{path}.every`")));
@@ -104,21 +135,90 @@ fn kind(given: &api::Schedule, path: &str, now_ms: u64) -> Result<Option<Schedul
     }
     if let Some(interval_ms) = duration_within(format_args!("{path}.every"), *every, INTERVAL_MS_MIN..=INTERVAL_MS_MAX)?
     {
-        let anchor_ms = anchor.map(Timestamp::as_millis);
+        let anchor_ms = instant_ms(*anchor, path, "anchor", reading.zone)?;
         return Ok(Some(Schedule::Every { interval_ms, anchor_ms }));
     }
     if let Some(line) = cron {
-        let (expression, timezone) = cron_at(path, line, timezone.as_deref(), now_ms)?;
+        let (expression, timezone) = cron_at(path, line, reading, false)?;
         return Ok(Some(Schedule::Cron { expression, timezone }));
     }
     if let Some(list) = any {
         let entry = |entry: api::ScheduleEntry, path: &str| {
-            kind(&entry.into(), path, now_ms)?
+            kind(&entry.into(), path, reading)?
                 .ok_or_else(|| malformed(format!("`{path}` must have exactly one of `cron`, `every` and `at`")))
         };
         return Ok(Some(Schedule::Any(each(list.clone(), "any", SCHEDULES_MAX, entry)?)));
     }
-    Ok(at.map(|at| Schedule::Once { at_ms: at.as_millis() }))
+    let at_ms = instant_ms(*at, path, "at", reading.zone)?;
+    Ok(Some(at_ms.map_or(Schedule::Manual, |at_ms| Schedule::Once { at_ms })))
+}
+
+fn clock(zone: &str, path: &str) -> Result<LocalClock, Invalid> {
+    LocalClock::new(zone).map_err(|error| bad(format!("`{path}.timezone`: {error}")))
+}
+
+/// The field `name` of the object at `path`.
+fn instant_ms(given: Option<ScheduleTime>, path: &str, name: &str, zone: Option<&str>) -> Result<Option<u64>, Invalid> {
+    match (given.map(|time| time.0), zone) {
+        (None, _) => Ok(None),
+        (Some(Written::Absolute(at_ms)), _) => Ok(Some(at_ms)),
+        (Some(Written::Local(local_ms)), Some(zone)) => Ok(Some(clock(zone, path)?.instant_ms(local_ms))),
+        (Some(Written::Local(_)), None) => {
+            let advice = "set `schedule.timezone`, or add an offset as in 2027-01-01T08:00:00+08:00";
+            let fault = if name == "at" {
+                Fault::BadSchedule
+            } else {
+                Fault::Malformed
+            };
+            Err(Invalid::new(
+                fault,
+                format!("`{path}.{name}` has no offset, and the schedule has no time zone: {advice}"),
+            ))
+        }
+    }
+}
+
+fn calendar(given: &api::CalendarRule, schedule: &Schedule, dialect: Dialect) -> Result<Box<CalendarUse>, Invalid> {
+    let name = given
+        .name
+        .clone()
+        .ok_or_else(|| malformed("`schedule.calendar.name` is required"))?;
+    check_name("schedule.calendar.name", &name)?;
+    let line = |(expression, zone)| Cron::in_dialect(expression, zone, dialect, Seed::default()).ok();
+    let lines: Vec<Cron> = schedule.lines().filter_map(line).collect();
+    if lines.len() < schedule.entries().len() {
+        return Err(bad(
+            "`schedule.calendar` requires cron expressions, which give each run a date",
+        ));
+    }
+    let choice = match (given.business_day, given.on_holiday) {
+        (None, None | Some(api::OnHoliday::Skip)) => DayChoice::Same,
+        (None, Some(api::OnHoliday::Next)) => DayChoice::Next,
+        (None, Some(api::OnHoliday::Previous)) => DayChoice::Previous,
+        (Some(_), Some(_)) => {
+            return Err(bad(
+                "`schedule.calendar.business_day` cannot be combined with `on_holiday`",
+            ));
+        }
+        (Some(_), None) if !lines.iter().all(Cron::has_every_day) => {
+            return Err(bad(
+                "`schedule.calendar.business_day` requires * in both day fields, as in \"0 1 * * *\"",
+            ));
+        }
+        (Some(nth), None) => match i8::try_from(nth) {
+            Ok(nth) if nth != 0 && (-BUSINESS_DAYS_MAX..=BUSINESS_DAYS_MAX).contains(&nth) => DayChoice::Nth(nth),
+            _ => {
+                let range =
+                    format_args!("from 1 to {BUSINESS_DAYS_MAX}, or from -1 for the last to -{BUSINESS_DAYS_MAX}");
+                return Err(must_be("schedule.calendar.business_day", range));
+            }
+        },
+    };
+    Ok(Box::new(CalendarUse {
+        name,
+        choice,
+        attached: None,
+    }))
 }
 
 /// Converts 1 to `max` items of the array `schedule.name`. `convert` gets each with its path.
@@ -140,30 +240,36 @@ fn each<T, U>(
         .collect()
 }
 
-fn exclusion(given: api::Exclusion, path: &str, zone: &str, now_ms: u64) -> Result<Exclusion, Invalid> {
+fn exclusion(given: api::Exclusion, path: &str, outer: Reading<'_>, schedule: &Schedule) -> Result<Exclusion, Invalid> {
     let api::Exclusion {
         cron,
         timezone,
         from,
         to,
     } = given;
-    match (cron, from, to) {
+    let zone = timezone.as_deref().or(outer.zone);
+    if let Some(zone) = timezone.as_ref().filter(|_| cron.is_none()) {
+        clock(zone, path)?;
+    }
+    match (
+        cron,
+        instant_ms(from, path, "from", zone)?,
+        instant_ms(to, path, "to", zone)?,
+    ) {
         (Some(line), None, None) => {
-            let (expression, timezone) = cron_at(path, &line, timezone.as_deref().or(Some(zone)), now_ms)?;
+            let zone = zone.or(schedule.timezone());
+            let (expression, timezone) = cron_at(path, &line, Reading { zone, ..outer }, true)?;
             Ok(Exclusion::Cron { expression, timezone })
         }
-        (None, Some(from), Some(to)) if from < to && timezone.is_none() => Ok(Exclusion::Span {
-            from_ms: from.as_millis(),
-            end_ms: to.as_millis(),
-        }),
+        (None, Some(from_ms), Some(end_ms)) if from_ms < end_ms => Ok(Exclusion::Span { from_ms, end_ms }),
         _ => Err(malformed(format!(
             "`{path}` must have either `cron`, or `from` and a later `to`"
         ))),
     }
 }
 
-/// Checks `cron` and `timezone` of the object at this path.
-fn cron_at(path: &str, line: &str, timezone: Option<&str>, now_ms: u64) -> Result<(String, String), Invalid> {
+/// Checks `cron` and `timezone` of the object at this path. Returns both.
+fn cron_at(path: &str, line: &str, reading: Reading<'_>, is_exclusion: bool) -> Result<(String, String), Invalid> {
     let names = ScheduleNames {
         line: &[path, ".cron"].concat(),
         zone: &[path, ".timezone"].concat(),
@@ -171,19 +277,14 @@ fn cron_at(path: &str, line: &str, timezone: Option<&str>, now_ms: u64) -> Resul
     if line.is_empty() {
         return Err(bad(format!("`{}` must be a cron expression", names.line)));
     }
-    crontab(line, timezone, &names, now_ms)
-}
-
-/// The time zone of the first cron expression. Exclusions without one of their own have it too.
-fn zone_of(schedule: &Schedule) -> &str {
-    match schedule {
-        Schedule::Cron { timezone, .. } => timezone,
-        Schedule::Any(list) => {
-            let crontab = list.iter().find(|one| matches!(one, Schedule::Cron { .. }));
-            crontab.map_or(TIMEZONE_DEFAULT, zone_of)
-        }
-        _ => TIMEZONE_DEFAULT,
+    let (series, timezone) = series(line, &names, reading)?;
+    if is_exclusion && !matches!(series, Series::Cron(_)) {
+        return Err(bad(format!(
+            "`{}` must be a cron expression, not an interval or a single time",
+            names.line
+        )));
     }
+    Ok((line.to_owned(), timezone.to_owned()))
 }
 
 fn is_in_seconds(schedule: &Schedule) -> bool {
@@ -193,7 +294,7 @@ fn is_in_seconds(schedule: &Schedule) -> bool {
         // An anchor is rounded down.
         Schedule::Every { interval_ms, .. } => is_whole(interval_ms),
         Schedule::Any(list) => list.iter().all(is_in_seconds),
-        Schedule::Cron { .. } | Schedule::After { .. } => true,
+        Schedule::Cron { .. } | Schedule::After { .. } | Schedule::Manual => true,
     }
 }
 
@@ -201,7 +302,9 @@ fn is_in_seconds(schedule: &Schedule) -> bool {
 pub fn first_due(timetable: Option<&Timetable>, bounds: &Bounds, after_ms: u64) -> Result<u64, String> {
     let first = timetable.and_then(|timetable| Some((timetable, timetable.next_after(after_ms)?)));
     let (timetable, due_ms) = first.ok_or_else(|| {
-        let why = if bounds.exclude.is_empty() {
+        let why = if bounds.calendar.is_some() {
+            "the schedule has no future run on a business day of its calendar"
+        } else if bounds.exclude.is_empty() {
             "the schedule has no future runs"
         } else {
             "`schedule.exclude` excludes all future runs"
@@ -231,14 +334,38 @@ pub struct ScheduleNames<'a> {
     pub zone: &'a str,
 }
 
-/// Checks a cron expression, which must match after `now_ms`, and its time zone. Returns both.
+/// Checks a cron expression of the original API, which must match after `now_ms`, and its time zone. Returns both.
 pub fn crontab(
     expression: &str,
     timezone: Option<&str>,
     names: &ScheduleNames<'_>,
     now_ms: u64,
 ) -> Result<(String, String), Invalid> {
-    let ScheduleNames { line, zone } = names;
+    let reading = Reading {
+        dialect: Dialect::Linux,
+        zone: timezone,
+        now_ms,
+    };
+    let (_, timezone) = series(expression, names, reading)?;
+    if !is_classic(expression) {
+        return Err(bad(format!(
+            "`{}` must be a Linux crontab line in ASCII, with steps only after * or a range, as in 5-59/15; /v1/tasks accepts more",
+            names.line
+        )));
+    }
+    Ok((expression.to_owned(), timezone.to_owned()))
+}
+
+/// Reads an expression that must match after now. Also returns its field `timezone`.
+fn series<'r>(expression: &str, names: &ScheduleNames<'_>, reading: Reading<'r>) -> Result<(Series, &'r str), Invalid> {
+    let (
+        ScheduleNames { line, zone },
+        Reading {
+            dialect,
+            zone: timezone,
+            now_ms,
+        },
+    ) = (names, reading);
     if expression.len() > CRON_BYTES_MAX {
         return Err(bad(format!("`{line}` must have at most {CRON_BYTES_MAX} bytes")));
     }
@@ -246,7 +373,7 @@ pub fn crontab(
     if timezone.is_empty() || timezone.len() > TIMEZONE_BYTES_MAX {
         return Err(bad(format!("`{zone}` must have 1 to {TIMEZONE_BYTES_MAX} bytes")));
     }
-    let cron = Cron::parse(expression, timezone).map_err(|error| {
+    let series = Series::parse(expression, timezone, dialect, Seed::default(), now_ms).map_err(|error| {
         // A time zone in the cron expression has priority over the field.
         let field = match &error {
             CronError::UnknownTimezone { name } if name == timezone => zone,
@@ -255,8 +382,16 @@ pub fn crontab(
         bad(format!("`{field}`: {error}"))
     })?;
     // What `~` stands for is known only with the id of the task: the leader checks such a line.
-    if !expression.contains('~') && cron.next_after(now_ms).is_none() {
-        return Err(bad(format!("`{line}` never matches: no date has this day and month")));
+    if let Series::Cron(cron) = &series
+        && !expression.contains('~')
+        && cron.next_after(now_ms).is_none()
+    {
+        let why = if cron.next_after(0).is_some() {
+            "its years are over"
+        } else {
+            "no date has this day and month"
+        };
+        return Err(bad(format!("`{line}` never matches: {why}")));
     }
-    Ok((expression.to_owned(), timezone.to_owned()))
+    Ok((series, timezone))
 }

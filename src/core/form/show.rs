@@ -7,12 +7,13 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::form::handling::{show_completion, show_success_if};
 use crate::retry::RetryPolicy;
+use crate::schedule::DayChoice;
 use crate::task::{
-    BodyForm, Bounds, Callback, Definition, Exclusion, HIDDEN, HistoryLimit, Method, Misfire, OnResult, Outcome,
-    Overlap, Schedule, Verdicts,
+    BodyForm, Bounds, CalendarUse, Callback, Definition, Dialect, Exclusion, HIDDEN, HistoryLimit, Method, Misfire,
+    OnResult, Outcome, Overlap, Schedule, Verdicts,
 };
 use xcron_types::id::{TaskId, TaskKey};
-use xcron_types::json::{Duration, RawJson, Timestamp};
+use xcron_types::json::{Duration, RawJson, ScheduleTime, Timestamp};
 use xcron_types::task::{self as api, NotifyOn, ResultNotification, RetryRule, StatusPattern};
 
 /// The definition with its secrets, and with each URL as `url` writes it. Most fields that have their defaults are left out. Fails if
@@ -31,6 +32,7 @@ pub fn whole(stored: &Definition, url: impl Fn(&str) -> Cow<'_, str>) -> Result<
         flow,
         history,
         retention_ms,
+        outset: _,
     } = stored;
     Ok(api::Definition {
         name: (!name.is_empty()).then(|| name.clone()),
@@ -102,6 +104,7 @@ fn callback(stored: &Callback, shown: impl Fn(&str) -> Cow<'_, str>) -> Result<a
         capture: stored.capture(),
         completion: stored.completion().map(show_completion),
         batch: stored.batch_max().map(|max| api::Batching { max: Some(max.into()) }),
+        template: stored.is_template().then_some(true),
         sign_with: sign_with.clone(),
         on_result: on_result.as_ref().map(|OnResult { url, when }| api::OnResult {
             url: shown(url).into_owned(),
@@ -143,6 +146,9 @@ pub fn schedule(stored: &Definition) -> api::Schedule {
         runs_max,
         exclude,
         jitter_ms,
+        dialect,
+        timezone,
+        calendar,
     } = &stored.bounds;
     let kind = match &stored.schedule {
         Schedule::After { after_ms } => api::Schedule::after(Duration::from_millis(*after_ms)),
@@ -150,15 +156,37 @@ pub fn schedule(stored: &Definition) -> api::Schedule {
             any: Some(list.iter().map(entry).collect()),
             ..api::Schedule::default()
         },
+        Schedule::Manual => api::Schedule::manual(),
         single => entry(single).into(),
     };
     api::Schedule {
-        start_at: start_ms.map(Timestamp::from_millis),
-        end_at: end_ms.map(Timestamp::from_millis),
+        start_at: start_ms.map(time),
+        end_at: end_ms.map(time),
         max_runs: unless(*runs_max, &0),
         exclude: unless(exclude.iter().map(exclusion).collect(), &Vec::new()),
         jitter: unless(*jitter_ms, &0).map(Duration::from_millis),
+        dialect: unless(*dialect, &Dialect::default()),
+        timezone: kind.timezone.or(timezone.as_deref().map(str::to_owned)),
+        calendar: calendar.as_deref().map(calendar_rule),
         ..kind
+    }
+}
+
+fn time(at_ms: u64) -> ScheduleTime {
+    Timestamp::from_millis(at_ms).into()
+}
+
+fn calendar_rule(used: &CalendarUse) -> api::CalendarRule {
+    let (on_holiday, business_day) = match used.choice {
+        DayChoice::Same => (None, None),
+        DayChoice::Next => (Some(api::OnHoliday::Next), None),
+        DayChoice::Previous => (Some(api::OnHoliday::Previous), None),
+        DayChoice::Nth(nth) => (None, Some(nth.into())),
+    };
+    api::CalendarRule {
+        name: Some(used.name.clone()),
+        on_holiday,
+        business_day,
     }
 }
 
@@ -168,13 +196,13 @@ fn entry(schedule: &Schedule) -> api::ScheduleEntry {
         Schedule::Cron { expression, timezone } => {
             (entry.cron, entry.timezone) = (Some(expression.clone()), Some(timezone.clone()));
         }
-        Schedule::Once { at_ms } => entry.at = Some(Timestamp::from_millis(*at_ms)),
+        Schedule::Once { at_ms } => entry.at = Some(time(*at_ms)),
         Schedule::Every { interval_ms, anchor_ms } => {
             entry.every = Some(Duration::from_millis(*interval_ms));
-            entry.anchor = anchor_ms.map(Timestamp::from_millis);
+            entry.anchor = anchor_ms.map(time);
         }
         // Never in a list.
-        Schedule::After { .. } | Schedule::Any(_) => {}
+        Schedule::After { .. } | Schedule::Any(_) | Schedule::Manual => {}
     }
     entry
 }
@@ -186,8 +214,8 @@ fn exclusion(stored: &Exclusion) -> api::Exclusion {
             (shown.cron, shown.timezone) = (Some(expression.clone()), Some(timezone.clone()));
         }
         Exclusion::Span { from_ms, end_ms } => {
-            shown.from = Some(Timestamp::from_millis(*from_ms));
-            shown.to = Some(Timestamp::from_millis(*end_ms));
+            shown.from = Some(time(*from_ms));
+            shown.to = Some(time(*end_ms));
         }
     }
     shown

@@ -36,6 +36,9 @@ fn full() -> Definition {
     full.callback.timeout_ms = 2_500;
     full.callback.success = Success(vec![2, 409]);
     full.bounds = Bounds {
+        dialect: xcron_types::task::Dialect::Linux,
+        timezone: None,
+        calendar: None,
         start_ms: Some(NOW),
         end_ms: Some(2 * NOW),
         runs_max: 7,

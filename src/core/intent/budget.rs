@@ -9,7 +9,7 @@ use xcron_types::limits::{REPLAYS_MAX, REQUEST_STEPS_MAX, SCHEDULE_STEPS_MAX};
 pub fn first_due_of_new(timetable: Option<&Timetable>, bounds: &Bounds, after_ms: u64) -> Result<u64, String> {
     let checked = steps::within(SCHEDULE_STEPS_MAX, || {
         let due_ms = first_due(timetable, bounds, after_ms)?;
-        if let Some(timetable) = timetable.filter(|timetable| matches!(timetable.rhythm, Rhythm::Mixed(_))) {
+        if let Some(timetable) = timetable.filter(|timetable| !matches!(timetable.rhythm, Rhythm::Single(_))) {
             timetable.following(due_ms, 1);
         }
         Ok(due_ms)

@@ -4,12 +4,14 @@
 //! the state for which it was decided. If that state has changed, apply does nothing and the leader decides again.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::convert::Infallible;
 
 use crate::apply::View;
 use crate::form::read;
 use crate::form::schedule::first_due;
 use crate::intent::{Condition, Intent, Rejection, Request, Written, first_due_of_new};
+use crate::op::calendar::SeenCalendar;
 use crate::op::{Create, Delete, LifecycleOp, Op, Passed, Stamp};
 use crate::schedule::{Seed, Timetable};
 use crate::stored;
@@ -21,6 +23,7 @@ use xcron_types::limits::RECEIVED_BEFORE_MS_MAX;
 
 mod arm;
 mod fired;
+mod terms;
 mod update;
 mod with_task;
 
@@ -73,6 +76,7 @@ pub fn decide_with<V: View>(
 ) -> Result<Decision, Undecided<V::Error>> {
     let decider = Decider {
         sends,
+        calendar: Cell::new(None),
         request,
         key: request.id.key(),
         view,
@@ -85,11 +89,15 @@ pub fn decide_with<V: View>(
     if let Some(written) = state.as_ref().and_then(|state| decider.earlier_answer(state)) {
         return Ok(Decision::Already(written));
     }
-    match state {
-        None => decider.without_task(),
-        Some(state) if state.life == Life::Deleted => decider.deleted(&state),
-        Some(state) => decider.with_task(&state),
-    }
+    let decision = match &state {
+        None => decider.without_task()?,
+        Some(state) if state.life == Life::Deleted => decider.deleted(state)?,
+        Some(state) => match decider.catch_up(state)? {
+            Some(moved) => return Ok(moved),
+            None => decider.with_task(state)?,
+        },
+    };
+    Ok(decider.with_terms(decision))
 }
 
 /// The decision for a create whose id nobody has used, as nearly all are. So the task is not read. If it exists after all, apply does
@@ -115,12 +123,14 @@ impl View for Unused {
     }
 }
 
-/// The definition with its hidden values replaced by those that the old one has. Most have none, and are not copied.
+/// The definition with its hidden values replaced by those that the old one has, and without its outset. Most have neither, and are
+/// not copied.
 fn without_hidden<'d>(definition: &'d Definition, old: Option<&Definition>) -> Result<Cow<'d, Definition>, Rejection> {
-    if !definition.callback.has_hidden() {
+    if !definition.callback.has_hidden() && definition.outset.is_none() {
         return Ok(Cow::Borrowed(definition));
     }
     let mut definition = definition.clone();
+    definition.outset = None;
     let old = old.map(|old| &old.callback);
     read::refuse_hidden(&mut definition.callback, old).map_err(Rejection::Invalid)?;
     Ok(Cow::Owned(definition))
@@ -136,6 +146,8 @@ struct Decider<'d, V> {
     /// When the request came. If the accepting node's clock is far from the leader's, the nearest time that the leader accepts.
     received_ms: u64,
     sends: Option<Sends>,
+    /// The calendar by which due times were computed, as it was first read.
+    calendar: Cell<Option<SeenCalendar>>,
 }
 
 type Decided<V> = Result<Decision, Undecided<<V as View>::Error>>;
@@ -153,8 +165,10 @@ impl<V: View> Decider<'_, V> {
     fn without_task(&self) -> Decided<V> {
         match &self.request.intent {
             Intent::Create(definition) => self.create(definition, None),
-            Intent::Put(definition, Condition::None | Condition::Absent) => self.create(definition, Some(self.stamp())),
-            Intent::Arm(definition, Condition::None | Condition::Absent, arming) => {
+            Intent::Put(definition, Condition::None | Condition::Absent | Condition::Unclaimed) => {
+                self.create(definition, Some(self.stamp()))
+            }
+            Intent::Arm(definition, Condition::None | Condition::Absent | Condition::Unclaimed, arming) => {
                 self.start(definition, *arming, None)
             }
             _ => Err(Rejection::NotFound.into()),
@@ -174,7 +188,9 @@ impl<V: View> Decider<'_, V> {
                 Err(reserved(true).unwrap_or(Rejection::Taken).into())
             }
             Intent::Arm(definition, condition, arming) if arming.revives => match condition {
-                Condition::None | Condition::Absent => self.start(definition, *arming, Some(state.revision)),
+                Condition::None | Condition::Absent | Condition::Unclaimed => {
+                    self.start(definition, *arming, Some(state.revision))
+                }
                 Condition::Revision(_) => Err(Rejection::NotFound.into()),
             },
             Intent::Put(..) | Intent::Arm(..) => Err(reserved(false).unwrap_or(Rejection::Deleted).into()),
@@ -201,12 +217,13 @@ impl<V: View> Decider<'_, V> {
 
     fn create(&self, definition: &Definition, stamp: Option<Stamp>) -> Decided<V> {
         let definition = without_hidden(definition, None)?;
-        let due_ms = self.first_due(&definition, self.received_ms)?;
+        let created_ms = self.created_ms()?;
+        let due_ms = self.first_due(&definition, created_ms)?;
         let id = &self.request.id;
         let create = Create {
             key: self.key,
             // Every due time is later than the creation, also one that passes while the request is on its way to the leader.
-            task: stored::encode_new_task(id, self.received_ms, &definition).into(),
+            task: stored::encode_new_task(id, created_ms, &definition).into(),
             due_ms,
             target: target_in(id.other_namespace(), &definition.callback.url),
             stamp,
@@ -271,7 +288,7 @@ impl<V: View> Decider<'_, V> {
     }
 
     /// The first due time of a new task.
-    fn first_due(&self, definition: &Definition, created_ms: u64) -> Result<u64, Rejection> {
+    fn first_due(&self, definition: &Definition, created_ms: u64) -> Result<u64, Undecided<V::Error>> {
         self.first_due_after(0, definition, created_ms, false)
     }
 
@@ -283,18 +300,20 @@ impl<V: View> Decider<'_, V> {
         definition: &Definition,
         created_ms: u64,
         is_stored: bool,
-    ) -> Result<u64, Rejection> {
+    ) -> Result<u64, Undecided<V::Error>> {
         match definition.schedule {
-            Schedule::Once { at_ms } if is_past(at_ms, self.received_ms) => return Err(self.past()),
+            Schedule::Once { at_ms } if is_past(at_ms, self.received_ms) => return Err(self.past().into()),
             Schedule::Once { at_ms } => return Ok(at_ms),
             Schedule::After { after_ms } => return Ok(self.at.now_ms.saturating_add(after_ms)),
+            Schedule::Manual => return Ok(TaskState::NO_DUE),
             Schedule::Cron { .. } | Schedule::Every { .. } | Schedule::Any(_) => {}
         }
+        let definition = self.with_calendar(definition)?;
         let timetable = definition.timetable(self.seed(), created_ms);
         let timetable = timetable.map_err(|error| Rejection::BadSchedule(error.to_string()))?;
         let after_ms = self.received_ms.max(fired_ms);
         let search = if is_stored { first_due } else { first_due_of_new };
-        search(timetable.as_ref(), &definition.bounds, after_ms).map_err(Rejection::BadSchedule)
+        Ok(search(timetable.as_ref(), &definition.bounds, after_ms).map_err(Rejection::BadSchedule)?)
     }
 
     /// The due times that passed during a pause. Reads the task only if there are any.
@@ -376,7 +395,7 @@ pub fn is_past(at_ms: u64, now_ms: u64) -> bool {
 fn check(condition: Condition, revision: u32) -> Result<(), Rejection> {
     match condition {
         Condition::Revision(wanted) if wanted != revision => Err(Rejection::Outdated { revision }),
-        Condition::Absent => Err(Rejection::Exists { revision }),
+        Condition::Absent | Condition::Unclaimed => Err(Rejection::Exists { revision }),
         Condition::None | Condition::Revision(_) => Ok(()),
     }
 }

@@ -2,15 +2,20 @@
 
 use std::convert::Infallible;
 
+use bytes::Bytes;
+
 use crate::apply::{Batch, GroupState, View};
+use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
+use crate::calendar::{CalendarCopy, CalendarId};
+use crate::directory::Directory;
 use crate::intent::decide::{Decision, Moment, Undecided, decide};
 use crate::intent::{Rejection, Request};
 use crate::stored;
 use crate::task::{Task, TaskState, TaskView};
 use xcron_types::id::TaskKey;
 
-/// The task as it is stored; `None` if there is none.
-struct Stored<'t>(Option<&'t TaskView>);
+/// The task as it is stored, if there is one, and the directory's calendars in place of the group's.
+struct Stored<'t>(Option<&'t TaskView>, &'t Directory);
 
 impl View for Stored<'_> {
     type Error = Infallible;
@@ -24,16 +29,42 @@ impl View for Stored<'_> {
         let view = self.0.filter(|view| view.task.id.key() == key);
         Ok(view.map(|view| view.task.clone()))
     }
+
+    fn auxiliary(&self, row: &AuxKey) -> Result<Option<Bytes>, Infallible> {
+        let mut calendars = self.1.calendars.iter().filter(|_| row.kind == AuxKind::Calendar);
+        let found = calendars.find(|(key, _)| CalendarId::of_key(key).row(self.home()) == *row);
+        Ok(found.map(|(key, calendar)| CalendarCopy::new(key.clone(), calendar.clone()).encode().into()))
+    }
 }
 
 /// The task as it would be after the request. `None`: there would be none.
 pub fn rehearse(request: &Request, stored: Option<TaskView>, now_ms: u64) -> Result<Option<TaskView>, Rejection> {
+    rehearse_with(request, stored, &Directory::default(), now_ms)
+}
+
+/// The same with the calendars of this directory.
+pub fn rehearse_with(
+    request: &Request,
+    mut stored: Option<TaskView>,
+    directory: &Directory,
+    now_ms: u64,
+) -> Result<Option<TaskView>, Rejection> {
+    if let Some(TaskView { task, state }) = &mut stored {
+        directory.attach_calendar(task.id.namespace(), &mut task.definition.bounds);
+        let calendar = task
+            .definition
+            .bounds
+            .calendar
+            .as_ref()
+            .and_then(|used| used.attached.as_ref());
+        state.calendar_ms = calendar.map_or(0, |calendar| calendar.since_ms);
+    }
     // Only a deletion needs the retention.
     let moment = Moment {
         now_ms,
         retention_ms: 0,
     };
-    let view = Stored(stored.as_ref());
+    let view = Stored(stored.as_ref(), directory);
     let op = match decide(request, &view, moment) {
         Ok(Decision::Already(_)) => return Ok(stored),
         Ok(Decision::Propose(op, _)) => op,

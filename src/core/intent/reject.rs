@@ -31,7 +31,7 @@ pub enum Rejection {
     /// The schedule has no future due time, or the leader's release cannot read it.
     #[error("{0}")]
     BadSchedule(String),
-    #[error("the task is finished: no more runs are scheduled")]
+    #[error("no run is scheduled: the task is finished, or runs only on request")]
     Finished,
     /// `LIVE_FIRES_MAX` fires of the task wait for an attempt already.
     #[error(
@@ -55,4 +55,9 @@ pub enum Rejection {
         /// The request was a create.
         is_create: bool,
     },
+    #[error("the namespace has no calendar named {0:?}: create it first")]
+    UnknownCalendar(String),
+    /// A redrive of a task that uses `last_success`.
+    #[error("a later run has delivered the period of this one; to send it again anyway, use a backfill")]
+    Covered,
 }

@@ -43,7 +43,7 @@ impl Cron {
     pub(super) fn days_from(&self, day: i64, months: &[Month]) -> Bits {
         let mut days = 0;
         for month in months {
-            if self.fields.month.bits >> month.number & 1 == 1 {
+            if self.fields.month.bits >> month.number & 1 == 1 && self.pattern.has_year_of(month.first_day) {
                 days |= match month.first_day - day {
                     ahead @ 0..64 => self.days_of(month) << ahead,
                     ahead @ -63..0 => self.days_of(month) >> -ahead,

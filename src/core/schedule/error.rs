@@ -5,6 +5,7 @@
 use std::fmt;
 
 use xcron_types::limits::CRON_BYTES_MAX;
+use xcron_types::task::Dialect;
 
 /// One of the fields of a cron expression. The ordinals decide what `~` stands for: they never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,8 +105,16 @@ pub enum Problem {
     #[error("is not supported because not every month has that day: use 1W to 28W, or LW for the month's last weekday")]
     NearestTooLate,
     /// `?`, as other schedulers use it.
-    #[error("is not supported: use * instead")]
+    #[error(
+        "is accepted only as a whole day field, and only in the dialects quartz, spring and aws. In a Kubernetes CronJob, it is the same as *"
+    )]
     QuestionMark,
+    #[error(
+        "is Jenkins syntax: write ~ for a fixed value derived from the task id, or 0~29 for H(0-29). For H/15, use */15 with a jitter"
+    )]
+    Jenkins,
+    #[error("is out of range: this dialect counts from 1 for Sunday to 7 for Saturday")]
+    WeekdayFromOne,
 }
 
 /// A cron expression, or its time zone, that was refused.
@@ -122,6 +131,25 @@ pub enum CronError {
         if *found == 1 { "" } else { "s" }
     )]
     FieldCount { found: usize },
+    /// The same for a dialect other than Linux.
+    #[error("found {found} fields, but the dialect {dialect} has {expected}")]
+    DialectFieldCount {
+        found: usize,
+        dialect: Dialect,
+        expected: &'static str,
+    },
+    #[error("the dialect {dialect} needs ? in exactly one of the two day fields")]
+    DayFields { dialect: Dialect },
+    #[error("year: {item:?} must be a year from 1970 to 2199, *, a range or a step")]
+    Year { item: String },
+    /// Linux refuses it, and another dialect accepts it.
+    #[error("this is not a Linux cron expression ({cause}). {readings} Set `dialect` to the one that it comes from")]
+    OtherDialect { cause: String, readings: String },
+    /// `rate(...)`, `at(...)` or `@every`.
+    #[error("{text:?} {problem}")]
+    Interval { text: String, problem: &'static str },
+    #[error("the namespace has no calendar named {name:?}")]
+    UnknownCalendar { name: String },
     /// `@reboot`.
     #[error("@reboot is not supported: it does not name a time")]
     Reboot,
@@ -135,9 +163,9 @@ pub enum CronError {
         name: String,
     },
     /// The time zone is not in the bundled database.
-    #[error("unknown time zone {name:?}; use an IANA name such as Europe/Berlin or UTC")]
+    #[error("unknown time zone {name:?}; {}", crate::schedule::zone_hint::advice(name))]
     UnknownTimezone { name: String },
-    #[error("{field}: {item:?} {problem}; allowed: {}", field.allowed())]
+    #[error("{field}: {item:?} {problem}{}", problem.further(*field))]
     Field {
         field: Field,
         item: String,
@@ -146,4 +174,30 @@ pub enum CronError {
     /// The line passed every check here, but the evaluator refused it. This is a defect of xcron.
     #[error("the schedule cannot be evaluated (as {line:?}); please report this as a bug")]
     Unsupported { line: String },
+}
+
+impl Problem {
+    /// What the field accepts, unless that depends on the dialect.
+    fn further(&self, field: Field) -> String {
+        match self {
+            Self::QuestionMark | Self::Jenkins | Self::WeekdayFromOne => String::new(),
+            _ => format!("; allowed: {}", field.allowed()),
+        }
+    }
+}
+
+impl CronError {
+    pub(super) fn field_count(found: usize, dialect: Dialect) -> Self {
+        let expected = match dialect {
+            Dialect::Linux => return Self::FieldCount { found },
+            Dialect::Quartz => "6 or 7: second, minute, hour, day of month, month, day of week, and optionally year",
+            Dialect::Spring => "6: second, minute, hour, day of month, month, day of week",
+            Dialect::Aws => "6: minute, hour, day of month, month, day of week, year",
+        };
+        Self::DialectFieldCount {
+            found,
+            dialect,
+            expected,
+        }
+    }
 }

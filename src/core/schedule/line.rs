@@ -1,15 +1,20 @@
-//! Reads a whole crontab line: the time zone in front, macros, and the fields.
+//! Reads a whole cron expression: the time zone in front, macros, and the fields.
 
 use crate::schedule::error::{CronError, Field};
 use crate::schedule::field::Parsed;
 use crate::schedule::seed::Seed;
+use crate::schedule::years::Years;
 use xcron_types::limits::CRON_BYTES_MAX;
+use xcron_types::task::Dialect;
+use xcron_types::text::plain;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Line<'text> {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Line {
     /// The time zone in front of the fields, from `TZ=` or `CRON_TZ=`.
-    pub(super) timezone: Option<&'text str>,
-    /// It has six fields.
+    pub(super) timezone: Option<String>,
+    /// `None`: every year.
+    pub(super) years: Option<Years>,
+    /// It has a field for seconds.
     pub(super) has_seconds: bool,
     pub(super) fields: Fields,
 }
@@ -58,38 +63,57 @@ impl Fields {
 const BLANKS: [char; 2] = [' ', '\t'];
 
 /// `seed` decides what `~` stands for.
-pub(super) fn parse(expression: &str, seed: Seed) -> Result<Line<'_>, CronError> {
+pub(super) fn parse(expression: &str, dialect: Dialect, seed: Seed) -> Result<Line, CronError> {
     if expression.len() > CRON_BYTES_MAX {
         return Err(CronError::TooLong {
             bytes: expression.len(),
         });
     }
+    let expression = plain(expression);
     let (timezone, fields) = split_timezone(expression.trim_ascii());
-    let fields = if fields.starts_with('@') {
-        expand(fields)?
-    } else {
-        fields
+    let (fields, dialect) = match argument_of("cron", fields) {
+        Some(fields) => (fields, Dialect::Aws),
+        None if fields.starts_with('@') => (expand(fields)?, Dialect::Linux),
+        None => (fields, dialect),
     };
     let texts: Vec<&str> = fields.split(BLANKS).filter(|text| !text.is_empty()).collect();
-    let (second, [minute, hour, day_of_month, month, day_of_week]) = match texts[..] {
-        [minute, hour, date, month, weekday] => ("0", [minute, hour, date, month, weekday]),
-        [second, minute, hour, date, month, weekday] => (second, [minute, hour, date, month, weekday]),
-        [] => return Err(CronError::Empty),
-        _ => return Err(CronError::FieldCount { found: texts.len() }),
+    let (second, others, year) = match (dialect, &texts[..]) {
+        (_, []) => return Err(CronError::Empty),
+        (Dialect::Linux, others @ [_, _, _, _, _]) => (None, others, None),
+        (Dialect::Aws, [others @ .., year]) => (None, others, Some(*year)),
+        (Dialect::Quartz, [second, others @ .., year]) if texts.len() == 7 => (Some(*second), others, Some(*year)),
+        (_, [second, others @ ..]) => (Some(*second), others, None),
     };
-    let fields = Fields {
-        second: Field::Second.parse(second, seed)?,
-        minute: Field::Minute.parse(minute, seed)?,
-        hour: Field::Hour.parse(hour, seed)?,
-        day_of_month: Field::DayOfMonth.parse(day_of_month, seed)?,
-        month: Field::Month.parse(month, seed)?,
-        day_of_week: Field::DayOfWeek.parse(day_of_week, seed)?,
+    let &[minute, hour, date, month, weekday] = others else {
+        return Err(CronError::field_count(texts.len(), dialect));
     };
+    let mut fields = Fields {
+        second: Field::Second.parse(second.unwrap_or("0"), dialect, seed)?,
+        minute: Field::Minute.parse(minute, dialect, seed)?,
+        hour: Field::Hour.parse(hour, dialect, seed)?,
+        day_of_month: Field::DayOfMonth.parse(date, dialect, seed)?,
+        month: Field::Month.parse(month, dialect, seed)?,
+        day_of_week: Field::DayOfWeek.parse(weekday, dialect, seed)?,
+    };
+    if matches!(dialect, Dialect::Quartz | Dialect::Aws) && (date == "?") == (weekday == "?") {
+        return Err(CronError::DayFields { dialect });
+    }
+    // Only Linux lets either day field match.
+    fields.day_of_month.starred |= dialect != Dialect::Linux;
     Ok(Line {
-        timezone,
-        has_seconds: texts.len() > 5,
+        timezone: timezone.map(str::to_owned),
+        years: year.map(Years::parse).transpose()?.flatten(),
+        has_seconds: second.is_some(),
         fields,
     })
+}
+
+/// What is between the parentheses of `name(...)`.
+pub(super) fn argument_of<'t>(name: &str, text: &'t str) -> Option<&'t str> {
+    text.strip_prefix(name)?
+        .strip_prefix('(')?
+        .strip_suffix(')')
+        .map(str::trim)
 }
 
 /// Removes `TZ=zone` or `CRON_TZ=zone` from the front of the line.
@@ -97,8 +121,9 @@ pub fn split_timezone(line: &str) -> (Option<&str>, &str) {
     let Some(rest) = line.strip_prefix("CRON_TZ=").or_else(|| line.strip_prefix("TZ=")) else {
         return (None, line);
     };
-    match rest.split_once(BLANKS) {
-        Some((timezone, fields)) => (Some(timezone), fields.trim_start_matches(BLANKS)),
+    let is_blank = |c: char| BLANKS.contains(&c) || (c.is_whitespace() && !c.is_ascii());
+    match rest.split_once(is_blank) {
+        Some((timezone, fields)) => (Some(timezone), fields.trim_start_matches(is_blank)),
         None => (Some(rest), ""),
     }
 }

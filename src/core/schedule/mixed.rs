@@ -106,6 +106,14 @@ impl Mixed {
 }
 
 impl Excluded {
+    pub fn contains(&self, at_ms: u64) -> bool {
+        let second = (at_ms / 1_000).cast_signed();
+        match self {
+            Self::Cron(cron) => cron.pattern.matches(second + cron.zone.offset(second)),
+            Self::Span { .. } => self.end_of_span(at_ms).is_some(),
+        }
+    }
+
     /// Its end, if it is a span that contains this instant.
     pub(super) fn end_of_span(&self, at_ms: u64) -> Option<u64> {
         match self {

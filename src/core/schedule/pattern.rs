@@ -7,10 +7,12 @@
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
+use crate::schedule::calendar::Day;
 use crate::schedule::error::{CronError, Field};
 use crate::schedule::field::{Bits, Parsed, Sign};
 use crate::schedule::line::{DayRule, Fields};
 use crate::schedule::times::{DAY, Times};
+use crate::schedule::years::Years;
 
 /// How many days ahead the search for a day that matches both day fields goes. Every possible combination of a date and a weekday
 /// repeats within 40 years (29 February around 2100).
@@ -23,10 +25,12 @@ pub(super) struct Pattern {
     /// The matching days. If `and_days` is set, a day must match both.
     days: saffron::Cron,
     and_days: Option<saffron::Cron>,
+    /// `None`: every year.
+    pub(super) years: Option<Years>,
 }
 
 impl Pattern {
-    pub(super) fn new(fields: &Fields) -> Result<Self, CronError> {
+    pub(super) fn new(fields: &Fields, years: Option<Years>) -> Result<Self, CronError> {
         let month = list(fields.month.bits, Field::Month);
         let evaluator = |day_of_month: &str, day_of_week: &str| {
             let line = format!("0 0 {day_of_month} {month} {day_of_week}");
@@ -48,6 +52,7 @@ impl Pattern {
             },
             days,
             and_days,
+            years,
         })
     }
 
@@ -92,7 +97,19 @@ impl Pattern {
     }
 
     /// The first matching local day after this one. Days are counted from 1970-01-01.
-    fn day_after(&self, day: i64) -> Option<i64> {
+    fn day_after(&self, mut day: i64) -> Option<i64> {
+        loop {
+            let next = self.day_of_any_year_after(day)?;
+            let Some(years) = &self.years else { return Some(next) };
+            let year = Day(next).date().0.year();
+            match years.first_from(year)? {
+                same if same == year => return Some(next),
+                later => day = Day::new_year(later).0 - 1,
+            }
+        }
+    }
+
+    fn day_of_any_year_after(&self, day: i64) -> Option<i64> {
         let mut after = day;
         let Some(and_days) = &self.and_days else {
             return next_day(&self.days, after);
@@ -115,7 +132,11 @@ impl Pattern {
     /// Whether it matches the local day, which is counted from 1970-01-01.
     pub(super) fn has_day(&self, day: i64) -> bool {
         let is_in = |days: &saffron::Cron| days.contains(date(day * DAY));
-        is_in(&self.days) && self.and_days.as_ref().is_none_or(is_in)
+        is_in(&self.days) && self.and_days.as_ref().is_none_or(is_in) && self.has_year_of(day)
+    }
+
+    pub(super) fn has_year_of(&self, day: i64) -> bool {
+        (self.years.as_ref()).is_none_or(|years| years.0.binary_search(&Day(day).date().0.year()).is_ok())
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod clocks;
 mod dialect;
+mod foreign;
 mod laws;
 mod mixed;
 mod refusals;

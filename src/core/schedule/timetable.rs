@@ -2,7 +2,7 @@
 
 use crate::schedule::mixed::Mixed;
 use crate::schedule::series::Series;
-use crate::schedule::{Cron, Missed, steps};
+use crate::schedule::{Business, Cron, Missed, steps};
 use xcron_types::limits::SCHEDULE_STEPS_MAX;
 
 /// The rhythm and its bounds.
@@ -21,6 +21,7 @@ pub struct Timetable {
 pub enum Rhythm {
     Single(Series),
     Mixed(Mixed),
+    Business(Box<Business>),
 }
 
 impl Timetable {
@@ -46,8 +47,28 @@ impl Timetable {
             Rhythm::Single(series) => series.next_after(after_ms),
             Rhythm::Mixed(mixed) => steps::within(SCHEDULE_STEPS_MAX, || mixed.next_between(after_ms, end_ms))
                 .unwrap_or_else(|| mixed.next_by_days(after_ms)),
+            Rhythm::Business(business) => business.next_between(after_ms, end_ms),
         };
         next_ms.filter(|next_ms| *next_ms < end_ms)
+    }
+
+    /// The last due time before `due_ms`.
+    pub fn previous(&self, due_ms: u64) -> Option<u64> {
+        let mut span_ms: u64 = 60_000;
+        loop {
+            if let Some(first_ms) = self.next_between(due_ms.saturating_sub(span_ms), due_ms) {
+                return Some(self.missed(first_ms, due_ms - 1).latest_ms);
+            }
+            span_ms = span_ms.checked_mul(2).filter(|_| span_ms < due_ms)?;
+        }
+    }
+
+    /// The part that follows a calendar.
+    pub fn business(&self) -> Option<&Business> {
+        match &self.rhythm {
+            Rhythm::Business(business) => Some(business),
+            Rhythm::Single(_) | Rhythm::Mixed(_) => None,
+        }
     }
 
     /// Whether `at_ms` is not after the last of `count` due times that begin with `due_ms`. The cost depends on the span of these
@@ -106,6 +127,7 @@ impl Rhythm {
         match self {
             Self::Single(series) => series.missed(due_ms, now_ms),
             Self::Mixed(mixed) => mixed.missed(due_ms, now_ms),
+            Self::Business(business) => business.missed(due_ms, now_ms),
         }
     }
 
@@ -114,6 +136,7 @@ impl Rhythm {
         let series = match self {
             Self::Single(series) => std::slice::from_ref(series),
             Self::Mixed(mixed) => &mixed.series,
+            Self::Business(business) => return business.first_line(),
         };
         series.iter().find_map(|series| match series {
             Series::Cron(cron) => Some(cron),

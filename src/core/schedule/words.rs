@@ -58,9 +58,12 @@ impl Cron {
     /// The schedule as part of a sentence, such as `daily at 02:30 (UTC)`.
     pub(crate) fn phrase(&self, language: Language) -> String {
         let fields = &self.fields;
+        let years = self.pattern.years.as_ref().map(|years| year_spans(&years.0));
         if language == Language::Chinese {
-            return chinese::describe(fields, self.timezone());
+            let years = years.map(|years| format!("{} 年，", years.join("、").replace(" to ", " 至 ")));
+            return years.unwrap_or_default() + &chinese::describe(fields, self.timezone());
         }
+        let years = years.map_or(String::new(), |years| format!(", in {}", joined(years, "and")));
         let months = if fields.month.bits == Field::Month.full() {
             String::new()
         } else {
@@ -72,7 +75,7 @@ impl Cron {
             (None, None) => times(fields),
             (named, Some(days)) => format!("{}, {days}", named.unwrap_or_else(|| times(fields))),
         };
-        format!("{when}{months} ({})", self.timezone())
+        format!("{when}{months}{years} ({})", self.timezone())
     }
 }
 
@@ -259,6 +262,14 @@ fn spans(bits: Bits, word: impl Fn(usize) -> String) -> Vec<String> {
         _ => vec![format!("{} to {}", word(first), word(last))],
     });
     spans.collect()
+}
+
+fn year_spans(years: &[i16]) -> Vec<String> {
+    let span = |run: &[i16]| match run {
+        [first, .., last] => format!("{first} to {last}"),
+        _ => run[0].to_string(),
+    };
+    years.chunk_by(|year, next| year + 1 == *next).map(span).collect()
 }
 
 /// Joins a list as English does: `a, b and c`.

@@ -1,4 +1,4 @@
-//! A time zone: its offsets from UTC and the instants at which they change. The only user of jiff's time zones.
+//! A time zone: its offsets from UTC and the instants at which they change.
 //!
 //! Reads only the database that is compiled into the program. Two nodes of one release must agree on every instant, whatever
 //! their machines have installed. All instants are seconds since the Unix epoch.
@@ -16,7 +16,7 @@ pub(super) const LAST_SECOND: i64 = (CRON_MS_MAX / 1_000) as i64;
 
 /// A zone of the IANA database.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Zone(TimeZone);
+pub(super) struct Zone(pub(super) TimeZone);
 
 /// A period with one offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +91,7 @@ impl Zone {
 }
 
 /// An instant that jiff cannot represent becomes the nearest one that it can.
-fn timestamp(at: i64) -> Timestamp {
+pub(super) fn timestamp(at: i64) -> Timestamp {
     let bounded = at.clamp(Timestamp::MIN.as_second(), Timestamp::MAX.as_second());
     Timestamp::from_second(bounded).unwrap_or(Timestamp::MAX)
 }

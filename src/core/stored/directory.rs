@@ -24,6 +24,7 @@ sections! {
     DEFAULT_QUOTA = 8,
     CHANNELS = 9,
     RULES = 10,
+    CALENDARS = 11,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -47,6 +48,8 @@ pub fn encode_directory(directory: &Directory) -> Vec<u8> {
     sections.put(DEFAULT_QUOTA, default_quota.map(|quota| (quota.tasks(), quota.fires())));
     sections.put(CHANNELS, unless_empty(&directory.channels));
     sections.put(RULES, unless_empty(&directory.rules));
+    let calendars = (directory.calendar_version, &directory.calendars);
+    sections.put(CALENDARS, (directory.calendar_version != 0).then_some(calendars));
     let record = DirectoryV1 {
         revision: directory.revision,
         sections,
@@ -68,7 +71,10 @@ pub fn decode_directory(bytes: &[u8]) -> Result<Directory, RecordError> {
     let record: DirectoryV1<'_> = decode(WHAT, DIRECTORY_V1, bytes)?;
     record.sections.check(WHAT, SECTIONS)?;
     let (tasks, fires) = record.sections.get(WHAT, DEFAULT_QUOTA)?.unwrap_or_default();
+    let (calendar_version, calendars) = record.sections.get(WHAT, CALENDARS)?.unwrap_or_default();
     Ok(Directory {
+        calendars,
+        calendar_version,
         revision: record.revision,
         replicas: record.sections.get(WHAT, REPLICAS)?,
         tokens: record.sections.get(WHAT, TOKENS)?.unwrap_or_default(),

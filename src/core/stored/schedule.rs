@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::task::{Exclusion, Schedule};
 
 /// One schedule. Of a list it is the first; the others are a section of the task.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) enum ScheduleV1<'a> {
     Once {
         at_ms: u64,
@@ -23,6 +23,8 @@ pub(super) enum ScheduleV1<'a> {
         interval_ms: u64,
         anchor_ms: Option<u64>,
     },
+    /// Since release 0.2.0.
+    Manual,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -66,6 +68,7 @@ impl<'a> From<&'a Schedule> for ScheduleV1<'a> {
                 interval_ms: *interval_ms,
                 anchor_ms: *anchor_ms,
             },
+            Schedule::Manual => Self::Manual,
             Schedule::Any(list) => list.first().expect("a list has a schedule").into(),
         }
     }
@@ -79,6 +82,7 @@ impl From<ScheduleV1<'_>> for Schedule {
                 expression: expression.into_owned(),
                 timezone: timezone.into_owned(),
             },
+            ScheduleV1::Manual => Self::Manual,
             ScheduleV1::After { after_ms } => Self::After { after_ms },
             ScheduleV1::Every { interval_ms, anchor_ms } => Self::Every { interval_ms, anchor_ms },
         }

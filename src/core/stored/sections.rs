@@ -81,6 +81,11 @@ impl Sections<'_> {
         found.map(|section| whole(what, &section.bytes)).transpose()
     }
 
+    #[inline]
+    pub(super) fn has(&self, number: u8) -> bool {
+        self.bits & bit(number) != 0 && self.numbers().any(|found| found == number)
+    }
+
     pub(super) fn numbers(&self) -> impl Iterator<Item = u8> {
         self.all.iter().map(|section| section.number)
     }

@@ -44,6 +44,10 @@ sections! {
     ALERTED = 24,
     RETRY_INDEXED = 25,
     EXCLUSIVE_JOBS = 26,
+    CALENDAR = 27,
+    STAYS_PENDING = 28,
+    TEMPLATE = 29,
+    TEMPLATED = 30,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -94,6 +98,10 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(ALERTED, unless_default(&state.alerted));
     sections.put(RETRY_INDEXED, state.is_retry_indexed.then_some(()));
     sections.put(EXCLUSIVE_JOBS, extract.has_exclusive_jobs.then_some(()));
+    sections.put(CALENDAR, extract.calendar.map(|id| (id, state.calendar_ms)));
+    sections.put(STAYS_PENDING, extract.stays_pending.then_some(()));
+    sections.put(TEMPLATE, extract.is_template.then_some(()));
+    sections.put(TEMPLATED, unless_default(&state.templated));
     let record = StateV1 {
         target: state.target,
         revision: state.revision,
@@ -118,7 +126,10 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
     let record: StateV1<'_> = decode(WHAT, STATE_V1, bytes)?;
     let sections = &record.sections;
     sections.check(WHAT, SECTIONS)?;
+    let (calendar, calendar_ms) = sections.get(WHAT, CALENDAR)?.unzip();
     Ok(TaskState {
+        calendar_ms: calendar_ms.unwrap_or(0),
+        templated: sections.get(WHAT, TEMPLATED)?.unwrap_or_default(),
         repeated: sections.get(WHAT, REPEATED)?.unwrap_or(0),
         manual_fires: sections.get(WHAT, MANUAL_FIRES)?.unwrap_or(0),
         is_touched: sections.get::<()>(WHAT, TOUCHED)?.is_some(),
@@ -140,6 +151,9 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
             on_result: sections.get(WHAT, ON_RESULT)?,
             is_queued: sections.get::<()>(WHAT, QUEUED)?.is_some(),
             has_exclusive_jobs: sections.get::<()>(WHAT, EXCLUSIVE_JOBS)?.is_some(),
+            is_template: sections.has(TEMPLATE),
+            stays_pending: sections.has(STAYS_PENDING),
+            calendar,
         },
         results: sections.get(WHAT, RESULTS)?.unwrap_or_default(),
         failed: sections.get(WHAT, FAILED)?.unwrap_or_default(),

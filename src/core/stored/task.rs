@@ -5,16 +5,18 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
+use crate::calendar::CalendarId;
 use crate::release::{FIRST, SECOND};
 use crate::retry::RetryPolicy;
+use crate::schedule::DayChoice;
 use crate::secondary_index;
 use crate::stored::schedule::{ExclusionV1, ScheduleV1, joined, others};
 use crate::stored::sections::{Sections, sections};
 use crate::stored::{RecordError, decode, raw_bytes, versioned};
 use crate::target::{flow_of, target_in};
 use crate::task::{
-    BodyForm, Bounds, Callback, Definition, Delivery, Extract, Handling, HistoryLimit, Method, Misfire, MisfirePolicy,
-    OnResult, Overlap, ResultCall, Success, Task, Verdicts,
+    BodyForm, Bounds, CalendarUse, Callback, Definition, Delivery, Dialect, Extract, Handling, HistoryLimit, Method,
+    Misfire, MisfirePolicy, OnResult, Overlap, ResultCall, Success, Task, Verdicts,
 };
 use xcron_types::id::TaskId;
 use xcron_types::task::Capture;
@@ -51,6 +53,14 @@ sections! {
     SUCCESS_IF = 24 since SECOND,
     COMPLETION = 25 since SECOND,
     BATCH = 26 since SECOND,
+    TEMPLATE = 27 since SECOND,
+    DIALECT = 28 since SECOND,
+    TIMEZONE = 29 since SECOND,
+    CALENDAR = 30 since SECOND,
+    /// The client has chosen the zones of the exclusions. Release 0.1.0 has filled them in without regard to `CRON_TZ=`.
+    CHOSEN_ZONES = 31 since SECOND,
+    /// Only between nodes.
+    OUTSET = 32 since SECOND,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -165,6 +175,7 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
             retention_ms,
             flow,
             history,
+            outset,
         } = definition;
         let Callback {
             url,
@@ -212,6 +223,8 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
         sections.put(SIGN_WITH, sign_with.as_ref());
         sections.put(SECRET_HEADERS, (!secret_headers.is_empty()).then_some(secret_headers));
         put_handling(&mut sections, handling.as_deref());
+        put_reading(&mut sections, definition);
+        sections.put(OUTSET, outset.as_ref());
         Self {
             schedule: schedule.into(),
             url,
@@ -225,27 +238,30 @@ impl TryFrom<DefinitionRecord<'_>> for Definition {
     type Error = RecordError;
 
     fn try_from(record: DefinitionRecord<'_>) -> Result<Self, RecordError> {
+        let mut definition = Self::as_written(&record)?;
+        if !definition.bounds.exclude.is_empty() && !record.sections.has(CHOSEN_ZONES) {
+            definition.rezone_exclusions();
+        }
+        Ok(definition)
+    }
+}
+
+impl Definition {
+    #[inline]
+    fn as_written(record: &DefinitionRecord<'_>) -> Result<Self, RecordError> {
         let sections = &record.sections;
         sections.check(WHAT, SECTIONS)?;
         let delivery = sections.get::<DeliveryV1>(WHAT, DELIVERY)?;
         let method: Option<u8> = sections.get(WHAT, METHOD)?;
         let form: Option<u8> = sections.get(WHAT, BODY_FORM)?;
-        let (start_ms, end_ms, runs_max) = sections.get(WHAT, BOUNDS)?.unwrap_or_default();
-        let exclude: Option<Vec<ExclusionV1<'static>>> = sections.get(WHAT, EXCLUDE)?;
         let missed: Option<(u8, Option<u64>)> = sections.get(WHAT, MISFIRE)?;
         let (policy, grace_ms) = missed.unwrap_or_default();
         let on_result: Option<(String, Verdicts)> = sections.get(WHAT, ON_RESULT)?;
         Ok(Self {
             name: sections.get(WHAT, NAME)?.unwrap_or_default(),
             labels: sections.get(WHAT, LABELS)?.unwrap_or_default(),
-            schedule: joined(record.schedule, sections.get(WHAT, ALSO)?),
-            bounds: Bounds {
-                start_ms,
-                end_ms,
-                runs_max,
-                exclude: exclude.unwrap_or_default().into_iter().map(Into::into).collect(),
-                jitter_ms: sections.get(WHAT, JITTER)?.unwrap_or(0),
-            },
+            schedule: joined(record.schedule.clone(), sections.get(WHAT, ALSO)?),
+            bounds: bounds(sections)?,
             misfire: Misfire {
                 policy: ordinal(
                     "misfire policy",
@@ -282,8 +298,49 @@ impl TryFrom<DefinitionRecord<'_>> for Definition {
             retention_ms: sections.get(WHAT, RETENTION)?,
             flow: sections.get(WHAT, FLOW)?,
             history: sections.get(WHAT, HISTORY)?.unwrap_or_default(),
+            outset: sections.get(WHAT, OUTSET)?,
         })
     }
+}
+
+fn put_reading(sections: &mut Sections<'_>, definition: &Definition) {
+    let Bounds {
+        dialect,
+        timezone,
+        calendar,
+        ..
+    } = &definition.bounds;
+    sections.put(DIALECT, (*dialect != Dialect::Linux).then_some(*dialect as u8));
+    sections.put(TIMEZONE, timezone.as_ref());
+    sections.put(CALENDAR, calendar.as_ref().map(|used| (&used.name, used.choice)));
+    sections.put(CHOSEN_ZONES, definition.has_overridden_exclusion().then_some(()));
+}
+
+#[inline]
+fn bounds(sections: &Sections<'_>) -> Result<Bounds, RecordError> {
+    let (start_ms, end_ms, runs_max) = sections.get(WHAT, BOUNDS)?.unwrap_or_default();
+    let exclude: Option<Vec<ExclusionV1<'static>>> = sections.get(WHAT, EXCLUDE)?;
+    let used = |(name, choice)| {
+        Box::new(CalendarUse {
+            name,
+            choice,
+            attached: None,
+        })
+    };
+    Ok(Bounds {
+        start_ms,
+        end_ms,
+        runs_max,
+        exclude: exclude.unwrap_or_default().into_iter().map(Into::into).collect(),
+        jitter_ms: sections.get(WHAT, JITTER)?.unwrap_or(0),
+        dialect: ordinal(
+            "dialect",
+            sections.get(WHAT, DIALECT)?,
+            &Dialect::ALL.map(|(_, dialect)| dialect),
+        )?,
+        timezone: sections.get(WHAT, TIMEZONE)?,
+        calendar: sections.get(WHAT, CALENDAR)?.map(used),
+    })
 }
 
 fn put_handling(sections: &mut Sections<'_>, handling: Option<&Handling>) {
@@ -292,12 +349,14 @@ fn put_handling(sections: &mut Sections<'_>, handling: Option<&Handling>) {
         success_if,
         completion,
         batch_max,
+        is_template,
     }) = handling
     {
         sections.put(CAPTURE, capture.map(|capture| capture as u8));
         sections.put(SUCCESS_IF, success_if.as_ref());
         sections.put(COMPLETION, *completion);
         sections.put(BATCH, *batch_max);
+        sections.put(TEMPLATE, is_template.then_some(()));
     }
 }
 
@@ -308,6 +367,7 @@ fn handling(sections: &Sections<'_>) -> Result<Option<Box<Handling>>, RecordErro
         success_if: sections.get(WHAT, SUCCESS_IF)?,
         completion: sections.get(WHAT, COMPLETION)?,
         batch_max: sections.get(WHAT, BATCH)?,
+        is_template: sections.has(TEMPLATE),
     };
     Ok(handling.boxed())
 }
@@ -365,12 +425,24 @@ pub fn extract_of(bytes: &[u8]) -> Extract {
     let labels = labels.iter().map(|(name, value)| secondary_index::label(name, value));
     let on_result: Option<(String, Verdicts)> = sections.get(WHAT, ON_RESULT).unwrap_or_default();
     let overlap: Option<u8> = sections.get(WHAT, OVERLAP).unwrap_or_default();
+    let calendar: Option<(String, DayChoice)> = sections.get(WHAT, CALENDAR).unwrap_or_default();
+    let calendar = calendar.map(|(name, _)| CalendarId::of(id.namespace(), &name));
+    let is_endless = || {
+        matches!(
+            sections.get::<(Option<u64>, Option<u64>, u32)>(WHAT, BOUNDS),
+            Ok(None | Some((_, None, 0)))
+        )
+    };
     Extract {
+        is_template: sections.has(TEMPLATE),
+        stays_pending: matches!(definition.schedule, ScheduleV1::Manual) || (calendar.is_some() && is_endless()),
+        calendar,
         is_queued: overlap == Some(Overlap::QueueOne as u8),
-        has_exclusive_jobs: overlap.is_some() && sections.numbers().any(|number| number == COMPLETION),
+        has_exclusive_jobs: overlap.is_some() && sections.has(COMPLETION),
         labels: (namespace.map(secondary_index::namespace).into_iter())
             .chain(flow.as_deref().map(secondary_index::flow))
             .chain(is_periodic.then(secondary_index::periodic))
+            .chain(calendar.map(CalendarId::label))
             .chain(labels)
             .collect(),
         flow: flow.map(|flow| flow_of(namespace.unwrap_or_default(), &flow)),
@@ -381,6 +453,17 @@ pub fn extract_of(bytes: &[u8]) -> Extract {
         }),
         id: Some(id),
     }
+}
+
+/// Whether this encoded task has an exclusion that release 0.1.0 reads in another time zone.
+pub fn has_rezoned_exclusion(bytes: &[u8]) -> bool {
+    let record = decode::<TaskV1<'_>>(WHAT, TASK_V1, bytes)
+        .ok()
+        .map(|task| task.definition);
+    let written = record
+        .filter(|record| !record.sections.has(CHOSEN_ZONES))
+        .map(|record| Definition::as_written(&record));
+    written.is_some_and(|written| written.is_ok_and(|definition| definition.has_overridden_exclusion()))
 }
 
 /// The first release that can read this encoded task.
@@ -396,14 +479,15 @@ pub fn task_since(bytes: &[u8]) -> u16 {
             .map(|(_, since)| *since)
     };
     // The first release does not round an anchor, so it would compute other due times.
-    let is_rounded = decode_task(bytes).is_ok_and(|Task { definition, .. }| {
-        definition.schedule.is_mixed(&definition.bounds) && definition.schedule.has_fractional_anchor()
+    let is_newer = decode_task(bytes).is_ok_and(|Task { definition, .. }| {
+        let is_rounded =
+            definition.schedule.is_mixed(&definition.bounds) && definition.schedule.has_fractional_anchor();
+        is_rounded || definition.schedule.needs_second_release(&definition.bounds)
     });
-    let rounding = is_rounded.then_some(SECOND);
     sections
         .numbers()
         .filter_map(since)
-        .chain(rounding)
+        .chain(is_newer.then_some(SECOND))
         .max()
         .unwrap_or(FIRST)
 }

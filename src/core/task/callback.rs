@@ -64,6 +64,10 @@ impl Callback {
         self.handling.as_ref()?.batch_max
     }
 
+    pub fn is_template(&self) -> bool {
+        self.handling.as_ref().is_some_and(|handling| handling.is_template)
+    }
+
     /// The header `content-type` of a request with a body.
     pub fn content_type(&self) -> &str {
         self.content_type.as_deref().unwrap_or(match self.form {

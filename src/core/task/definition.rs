@@ -2,13 +2,19 @@
 //!
 //! `core/stored/task.rs` stores a definition, `core/form/` reads it from JSON and shows it as JSON.
 
+use std::sync::Arc;
+
 use crate::retry::RetryPolicy;
-use crate::schedule::{Cron, CronError, Excluded, Mixed, Rhythm, Seed, Series, Timetable};
+use crate::schedule::{
+    Business, Calendar, Cron, CronError, DayChoice, Excluded, Mixed, Rhythm, Seed, Series, Timetable, is_classic,
+    split_timezone,
+};
 use crate::task::callback::{BodyForm, Callback};
 use crate::task::history::HistoryLimit;
+use crate::task::outset::Outset;
 use crate::task::policy::Misfire;
 use xcron_types::json::merge::canonical;
-use xcron_types::task::{Delivery, Overlap};
+use xcron_types::task::{Delivery, Dialect, Overlap};
 
 /// Everything that a client sets for a task, except its id. A replacement replaces all of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,12 +36,41 @@ pub struct Definition {
     pub history: HistoryLimit,
     /// How long the task is kept after its end, in milliseconds. `None`: the nodes' setting `retention_secs`.
     pub retention_ms: Option<u64>,
+    /// Only in a request, for the case that it creates the task. It is not stored.
+    pub outset: Option<Box<Outset>>,
 }
 
 impl Definition {
     /// The due times of a periodic task with this seed that was created at this instant. `None` for a one-shot.
     pub fn timetable(&self, seed: Seed, created_ms: u64) -> Result<Option<Timetable>, CronError> {
         self.schedule.timetable(&self.bounds, seed, created_ms)
+    }
+
+    /// The time zone of its placeholders and local times, if it has one.
+    pub fn timezone(&self) -> Option<&str> {
+        self.bounds.timezone.as_deref().or(self.schedule.timezone())
+    }
+
+    /// Whether release 0.1.0 would misread it.
+    pub fn needs_second_release(&self) -> bool {
+        self.outset.is_some()
+            || self.callback.needs_second_release()
+            || self.schedule.needs_second_release(&self.bounds)
+    }
+
+    pub(crate) fn has_overridden_exclusion(&self) -> bool {
+        self.schedule.overrides_exclusion(&self.bounds)
+    }
+
+    /// Gives such exclusions the zone of the expression.
+    pub(crate) fn rezone_exclusions(&mut self) {
+        for exclusion in &mut self.bounds.exclude {
+            if let Exclusion::Cron { timezone, .. } = exclusion
+                && self.schedule.overridden_timezone() == Some(timezone)
+            {
+                self.schedule.timezone().unwrap_or_default().clone_into(timezone);
+            }
+        }
     }
 
     /// Whether both ask for the same task. The order of members and the blanks in a JSON body do not matter.
@@ -75,11 +110,60 @@ pub enum Schedule {
     },
     /// Whenever one of these is due; none of them is `After` or `Any`. There is at least one.
     Any(Vec<Schedule>),
+    /// Never: clients start its runs. It counts as periodic, because it has many.
+    Manual,
 }
 
 impl Schedule {
     pub fn is_periodic(&self) -> bool {
         !matches!(self, Self::Once { .. } | Self::After { .. })
+    }
+
+    /// Itself, or the entries of a list.
+    pub fn entries(&self) -> &[Self] {
+        match self {
+            Self::Any(list) => list,
+            single => std::slice::from_ref(single),
+        }
+    }
+
+    /// Its cron expressions, each with its field `timezone`.
+    pub fn lines(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.entries().iter().filter_map(|entry| match entry {
+            Self::Cron { expression, timezone } => Some((expression.as_str(), timezone.as_str())),
+            _ => None,
+        })
+    }
+
+    /// The time zone in which its first cron expression is read.
+    pub fn timezone(&self) -> Option<&str> {
+        let (expression, timezone) = self.lines().next()?;
+        Some(split_timezone(expression.trim()).0.unwrap_or(timezone))
+    }
+
+    /// Whether release 0.1.0 could not read it.
+    pub fn needs_second_release(&self, bounds: &Bounds) -> bool {
+        let excluded = bounds.exclude.iter().filter_map(Exclusion::line);
+        *self == Self::Manual
+            || (bounds.dialect != Dialect::Linux || bounds.timezone.is_some() || bounds.calendar.is_some())
+            || !self
+                .lines()
+                .chain(excluded)
+                .all(|(expression, _)| is_classic(expression))
+            || self.overrides_exclusion(bounds)
+    }
+
+    /// Whether an exclusion has the `timezone` of a cron expression that overrides it with `CRON_TZ=`.
+    fn overrides_exclusion(&self, bounds: &Bounds) -> bool {
+        let mut zones = bounds.exclude.iter().filter_map(Exclusion::line).map(|(_, zone)| zone);
+        zones.any(|zone| self.overridden_timezone() == Some(zone))
+    }
+
+    fn overridden_timezone(&self) -> Option<&str> {
+        self.lines()
+            .next()
+            .map(|(_, field)| field)
+            .filter(|field| Some(*field) != self.timezone())
     }
 
     /// Whether due times are united or excluded. They are then whole seconds, and anchors are rounded down.
@@ -92,7 +176,7 @@ impl Schedule {
         match self {
             Self::Every { anchor_ms, .. } => anchor_ms.is_some_and(|anchor_ms| !anchor_ms.is_multiple_of(1_000)),
             Self::Any(list) => list.iter().any(Self::has_fractional_anchor),
-            Self::Once { .. } | Self::Cron { .. } | Self::After { .. } => false,
+            Self::Once { .. } | Self::Cron { .. } | Self::After { .. } | Self::Manual => false,
         }
     }
 
@@ -101,40 +185,46 @@ impl Schedule {
         if !self.is_periodic() {
             return Ok(None);
         }
-        let excluded = bounds.exclude.iter().map(|exclusion| exclusion.covers(seed));
+        let excluded = bounds
+            .exclude
+            .iter()
+            .map(|exclusion| exclusion.covers(bounds.dialect, seed));
         let excluded = excluded.collect::<Result<Vec<_>, _>>()?;
         let is_mixed = self.is_mixed(bounds);
-        let mut series = self.series(seed, created_ms)?;
+        let mut series = self.series(bounds.dialect, seed, created_ms)?;
         for one in series.iter_mut().filter(|_| is_mixed) {
             if let Series::Every { anchor_ms, .. } = one {
                 *anchor_ms -= *anchor_ms % 1_000;
             }
         }
-        let rhythm = match series.pop() {
-            None => return Ok(None),
-            Some(only) if !is_mixed => Rhythm::Single(only),
-            Some(last) => {
-                series.push(last);
-                Rhythm::Mixed(Mixed { series, excluded })
+        let rhythm = match (&bounds.calendar, series.len()) {
+            (_, 0) => return Ok(None),
+            (Some(used), _) => {
+                let business = Business::new(Mixed { series, excluded }, used.choice, used.calendar()?, created_ms)?;
+                Rhythm::Business(Box::new(business))
             }
+            (None, 1) if !is_mixed => Rhythm::Single(series.remove(0)),
+            (None, _) => Rhythm::Mixed(Mixed { series, excluded }),
         };
+        // A run that its jitter would delay beyond the end is not due.
+        let before_end = |end_ms: u64| end_ms.saturating_sub(seed.delay_ms(bounds.jitter_ms)).max(1);
         Ok(Some(Timetable {
             rhythm,
             start_ms: bounds.start_ms.unwrap_or(0),
-            end_ms: bounds.end_ms.unwrap_or(u64::MAX),
+            end_ms: bounds.end_ms.map_or(u64::MAX, before_end),
             runs_max: bounds.runs_max,
         }))
     }
 
-    fn series(&self, seed: Seed, created_ms: u64) -> Result<Vec<Series>, CronError> {
+    fn series(&self, dialect: Dialect, seed: Seed, created_ms: u64) -> Result<Vec<Series>, CronError> {
         let only = match self {
-            Self::After { .. } => return Ok(Vec::new()),
+            Self::After { .. } | Self::Manual => return Ok(Vec::new()),
             Self::Any(list) => {
-                let each = list.iter().map(|schedule| schedule.series(seed, created_ms));
+                let each = list.iter().map(|schedule| schedule.series(dialect, seed, created_ms));
                 return Ok(each.collect::<Result<Vec<_>, _>>()?.concat());
             }
             Self::Once { at_ms } => Series::Once { at_ms: *at_ms },
-            Self::Cron { expression, timezone } => Series::Cron(Cron::of_task(expression, timezone, seed)?),
+            Self::Cron { expression, timezone } => Series::parse(expression, timezone, dialect, seed, created_ms)?,
             Self::Every { interval_ms, anchor_ms } => Series::Every {
                 interval_ms: (*interval_ms).max(1),
                 anchor_ms: anchor_ms.unwrap_or(created_ms),
@@ -163,9 +253,18 @@ pub enum Exclusion {
 }
 
 impl Exclusion {
-    fn covers(&self, seed: Seed) -> Result<Excluded, CronError> {
+    fn line(&self) -> Option<(&str, &str)> {
+        match self {
+            Self::Cron { expression, timezone } => Some((expression, timezone)),
+            Self::Span { .. } => None,
+        }
+    }
+
+    pub(crate) fn covers(&self, dialect: Dialect, seed: Seed) -> Result<Excluded, CronError> {
         Ok(match self {
-            Self::Cron { expression, timezone } => Excluded::Cron(Cron::covering(expression, timezone, seed)?),
+            Self::Cron { expression, timezone } => {
+                Excluded::Cron(Cron::covering_in(expression, timezone, dialect, seed)?)
+            }
             Self::Span { from_ms, end_ms } => Excluded::Span {
                 from_ms: *from_ms,
                 end_ms: *end_ms,
@@ -174,7 +273,7 @@ impl Exclusion {
     }
 }
 
-/// What limits a schedule as a whole. A one-shot has only the jitter.
+/// What applies to a schedule as a whole. A one-shot has only the jitter and the time zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
     /// No due time before this instant, in milliseconds since the Unix epoch.
@@ -186,4 +285,32 @@ pub struct Bounds {
     pub exclude: Vec<Exclusion>,
     /// Each fire starts up to so many milliseconds after its due time. The id of the task decides how many.
     pub jitter_ms: u64,
+    /// Of all its cron expressions.
+    pub dialect: Dialect,
+    /// Set only if the schedule is not a single cron expression, which has its own.
+    pub timezone: Option<Box<str>>,
+    pub calendar: Option<Box<CalendarUse>>,
+}
+
+/// The calendar that a schedule names.
+#[derive(Clone, Debug, Eq)]
+pub struct CalendarUse {
+    pub name: String,
+    pub choice: DayChoice,
+    /// Not part of the definition: whoever reads the task attaches it (`core/calendar.rs`).
+    pub attached: Option<Arc<Calendar>>,
+}
+
+impl PartialEq for CalendarUse {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.name, self.choice) == (&other.name, other.choice)
+    }
+}
+
+impl CalendarUse {
+    fn calendar(&self) -> Result<Arc<Calendar>, CronError> {
+        (self.attached.clone()).ok_or_else(|| CronError::UnknownCalendar {
+            name: self.name.clone(),
+        })
+    }
 }

@@ -4,11 +4,13 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::calendar::CalendarId;
 use crate::target::Target;
 use crate::task::{HistoryLimit, Verdicts};
 use xcron_types::id::TaskId;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Extract {
     /// Lists find the task by it. `None` only in tests.
     pub id: Option<TaskId>,
@@ -22,6 +24,11 @@ pub struct Extract {
     pub is_queued: bool,
     /// It has long jobs, and `overlap` does not allow two at once.
     pub has_exclusive_jobs: bool,
+    /// It has placeholders.
+    pub is_template: bool,
+    /// It does not finish for lack of a due time: it is manual, or a change of its calendar may give it one.
+    pub stays_pending: bool,
+    pub calendar: Option<CalendarId>,
 }
 
 /// Which outcomes the client is told of, and the target of that call. Stored: append-only.

@@ -78,7 +78,12 @@ impl FireKey {
         FireId::new(task, revision, self.due_ms, beside)
     }
 
-    fn origin(&self, revision: u32) -> Origin {
+    /// Whether it is a backfill, or the redrive of one.
+    pub fn is_backfill(&self) -> bool {
+        matches!(self.origin(0).beside, Some((2, _)))
+    }
+
+    pub(super) fn origin(&self, revision: u32) -> Origin {
         let beside = match self.trigger {
             Trigger::Schedule => None,
             // The numbers are part of the id: append-only.

@@ -5,9 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Number, Value};
 
 use xcron_types::task::Capture;
-
-/// Some frameworks begin JSON with it, and RFC 8259 lets a parser ignore it.
-pub(crate) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+use xcron_types::text_file::BYTE_ORDER_MARK;
 
 /// The fields of a callback that few tasks set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,6 +16,8 @@ pub struct Handling {
     pub completion: Option<Completion>,
     /// The most runs in one request, if they are sent in batches.
     pub batch_max: Option<u16>,
+    /// Its placeholders are replaced (`core/template.rs`).
+    pub is_template: bool,
 }
 
 impl Handling {
@@ -81,6 +81,7 @@ impl BodyFault {
 impl SuccessIf {
     /// Checks a whole body.
     pub fn check(&self, body: &[u8]) -> Result<(), BodyFault> {
+        // Some frameworks begin JSON with it, and RFC 8259 lets a parser ignore it.
         let body = body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body);
         // A message in a legacy encoding must not hide the code beside it.
         let json: Value = serde_json::from_str(&String::from_utf8_lossy(body)).map_err(|_| BodyFault::NotJson)?;

@@ -12,6 +12,7 @@ use crate::task::history::{AttemptRecord, HistoryPages};
 use crate::task::job::TaskJobs;
 use crate::task::lifecycle::Lifecycle;
 use crate::task::outcome::Outcome;
+use crate::task::templated::Templated;
 use xcron_types::task::Verdict;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -135,15 +136,21 @@ pub struct TaskState {
     pub jobs: TaskJobs,
     pub lifecycle: Lifecycle,
     pub alerted: Alerted,
+    /// The next due time allows for each change of the task's calendar up to this instant.
+    pub calendar_ms: u64,
+    pub templated: Templated,
 }
 
 impl TaskState {
+    /// Stands for the due time in the operation that writes a task without one.
+    pub const NO_DUE: u64 = u64::MAX;
+
     pub fn new(next_due_ms: u64, target: Target) -> Self {
         Self {
             target,
             revision: 1,
             life: Life::Pending,
-            next_due_ms: Some(next_due_ms),
+            next_due_ms: Some(next_due_ms).filter(|due_ms| *due_ms != Self::NO_DUE),
             delay_ms: 0,
             is_touched: false,
             moved_from_ms: 0,
@@ -169,6 +176,8 @@ impl TaskState {
             jobs: TaskJobs::default(),
             lifecycle: Lifecycle::default(),
             alerted: Alerted::default(),
+            calendar_ms: 0,
+            templated: Templated::default(),
         }
     }
 

@@ -24,6 +24,7 @@ pub fn once(at_ms: u64, url: &str) -> Definition {
         retry: None,
         delivery: Delivery::AtLeastOnce,
         retention_ms: None,
+        outset: None,
         flow: None,
         history: HistoryLimit::default(),
     }

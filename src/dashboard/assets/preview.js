@@ -11,7 +11,7 @@ let latest;
 
 function fitToKind() {
   value.placeholder = EXAMPLES[kind.value];
-  timezone.parentElement.hidden = kind.value !== "cron";
+  timezone.parentElement.hidden = !["cron", "at"].includes(kind.value);
 }
 
 async function preview() {

@@ -26,6 +26,7 @@ use xcron_core::form::headers::header_fault;
 use xcron_core::target::bare_target;
 use xcron_runtime::trust::certificates_in;
 use xcron_types::id::Namespace;
+use xcron_types::text_file::{self, Comments};
 
 mod oauth;
 
@@ -182,13 +183,16 @@ impl Files<'_> {
         let file = self.path.parent().unwrap_or(Path::new("")).join(file);
         let bytes = std::fs::read(&file).map_err(|error| BadCredentials::Read { path: file, error })?;
         self.hasher.write(&bytes);
-        Ok(bytes)
+        Ok(text_file::as_text_if_possible(bytes))
     }
 
     fn entries(&mut self) -> Result<Vec<Entry>, BadCredentials> {
         let name = self.path.file_name().map_or(self.path, Path::new);
         let bytes = self.read(name)?;
-        let text = String::from_utf8_lossy(&bytes);
+        let text = text_file::decode(&bytes, Comments::Trailing).map_err(|error| BadCredentials::Read {
+            path: self.path.to_owned(),
+            error: error.into(),
+        })?;
         let listed: Result<Listed, toml::de::Error> = toml::from_str(&text);
         let listed = listed.map_err(|error| BadCredentials::Form {
             path: self.path.to_owned(),

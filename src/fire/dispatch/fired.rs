@@ -11,7 +11,8 @@ use xcron_core::flow::flow_key_of;
 use xcron_core::form::result_body;
 use xcron_core::op::{AttemptResult, Settle};
 use xcron_core::retry::{RetryPolicy, TargetAnswer};
-use xcron_core::task::{Captured, FireKey, JobTerms, Method, Overlap, Success, TaskState, Trigger};
+use xcron_core::task::{Captured, FireKey, JobTerms, Method, Overlap, Success, Task, TaskState, Trigger};
+use xcron_core::template;
 use xcron_types::id::TaskId;
 
 /// A task that is being fired: the parts of its definition that this needs, and its state.
@@ -39,13 +40,22 @@ pub(super) struct Fired {
     pub(super) sign_with: Option<Arc<str>>,
     /// Where outcomes are told.
     pub(super) on_result: Option<Arc<str>>,
+    /// The whole task, if it has placeholders.
+    pub(super) template: Option<Box<Task>>,
     pub(super) state: TaskState,
 }
 
 impl Fired {
     /// The task with the request of this fire: that of its callback, or that which tells `on_result` of an outcome.
-    pub(super) fn requesting(self: Box<Self>, fire: FireKey) -> Box<Self> {
+    pub(super) fn requesting(mut self: Box<Self>, fire: FireKey) -> Box<Self> {
         if fire.trigger != Trigger::Result {
+            if let Some(task) = &self.template {
+                let callback = template::render(task, &self.state, fire);
+                // The content type comes after the task's own headers.
+                let typed = self.headers[callback.headers.len()..].iter().cloned();
+                self.headers = callback.headers.into_iter().chain(typed).collect();
+                (self.url, self.body) = (callback.url.into(), callback.body.into());
+            }
             return self;
         }
         let told = self.state.results.iter().find(|(number, _)| *number == fire.number);

@@ -50,6 +50,11 @@ impl Dispatcher {
             Requeue
         })?;
         parts.metrics.prepared.add(was_prepared.into());
+        let template = stored
+            .definition
+            .callback
+            .is_template()
+            .then(|| Box::new(stored.clone()));
         let definition = stored.definition;
         let (callback, reading) = (&definition.callback, Reading::of(&definition.callback, parts.capture));
         let typed =
@@ -72,6 +77,7 @@ impl Dispatcher {
             at_most_once: definition.delivery == Delivery::AtMostOnce,
             sign_with: definition.callback.sign_with.map(Into::into),
             on_result: definition.callback.on_result.map(|told| told.url.into()),
+            template,
             state,
         }))
     }
@@ -91,6 +97,12 @@ impl Dispatcher {
                 settle: Some(self.unknown(fire, task, claim).into()),
                 ..Made::nothing(Then::Requeue)
             });
+        }
+        if task.state.extract.calendar.is_some()
+            && !fire.is_result
+            && let Some(instead) = Box::pin(self.follow_calendar(group, fire, task, now_ms)).await
+        {
+            return instead;
         }
         if !fire.is_result && task.state.pause.is_some() && Box::pin(self.resume(group, fire, task, now_ms)).await {
             return Step::Again;

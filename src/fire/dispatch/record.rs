@@ -15,6 +15,7 @@ use xcron_core::batch;
 use xcron_core::due::DueAttempt;
 use xcron_core::intent::passed;
 use xcron_core::job::ACCEPTED;
+use xcron_core::op::calendar::Terms;
 use xcron_core::op::{AttemptResult, Claim, EncodedOps, FireRef, Op, Reply, Resume, Settle, Stamp};
 use xcron_core::reason::Reason;
 use xcron_core::retry::{TargetAnswer, Tried};
@@ -260,7 +261,7 @@ impl Dispatcher {
         let search = move |table: &Option<Timetable>, state: &TaskState| passed(table.as_ref()?, state, now_ms);
         let input = (&task.rules.timetable, &task.state);
         let passed = self.searches().patiently(task.id.namespace(), input, search).await;
-        let op = Op::Resume(Resume {
+        let mut op = Op::Resume(Resume {
             key: fire.key,
             revision: task.state.revision,
             passed,
@@ -270,6 +271,14 @@ impl Dispatcher {
             },
             expire_ms: now_ms.saturating_add(task.retention_ms),
         });
+        if let calendar @ Some(_) = task.calendar() {
+            let terms = Terms {
+                key: fire.key,
+                calendar,
+                outset: None,
+            };
+            op = Op::With(Box::new(terms), Box::new(op));
+        }
         self.record(group, fire, &op).await.is_some()
     }
 

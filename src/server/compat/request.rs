@@ -167,6 +167,7 @@ impl CreateFields<'_> {
             rest => rest?,
         };
         let definition = Definition {
+            outset: None,
             name: String::new(),
             labels: Vec::new(),
             bounds: Bounds::default(),

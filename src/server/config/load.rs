@@ -15,6 +15,7 @@ use crate::config::values::values;
 use crate::config::{Config, InvalidSetting};
 use xcron_fire::target_rules::without_passwords;
 use xcron_types::limits::CONFIG_BYTES_MAX;
+use xcron_types::text_file::{self, Comments};
 
 const FILE_ID: &str = "config";
 const FILE_ENV: &str = "XCRON_CONFIG";
@@ -189,16 +190,15 @@ fn read_file(path: &Path) -> Result<(Config, toml::Table), LoadError> {
         path: path.to_owned(),
         error,
     };
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let limit = CONFIG_BYTES_MAX as u64 + 1;
     File::open(path)
-        .map_err(read_error)?
-        .take(limit)
-        .read_to_string(&mut text)
+        .and_then(|file| file.take(limit).read_to_end(&mut bytes))
         .map_err(read_error)?;
-    if text.len() > CONFIG_BYTES_MAX {
+    if bytes.len() > CONFIG_BYTES_MAX {
         return Err(LoadError::TooLarge { path: path.to_owned() });
     }
+    let text = text_file::decode(&bytes, Comments::Trailing).map_err(|error| read_error(error.into()))?;
     let parse_error = |error| LoadError::Parse {
         path: path.to_owned(),
         error: Box::new(error),

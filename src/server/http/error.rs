@@ -75,7 +75,7 @@ impl ApiError {
             Code::Malformed | Code::RequestTimeout | Code::OtherNamespace => 1000,
             Code::Past => 1002,
             Code::Unavailable | Code::Unknown | Code::DiskReserve => 1004,
-            Code::BadSchedule => 1005,
+            Code::BadSchedule | Code::UnknownCalendar => 1005,
             Code::BadUrl => 1006,
             Code::TooLarge => 1007,
             Code::TaskNotFound => 1008,
@@ -120,6 +120,7 @@ impl From<Invalid> for ApiError {
             Fault::BadSchedule => Code::BadSchedule,
             Fault::NoUrl | Fault::BadUrl => Code::BadUrl,
             Fault::OtherNamespace => Code::OtherNamespace,
+            Fault::BadTemplate => Code::BadTemplate,
         };
         let field = invalid.field().map(|path| WrongField {
             path: path.to_owned(),
@@ -211,6 +212,10 @@ impl Words {
             Rejection::BadSchedule(_) => ApiError::new(Code::BadSchedule, rejection.to_string()).about("schedule"),
             Rejection::Finished => ApiError::new(Code::Finished, rejection.to_string()),
             Rejection::Firing => ApiError::new(Code::Firing, rejection.to_string()),
+            Rejection::UnknownCalendar(_) => {
+                ApiError::new(Code::UnknownCalendar, rejection.to_string()).about("schedule.calendar.name")
+            }
+            Rejection::Covered => ApiError::new(Code::Covered, rejection.to_string()),
             Rejection::NotFailed => ApiError::new(Code::NotFailed, rejection.to_string()),
             Rejection::Invalid(invalid) => invalid.clone().into(),
             Rejection::Busy { .. } => ApiError::new(Code::TooManyRequests, rejection.to_string()).retry_after(BUSY_MS),

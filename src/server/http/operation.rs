@@ -113,6 +113,8 @@ pub(crate) const DEFINITIONS: &[Code] = &[
     Code::BadUrl,
     Code::OtherNamespace,
     Code::NoPublicUrl,
+    Code::UnknownCalendar,
+    Code::BadTemplate,
 ];
 
 pub(crate) const ALIVE_PATH: &str = "/healthz";

@@ -78,18 +78,13 @@ impl Node {
         let directory = follow_directory(&world, &router, &replicas, &dispatcher, &mut watches);
         let calls = (router.clone(), directory.as_ref());
         watches.spawn(keep_alerts(&world, &groups, &windows, calls, &trusted_clock, &failure));
+        let calendars = keep_calendars(&config, &groups, &directory, &dispatcher, &trusted_clock, &failure);
+        watches.spawn(calendars);
         let known = (directory.as_ref(), space, dispatcher.clone());
         let cluster = part_in_cluster(&config, &world, &groups, known, (routes, peers), &trusted_clock);
         let is_alone = world.peers.is_none();
-        let (mut loops, moving) = cluster_loops(
-            &config,
-            &mut world,
-            local,
-            &groups,
-            replicas,
-            &cluster,
-            trusted_clock.clone(),
-        );
+        let clock = trusted_clock.clone();
+        let (mut loops, moving) = cluster_loops(&config, &mut world, local, &groups, replicas, &cluster, clock);
         loops.spawn(admin::log_nodes(world.view.clone(), dispatcher.events().clone()));
         let searches = dispatcher.searches();
         watch_time(&mut loops, &groups, searches, &world, &trusted_clock, &failure);
@@ -214,6 +209,24 @@ fn keep_alerts<P>(
         clock: world.clock.clone(),
         trusted_clock: trusted_clock.clone(),
         metrics: world.metrics.fire.clone(),
+        failure: failure.clone(),
+    })
+}
+
+fn keep_calendars(
+    config: &Config,
+    groups: &Groups,
+    directory: &DirectoryFollower,
+    dispatcher: &Dispatcher,
+    trusted_clock: &TrustedClock,
+    failure: &Failure,
+) -> impl Future<Output = ()> + use<> {
+    xcron_fire::calendars::keep_calendars(xcron_fire::calendars::CalendarParts {
+        groups: groups.clone(),
+        directory: directory.watch(),
+        searches: dispatcher.searches().clone(),
+        trusted_clock: trusted_clock.clone(),
+        retention_ms: config.retention_secs * 1_000,
         failure: failure.clone(),
     })
 }

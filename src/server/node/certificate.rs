@@ -87,10 +87,12 @@ impl ResolvesServerCert for CertificateFiles {
 
 fn read(cert: &Path, key: &Path) -> Result<CertifiedKey, BadCertificate> {
     let text = |path: &Path| {
-        std::fs::read(path).map_err(|error| BadCertificate::Read {
-            path: path.to_owned(),
-            error,
-        })
+        std::fs::read(path)
+            .map(xcron_types::text_file::as_text_if_possible)
+            .map_err(|error| BadCertificate::Read {
+                path: path.to_owned(),
+                error,
+            })
     };
     let form = |path: &Path, what| BadCertificate::Form {
         path: path.to_owned(),

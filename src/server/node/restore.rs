@@ -2,6 +2,7 @@
 //!
 //! No node starts on a restore that has not ended.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,7 +13,9 @@ use crate::node::recover::open_log;
 use xcron_cluster::raft::{StartError, recover};
 use xcron_core::alert::rules::RuleSet;
 use xcron_core::apply::View;
+use xcron_core::auxiliary::{AuxKind, AuxRow};
 use xcron_core::backup::{BackupCheck, BackupPart, BackupRow, BrokenBackup, Inventory, restored_generation};
+use xcron_core::calendar::{CalendarCopy, CalendarId};
 use xcron_core::directory::Edit;
 use xcron_core::op::Op;
 use xcron_core::op::alert::AlertOp;
@@ -52,6 +55,8 @@ pub struct Restoring {
     /// The highest one in the backup.
     generation: u64,
     holds_firing: bool,
+    /// The newest copy of each calendar, from the group that had it first.
+    calendars: BTreeMap<String, CalendarCopy>,
 }
 
 impl Restoring {
@@ -80,6 +85,7 @@ impl Restoring {
             kv,
             generation: 0,
             holds_firing: false,
+            calendars: BTreeMap::new(),
         })
     }
 
@@ -96,6 +102,20 @@ impl Restoring {
                 BackupRow::Task(key, _) | BackupRow::State(key, _) | BackupRow::History(key, ..) => {
                     self.identity.groups.group_of(key.shard())
                 }
+                BackupRow::Auxiliary(key, bytes) if key.kind == AuxKind::Calendar => {
+                    let copy = CalendarCopy::decode(bytes).map_err(BrokenBackup::from)?;
+                    let rank = |copy: &CalendarCopy| (copy.calendar.version, Reverse(copy.calendar.since_ms));
+                    if self
+                        .calendars
+                        .get(&copy.key)
+                        .is_none_or(|known| rank(known) < rank(&copy))
+                    {
+                        self.calendars.insert(copy.key.clone(), copy);
+                    }
+                    continue;
+                }
+                // Flows have other homes in the new cluster.
+                BackupRow::Auxiliary(key, _) if key.kind == AuxKind::FlowTurns => continue,
                 BackupRow::Auxiliary(key, _) => self.identity.groups.group_of(key.home.shard()),
                 BackupRow::Directory(_) => GroupId::DIRECTORY,
             };
@@ -134,10 +154,22 @@ impl Restoring {
         store.edit_restored(meta, Edit::HoldFiring(self.holds_firing.then_some(now_ms)))?;
         let rules = RuleSet::of(&store.directory()?);
         self.set_alert_rules(&rules)?;
+        self.set_calendars()?;
         self.kv.persist().await?;
         self.identity.stage = Stage::Settled;
         self.data.save(&self.identity)?;
         Ok(self.data.mark_restoring(false)?)
+    }
+
+    /// Gives each group every calendar, because it may get tasks of any old group. Leaders then bring those tasks up to date.
+    fn set_calendars(&mut self) -> Result<(), StoreError> {
+        for (_, (store, meta)) in self.groups.range_mut(..GroupId::DIRECTORY) {
+            let row = |copy: &CalendarCopy| {
+                BackupRow::Auxiliary(CalendarId::of_key(&copy.key).row(store.home()), copy.encode().into())
+            };
+            store.restore(meta, self.calendars.values().map(row).collect())?;
+        }
+        Ok(())
     }
 
     /// Gives each group the rules of the restored directory, so that they hold for its first run. A group may be new, or have been

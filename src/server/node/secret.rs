@@ -11,7 +11,7 @@ use crate::node::error::BootstrapError;
 use crate::node::world::{Basics, World};
 use xcron_cluster::gossip::Membership;
 use xcron_runtime::entropy::Entropy;
-use xcron_runtime::secret::ClusterSecret;
+use xcron_runtime::secret::{BOM_WARNING, ClusterSecret, read_key_file};
 use xcron_storage::header_keys::HeaderKeys;
 use xcron_storage::identity::{DataDirectory, SECRET_FILE};
 
@@ -36,7 +36,7 @@ pub(super) fn secret(
     let is_joining = !config.join.0.is_empty();
     let is_named = config.secret_file != Path::new("");
     let path = path(config);
-    match fs::read_to_string(&path) {
+    match read_keys(&path) {
         Ok(text) => match ClusterSecret::parse(&text) {
             Ok(secret) => Ok((path, secret)),
             Err(error) => Err(BootstrapError::Secret { path, error }),
@@ -78,7 +78,7 @@ pub(super) fn header_keys(config: &Config) -> Result<HeaderKeys, BootstrapError>
         path: path.clone(),
         what,
     };
-    let text = fs::read_to_string(path).map_err(|error| refused(error.to_string()))?;
+    let text = read_keys(path).map_err(|error| refused(error.to_string()))?;
     HeaderKeys::parse(&text).map_err(|error| refused(error.to_string()))
 }
 
@@ -87,7 +87,7 @@ pub fn check_files(config: &Config, now_ms: u64) -> Result<(), String> {
     header_keys(config).map_err(|error| error.to_string())?;
     let path = path(config);
     if config.secret_file != Path::new("") || !config.join.0.is_empty() || path.exists() {
-        let text = fs::read_to_string(&path).map_err(|error| error.to_string());
+        let text = read_keys(&path).map_err(|error| error.to_string());
         let secret = text.and_then(|text| ClusterSecret::parse(&text).map_err(|error| error.to_string()));
         secret.map_err(|why| format!("secret_file {}: {why}", path.display()))?;
     }
@@ -126,7 +126,7 @@ fn path(config: &Config) -> PathBuf {
 
 /// Reads the file again, and takes over its keys. So the secret can be changed without a restart.
 pub(super) fn renew(path: &Path, secret: &ClusterSecret, gossip: Option<&Membership>) -> Result<(), String> {
-    let text = fs::read_to_string(path).map_err(|error| error.to_string())?;
+    let text = read_keys(path).map_err(|error| error.to_string())?;
     let found = ClusterSecret::parse(&text).map_err(|error| error.to_string())?;
     if !secret.has_key_of(&found) {
         return Err(UNKNOWN_KEYS.to_owned());
@@ -138,6 +138,14 @@ pub(super) fn renew(path: &Path, secret: &ClusterSecret, gossip: Option<&Members
         tracing::info!(path = %path.display(), "the cluster secret changed; using the new keys");
     }
     Ok(())
+}
+
+fn read_keys(path: &Path) -> io::Result<String> {
+    let (text, has_bom) = read_key_file(path)?;
+    if has_bom {
+        tracing::warn!(path = %path.display(), "{BOM_WARNING}");
+    }
+    Ok(text)
 }
 
 fn write_private(path: &Path, text: &str) -> io::Result<()> {

@@ -1,10 +1,13 @@
-//! Groups that take every rule, and have had no alert yet.
+//! Groups that take every rule and calendar, and have had no alert yet.
 
 use xcron_cluster::peer::BoxFuture;
 use xcron_cluster::router::CallResult;
 use xcron_cluster::router::alerts::AlertCalls;
+use xcron_cluster::router::calendars::CalendarCalls;
 use xcron_core::alert::rows::Delivery;
+use xcron_core::calendar::CalendarId;
 use xcron_core::directory::Directory;
+use xcron_core::op::calendar::CalendarUpdate;
 use xcron_types::id::GroupId;
 
 pub(super) struct FakeAlerts;
@@ -16,5 +19,15 @@ impl AlertCalls for FakeAlerts {
 
     fn deliveries<'a>(&'a self, _namespace: &'a str) -> BoxFuture<'a, CallResult<Vec<Delivery>>> {
         Box::pin(async { Ok(Vec::new()) })
+    }
+}
+
+impl CalendarCalls for FakeAlerts {
+    fn spread<'a>(&'a self, _update: &'a CalendarUpdate) -> BoxFuture<'a, Vec<GroupId>> {
+        Box::pin(async { Vec::new() })
+    }
+
+    fn users(&self, _id: CalendarId) -> BoxFuture<'_, CallResult<u64>> {
+        Box::pin(async { Ok(0) })
     }
 }

@@ -21,7 +21,7 @@ use xcron_cluster::router::Consistency;
 use xcron_core::intent::{Condition, Intent, When, dues_to_backfill};
 use xcron_types::id::TaskId;
 use xcron_types::json::{self, Invalid, Timestamp, malformed, must_be};
-use xcron_types::limits::{NOTE_CHARS_MAX, REPLAYS_MAX, REQUEST_BYTES_MAX};
+use xcron_types::limits::{REPLAYS_MAX, REQUEST_BYTES_MAX};
 use xcron_types::problem::Code;
 use xcron_types::tasks::{
     BackfillRequest, BackfillResponse, EmptyRequest, PauseRequest, RunTaskRequest, RunTaskResponse, TaskRevision,
@@ -60,11 +60,8 @@ async fn pause(State(api): Shared, Action(target, request): Action<PauseRequest,
     target.apply(&api, "paused", pause_intent(request)?, words).await
 }
 
-pub(super) fn pause_intent(PauseRequest { until, note }: PauseRequest) -> Result<Intent, Invalid> {
-    let (until_ms, note) = (until.map(Timestamp::as_millis), note.unwrap_or_default());
-    if note.chars().count() > NOTE_CHARS_MAX {
-        return Err(must_be("note", format_args!("at most {NOTE_CHARS_MAX} characters")));
-    }
+pub(super) fn pause_intent(request: PauseRequest) -> Result<Intent, Invalid> {
+    let (until_ms, note) = xcron_core::form::outset::pause(request, "note")?;
     Ok(Intent::Pause { until_ms, note })
 }
 

@@ -3,7 +3,6 @@
 use axum::extract::State;
 
 use crate::auth::audit::Change;
-use crate::http::call::within;
 use crate::http::{ApiError, Context, Extended, Json, Operation, Path, PathParameter, Routes};
 use crate::v1::directory::{Editor, fresh, newest};
 use crate::{ApiState, Shared};
@@ -129,12 +128,7 @@ async fn spread(api: &ApiState, editor: &Editor) -> Result<Vec<u16>, ApiError> {
         let directory = api.directory.newest().await.ok()?;
         Some(api.alerts.spread_rules(&directory).await)
     };
-    let lacking = within(editor.limit, spreading).await.flatten().ok_or_else(|| {
-        let message =
-            "the change is stored, but may not apply in every group yet; each group gets it once it has a leader";
-        ApiError::new(Code::Unknown, message)
-    })?;
-    Ok(lacking.into_iter().map(|group| group.0).collect())
+    editor.unconfirmed(spreading).await
 }
 
 fn find<'d>(directory: &'d Directory, key: &str) -> Result<&'d Rule, ApiError> {

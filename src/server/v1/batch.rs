@@ -25,7 +25,7 @@ use crate::http::{
     Routes, Signature,
 };
 use crate::v1::bursts::{self, Note};
-use crate::v1::writes::{id_from_key, request_key, words_with};
+use crate::v1::writes::{id_from_key, key_reused, request_key, schedule_notes, words_with};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{CallResult, Failed, NotDone};
 use xcron_core::form::read::BatchItem;
@@ -369,12 +369,17 @@ impl Batch {
                 (None, Err(error))
             } else {
                 let (request, written) = done.next().expect("each item is refused or has a write");
-                (Some(request), written.map_err(|failed| error(request, failed)))
+                let is_named_by_key = || self.key.is_some() && self.new_id(self.index) == request.id;
+                let named = |error| if is_named_by_key() { key_reused(error) } else { error };
+                (Some(request), written.map_err(|failed| named(error(request, failed))))
             };
             let audited = trail::result(&result);
             let mut result = item_result(self.index, id, &result);
+            if let Some(request) = id.filter(|_| result.problem.is_none()) {
+                result.notes = schedule_notes(&request.intent);
+            }
             if id.is_some() && done.len() == requests.len() - noted - 1 {
-                result.notes = std::mem::take(&mut notes);
+                result.notes.append(&mut notes);
             }
             if let Some(trail) = &self.trail {
                 let deed = Deed {

@@ -9,7 +9,7 @@ use crate::http::call::within;
 use crate::http::{ApiError, Incoming, Input, Signature};
 use xcron_cluster::router::{Failed, NotDone};
 use xcron_core::directory::{Conflict, Denied, Directory, Edit};
-use xcron_types::id::Namespace;
+use xcron_types::id::{GroupId, Namespace};
 use xcron_types::problem::Code;
 
 /// The directory as this node knows it.
@@ -30,7 +30,7 @@ pub(crate) async fn fresh(api: &ApiState, limit: Option<Duration>) -> Result<Arc
     newest(api, limit).await.or_else(|_| known(api))
 }
 
-/// The sender of a request that changes a channel or an alert rule.
+/// The sender of a request that changes a channel, an alert rule or a calendar.
 pub(crate) struct Editor {
     pub(crate) namespace: Namespace,
     /// The namespace of the caller's token, if it is restricted to one.
@@ -53,18 +53,37 @@ impl Input for Editor {
 }
 
 impl Editor {
+    pub(crate) fn check(newest: &Directory, edit: &Edit) -> Result<(), ApiError> {
+        newest.check_alerting(edit).map_err(|conflict| {
+            let code = match conflict {
+                Conflict::UnknownChannel(_) => Code::UnknownChannel,
+                Conflict::InUse(_) => Code::ChannelInUse,
+                Conflict::Count(..) | Conflict::Bytes(..) | Conflict::Full(_) | Conflict::Versions(_) => {
+                    Code::NameTaken
+                }
+            };
+            ApiError::new(code, conflict.to_string())
+        })
+    }
+
+    /// The groups that `spreading` has not reached with a stored change.
+    pub(crate) async fn unconfirmed(
+        &self,
+        spreading: impl Future<Output = Option<Vec<GroupId>>>,
+    ) -> Result<Vec<u16>, ApiError> {
+        let lacking = within(self.limit, spreading).await.flatten().ok_or_else(|| {
+            let message =
+                "the change is stored, but may not apply in every group yet; each group gets it once it has a leader";
+            ApiError::new(Code::Unknown, message)
+        })?;
+        Ok(lacking.into_iter().map(|group| group.0).collect())
+    }
+
     /// Makes the edit, or says what in the `newest` directory prevents it.
     pub(crate) async fn edit(&self, api: &ApiState, newest: &Directory, edit: Edit) -> Result<(), ApiError> {
         // With an older node the edit is refused for that reason, which says more.
         if !api.tasks.has_older_node() {
-            newest.check_alerting(&edit).map_err(|conflict| {
-                let code = match conflict {
-                    Conflict::UnknownChannel(_) => Code::UnknownChannel,
-                    Conflict::InUse(_) => Code::ChannelInUse,
-                    Conflict::Count(..) | Conflict::Bytes(..) | Conflict::Full(_) => Code::NameTaken,
-                };
-                ApiError::new(code, conflict.to_string())
-            })?;
+            Self::check(newest, &edit)?;
         }
         let raced = "the change conflicts with another one that was made at the same time; repeat it to learn why";
         edit_for(api, self.team.as_ref(), self.limit, edit, raced).await

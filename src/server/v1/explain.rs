@@ -1,6 +1,7 @@
 //! `GET /v1/tasks/{id}/explain` and `POST /v1/schedules:preview`: a task or a schedule in plain language, with its next runs.
 
 use std::iter::successors;
+use std::time::Duration;
 
 use axum::extract::State;
 
@@ -8,17 +9,19 @@ use crate::http::call::{show, timed_out, within};
 use crate::http::error::read_error;
 use crate::http::search::{bounded, searched};
 use crate::http::{ApiError, Context, Json, Operation, Query, QueryFirst, READS, Routes, TaskInPath};
+use crate::v1::directory::fresh;
 use crate::v1::writes::task_id;
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{Consistency, EndedFire};
 use xcron_core::access::Scope;
+use xcron_core::calendar::expiry_warning;
 use xcron_core::explain::{explain, explain_due, schedule};
 use xcron_core::flow::{flow_key_of, parts_of};
 use xcron_core::form;
 use xcron_core::intent::first_due_of_new;
 use xcron_core::reason::Reason;
 use xcron_core::schedule::{Cron, CronError, Seed, Timetable, steps};
-use xcron_core::task::{AttemptRecord, Life, Outcome, Schedule, TaskView, Trigger};
+use xcron_core::task::{AttemptRecord, Bounds, Definition, Life, Outcome, Schedule, TaskView, Trigger};
 use xcron_types::explain::{ExplainQuery, Explanation, Preview, PreviewQuery, PreviewRequest, ScheduledRun};
 use xcron_types::id::{Namespace, NodeHex, TaskId};
 use xcron_types::instant::{duration, rfc3339_ms};
@@ -49,8 +52,9 @@ async fn explain_task(
     query: Result<Query<ExplainQuery>, ApiError>,
 ) -> Result<Json<Explanation>, ApiError> {
     // A missing task is reported before an invalid parameter.
-    let view = show(&api, limit, id, Consistency::Linearizable, "id").await?;
+    let mut view = show(&api, limit, id, Consistency::Linearizable, "id").await?;
     let Query(query) = query?;
+    attach_calendar(&api, limit, view.task.id.namespace(), &mut view.task.definition.bounds).await?;
     let (language, mut first) = (query.language.unwrap_or_default().into(), Vec::new());
     if let Some(due_ms) = query.due.map(Timestamp::as_millis) {
         let history = within(limit, history(&api, &view)).await;
@@ -76,6 +80,18 @@ async fn explain_task(
         explained.text.extend(within(limit, asked).await.flatten().map(told));
     }
     Ok(Json(explained))
+}
+
+pub(super) async fn attach_calendar(
+    api: &ApiState,
+    limit: Option<Duration>,
+    namespace: &str,
+    bounds: &mut Bounds,
+) -> Result<(), ApiError> {
+    if bounds.calendar.is_some() {
+        fresh(api, limit).await?.attach_calendar(namespace, bounds);
+    }
+    Ok(())
 }
 
 fn who_made(attempt: &AttemptRecord, language: Language) -> String {
@@ -113,7 +129,14 @@ pub(super) async fn explanation(
     text.append(&mut usual);
     text.extend(limits(api, view, language));
     text.extend(alert_rules(api, view, language));
-    let timetable = view.task.timetable().map_err(|error| unreadable(&error))?;
+    let timetable = match view.task.timetable() {
+        // A task that has finished may name a deleted calendar.
+        Err(error @ CronError::UnknownCalendar { .. }) => {
+            text.push(language.t("Its runs cannot be listed: {}.").with(error).into());
+            None
+        }
+        read => read.map_err(|error| unreadable(&error))?,
+    };
     let runs_left = match view.task.definition.bounds.runs_max {
         0 => DUES_SHOWN,
         runs_max => usize::try_from(u64::from(runs_max).saturating_sub(view.state.begun)).unwrap_or(DUES_SHOWN),
@@ -129,9 +152,16 @@ pub(super) async fn explanation(
     let dues_ms = searched(api, view.task.id.namespace(), search).await?;
     let timetable = timetable.as_ref();
     let next = shown(timetable, &dues_ms, view.state.delay_ms);
-    let notes = notes(timetable, &next, now_ms, language);
+    let Definition { schedule, bounds, .. } = &view.task.definition;
+    let notes = notes((schedule, bounds), timetable, &next, now_ms, language);
     let id = id.map(|id| id.id().to_owned());
-    Ok(Explanation { id, text, next, notes })
+    Ok(Explanation {
+        id,
+        text,
+        next,
+        notes,
+        request: None,
+    })
 }
 
 /// Explains a hold on all runs, or the limits of the task's flow and namespace.
@@ -173,14 +203,26 @@ fn alert_rules(api: &ApiState, view: &TaskView, language: Language) -> Option<St
     )
 }
 
-/// How clock changes affect the schedule.
-fn notes(timetable: Option<&Timetable>, next: &[ScheduledRun], now_ms: u64, language: Language) -> Vec<String> {
-    let (Some(timetable), Some(first), Some(last)) = (timetable, next.first(), next.last()) else {
-        return Vec::new();
-    };
-    let shown_ms = first.at.as_millis()..=last.at.as_millis();
-    let notes = |cron: &Cron| cron.clock_notes(now_ms.max(timetable.start_ms), &shown_ms, language);
-    timetable.rhythm.cron().map(notes).unwrap_or_default()
+/// What people often mean otherwise, how clock changes affect the schedule, and whether its calendar ends.
+fn notes(
+    (schedule, bounds): (&Schedule, &Bounds),
+    timetable: Option<&Timetable>,
+    next: &[ScheduledRun],
+    now_ms: u64,
+    language: Language,
+) -> Vec<String> {
+    let mut notes = xcron_core::explain::notes(schedule, bounds, language);
+    if let (Some(timetable), Some(first), Some(last)) = (timetable, next.first(), next.last()) {
+        let shown_ms = first.at.as_millis()..=last.at.as_millis();
+        let of_clock = |cron: &Cron| cron.clock_notes(now_ms.max(timetable.start_ms), &shown_ms, language);
+        notes.extend(timetable.rhythm.cron().map(of_clock).unwrap_or_default());
+    }
+    let calendar = bounds
+        .calendar
+        .as_deref()
+        .and_then(|used| Some((&used.name, used.attached.as_ref()?)));
+    notes.extend(calendar.and_then(|(name, calendar)| expiry_warning(name, &calendar.days, now_ms, language)));
+    notes
 }
 
 static PREVIEW: Operation = Operation {
@@ -188,13 +230,14 @@ static PREVIEW: Operation = Operation {
     summary: "Preview a schedule",
     description: "Describes a schedule and lists its next runs, without creating a task.",
     scope: Some(Scope::Read),
-    problems: &[&[Code::BadSchedule]],
+    problems: &[&[Code::BadSchedule, Code::UnknownCalendar]],
     examples: &[r#"{"schedule":{"cron":"0 9 L * *","timezone":"Europe/Berlin"},"count":3}"#],
     ..Operation::post("/v1/schedules:preview")
 };
 
 async fn preview(
     State(api): Shared,
+    Context { limit, .. }: Context,
     namespace: Namespace,
     QueryFirst(query): QueryFirst<PreviewQuery>,
     Json(request): Json<PreviewRequest>,
@@ -207,17 +250,20 @@ async fn preview(
         .count
         .and_then(|count| count.0.try_into().ok())
         .unwrap_or(DUES_SHOWN);
-    let (when, bounds) = form::schedule::read(request.schedule, now_ms)?;
+    let (when, mut bounds) = form::schedule::read(request.schedule, now_ms)?;
+    attach_calendar(&api, limit, namespace.as_str(), &mut bounds).await?;
     let timetable = when
         .timetable(&bounds, seed, now_ms)
         .map_err(|error| unreadable(&error))?;
     let once_ms = match when {
         Schedule::Once { at_ms } => Some(at_ms),
         Schedule::After { after_ms } => Some(now_ms.saturating_add(after_ms)),
+        Schedule::Manual => Some(now_ms),
         _ => None,
     };
     // `max_runs` counts fires with an attempt: of a new task, all of them.
     let most = match bounds.runs_max {
+        _ if when == Schedule::Manual => 0,
         0 => count,
         runs => count.min(runs as usize),
     };
@@ -228,10 +274,10 @@ async fn preview(
         text.push(told.with(jitter).into());
     }
     let delay_ms = own_seed.map_or(0, |seed| seed.delay_ms(bounds.jitter_ms));
-    let searched_in = timetable.clone();
+    let (searched_in, limits) = (timetable.clone(), bounds.clone());
     let search = move || {
         bounded("use a lower `count`", || {
-            let first_ms = once_ms.map_or_else(|| first_due_of_new(searched_in.as_ref(), &bounds, now_ms), Ok);
+            let first_ms = once_ms.map_or_else(|| first_due_of_new(searched_in.as_ref(), &limits, now_ms), Ok);
             let first_ms = first_ms.map_err(|why| ApiError::new(Code::BadSchedule, why))?;
             Ok(dues(searched_in.as_ref(), Some(first_ms), most).collect::<Vec<_>>())
         })?
@@ -240,7 +286,7 @@ async fn preview(
     let next = shown(timetable.as_ref(), &dues_ms, delay_ms);
     Ok(Json(Preview {
         text: text.join(" "),
-        notes: notes(timetable.as_ref(), &next, now_ms, language),
+        notes: notes((&when, &bounds), timetable.as_ref(), &next, now_ms, language),
         next,
     }))
 }
@@ -266,5 +312,13 @@ fn shown(timetable: Option<&Timetable>, dues_ms: &[u64], delay_ms: u64) -> Vec<S
 }
 
 fn unreadable(error: &CronError) -> ApiError {
-    ApiError::new(Code::BadSchedule, error.to_string())
+    let is_calendar = matches!(error, CronError::UnknownCalendar { .. });
+    ApiError::new(
+        if is_calendar {
+            Code::UnknownCalendar
+        } else {
+            Code::BadSchedule
+        },
+        error.to_string(),
+    )
 }

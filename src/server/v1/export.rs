@@ -33,7 +33,7 @@ pub(crate) fn routes() -> Routes {
 
 static LIMITS: Operation = Operation {
     id: "exportLimits",
-    summary: "Export flows, quotas, channels and alert rules",
+    summary: "Export flows, quotas, calendars, channels and alert rules",
     description: "Returns one JSON object per line, including the secrets of channels. `xcron export --all` writes them before the tasks.",
     scope: Some(Scope::Admin),
     ..Operation::get("/v1/export/limits")

@@ -10,10 +10,13 @@ use crate::http::{ApiError, Context, Extended, Json, Operation, Path, PathParame
 use crate::v1::directory::{edit_for, known};
 use crate::{ApiState, Shared};
 use xcron_core::alert::rows::Delivery;
+use xcron_core::calendar::expiry_warning;
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::flow::parts_of;
 use xcron_core::quota::FullQuota;
+use xcron_core::schedule::Calendar;
 use xcron_types::id::Namespace;
+use xcron_types::language::Language;
 use xcron_types::namespaces::{DefaultQuota, NamespaceList, NamespaceStatus, Quota, SetQuota};
 use xcron_types::problem::Code;
 use xcron_types::tokens::Scope;
@@ -50,7 +53,11 @@ async fn list(State(api): Shared, only: Option<Namespace>) -> Result<Json<Namesp
         return Ok(Json(NamespaceList { namespaces }));
     }
     let with_quotas = directory.with_quotas();
-    let with_rules = directory.rules.keys().map(|key| parts_of(key).0);
+    let with_rules = directory
+        .rules
+        .keys()
+        .chain(directory.calendars.keys())
+        .map(|key| parts_of(key).0);
     let names: BTreeSet<&str> = with_rules.chain(with_quotas.iter().map(|name| name.as_str())).collect();
     let mut namespaces = join_all(names.into_iter().map(|name| status(&api, &directory, name))).await;
     namespaces.retain(|namespace| with_quotas.contains(&namespace.name) || !namespace.problems.is_empty());
@@ -163,13 +170,17 @@ async fn status(api: &ApiState, directory: &Directory, name: &str) -> NamespaceS
 }
 
 async fn problems(api: &ApiState, directory: &Directory, name: &str) -> Vec<String> {
-    if directory.rules_of(name).next().is_none() {
-        return Vec::new();
+    let expiry = |(name, calendar): (&str, &Calendar)| {
+        expiry_warning(name, &calendar.days, api.clock.wall_ms(), Language::English)
+    };
+    let mut problems: Vec<String> = directory.calendars_of(name).filter_map(expiry).collect();
+    if directory.rules_of(name).next().is_some() {
+        match api.alerts.deliveries(name).await {
+            Ok(deliveries) => problems.extend(deliveries.iter().filter_map(Delivery::problem)),
+            Err(_) => problems.push("Alerts may be delayed: the group that sends them is unavailable".to_owned()),
+        }
     }
-    match api.alerts.deliveries(name).await {
-        Ok(deliveries) => deliveries.iter().filter_map(Delivery::problem).collect(),
-        Err(_) => vec!["Alerts may be delayed: the group that sends them is unavailable".to_owned()],
-    }
+    problems
 }
 
 fn public(quota: FullQuota) -> Quota {

@@ -11,12 +11,12 @@ use crate::http::{
     Query, QueryFirst, READS, Routes, Signature, Tagged, TaskInPath, Upserted, WRITES,
 };
 use crate::v1::bursts::Note;
-use crate::v1::writes::{id_from_key, location, request_key, words, words_with};
+use crate::v1::writes::{id_from_key, key_reused, location, request_key, schedule_notes, words, words_with};
 use crate::{ApiState, Shared};
 use arming::ArmingOptions;
 use sizes::SizeLimits;
 use xcron_core::form::read;
-use xcron_core::intent::{Intent, Written};
+use xcron_core::intent::{Condition, Intent, Written};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::problem::Code;
 use xcron_types::task::{Definition, DefinitionPatch, NewTask};
@@ -65,6 +65,7 @@ async fn create(
     let (id, definition) = read::new_task(&body.bytes, &namespace, api.clock.wall_ms())?;
     drop(body);
     api.jobs.check(&definition)?;
+    let is_named_by_key = id.is_none() && key.is_some();
     let id = id.or_else(|| key.map(|key| id_from_key(key, &namespace)));
     sizes.check(&api, limit, id.as_ref(), &definition.callback).await?;
     let intent = Intent::Create(definition);
@@ -73,9 +74,10 @@ async fn create(
     }
     let id = id.unwrap_or_else(|| random_id(&api, &namespace));
     let words = words_with("created", format!("It is safe to retry with the id {}", id.id()));
-    let note = Note::of(&api, &id, &intent);
-    let written = write(&api, limit, key, id.clone(), intent, &words).await?;
-    Ok(response(&id, written, note.texts(&api, &id).await))
+    let (notes, burst) = (schedule_notes(&intent), Note::of(&api, &id, &intent));
+    let written = write(&api, limit, key, id.clone(), intent, &words).await;
+    let written = written.map_err(|error| if is_named_by_key { key_reused(error) } else { error })?;
+    Ok(response(&id, written, [notes, burst.texts(&api, &id).await].concat()))
 }
 
 static GET: Operation = Operation {
@@ -126,6 +128,13 @@ async fn replace(
     sizes
         .check(&api, options.limit, Some(&id), &definition.callback)
         .await?;
+    // With keys, two clients that send the same task can be told apart.
+    let has_own_key = condition == Condition::Absent && options.key.is_some() && !options.is_dry_run;
+    let condition = if has_own_key && !api.tasks.has_older_node() {
+        Condition::Unclaimed
+    } else {
+        condition
+    };
     change(&api, options, id, arming.intent(definition, condition)).await
 }
 
@@ -216,9 +225,9 @@ async fn change(
         ))
         .await;
     }
-    let note = Note::of(api, &id, &intent);
+    let (notes, burst) = (schedule_notes(&intent), Note::of(api, &id, &intent));
     let written = write(api, limit, key, id.clone(), intent, &words("updated")).await?;
-    Ok(response(&id, written, note.texts(api, &id).await))
+    Ok(response(&id, written, [notes, burst.texts(api, &id).await].concat()))
 }
 
 fn response(

@@ -5,9 +5,14 @@ use sha2::{Digest, Sha256};
 use crate::http::ApiError;
 use crate::http::error::Words;
 use crate::http::headers::key_of;
-use xcron_core::intent::Condition;
+use xcron_core::explain;
+use xcron_core::form;
+use xcron_core::intent::{Condition, Intent};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::instant::rfc3339_ms;
+use xcron_types::json::{JsonMembers, parse};
+use xcron_types::language::Language;
+use xcron_types::problem::Code;
 
 /// The advice after an unknown result, for a write that is not idempotent by itself.
 pub(super) const RETRY_NEEDS_KEY: &str = "Retrying may apply it twice, unless the request had an Idempotency-Key";
@@ -43,6 +48,39 @@ pub(super) fn request_key(key: Option<u128>, name: &str, condition: Condition, b
 pub(super) fn id_from_key(key: u128, namespace: &Namespace) -> TaskId {
     let id = TaskId::parse(&format!("{key:032x}")).expect("32 hexadecimal digits");
     id.within(namespace)
+}
+
+/// The error of a create whose id comes from [`id_from_key`]. Its client knows of no id.
+pub(super) fn key_reused(mut error: ApiError) -> ApiError {
+    if error.code == Code::IdTaken {
+        let cause = "this Idempotency-Key has already created a task, which has another definition or was deleted since: use a \
+                         new key for a new task";
+        cause.clone_into(&mut error.message);
+    }
+    error
+}
+
+/// What the schedule of a write does that people often mean otherwise.
+pub(super) fn schedule_notes(intent: &Intent) -> Vec<String> {
+    let of_patch = |patch: &str| {
+        let schedule = parse(
+            JsonMembers::parse(patch.as_bytes())
+                .ok()?
+                .get("schedule")?
+                .get()
+                .as_bytes(),
+        )
+        .ok()?;
+        let (schedule, bounds) = form::schedule::read(schedule, 0).ok()?;
+        Some(explain::notes(&schedule, &bounds, Language::English))
+    };
+    match intent {
+        Intent::Create(task) | Intent::Put(task, _) | Intent::Arm(task, ..) => {
+            explain::notes(&task.schedule, &task.bounds, Language::English)
+        }
+        Intent::Patch(patch, _) => of_patch(patch).unwrap_or_default(),
+        _ => Vec::new(),
+    }
 }
 
 /// Checks the task id in a field or a parameter.

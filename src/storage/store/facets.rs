@@ -113,7 +113,7 @@ impl GroupStore {
                     writes.push(self.facet_row(change));
                 }
                 Facet::Target(_) if common.contains(&change.facet) => {}
-                Facet::Target(_) | Facet::Failed | Facet::Pending(_) | Facet::Jobs(_) => {
+                Facet::Target(_) | Facet::Failed | Facet::Pending(_) | Facet::Jobs(_) | Facet::Calendar(_) => {
                     counted.entry(change.facet).or_default().push(*change);
                 }
             }
@@ -133,7 +133,7 @@ impl GroupStore {
                 key: key::facet_count(self.group(), facet).to_vec(),
                 value: (tasks > 0).then(|| after.encode()),
             });
-            if matches!(facet, Facet::Pending(_) | Facet::Jobs(_)) {
+            if matches!(facet, Facet::Pending(_) | Facet::Jobs(_) | Facet::Calendar(_)) {
                 continue;
             }
             if is_common {

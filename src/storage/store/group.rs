@@ -17,6 +17,7 @@ use crate::store::kv::{Kv, Row, Scanned, Write, lock_unless_stalled};
 use crate::store::prepared::Prepared;
 use xcron_core::apply::{Changes, DueChange, DueEntry, View};
 use xcron_core::auxiliary::AuxKey;
+use xcron_core::calendar;
 use xcron_core::directory::Directory;
 use xcron_core::secondary_index::Facet;
 use xcron_core::stored::{self, RecordError};
@@ -392,6 +393,11 @@ impl GroupStore {
         }
     }
 
+    /// See [`stored::has_rezoned_exclusion`].
+    pub fn has_rezoned_exclusion(&self, key: TaskKey) -> Result<bool, StoreError> {
+        Ok((self.kv.get(Table::Task, &key::task(key))?).is_some_and(|bytes| stored::has_rezoned_exclusion(&bytes)))
+    }
+
     /// The revision of the directory, if this is its group.
     pub fn directory_revision(&self) -> Result<u64, StoreError> {
         let bytes = self.kv.get(Table::State, &key::directory())?;
@@ -424,7 +430,10 @@ impl View for GroupStore {
         let task = bytes
             .map(|bytes| self.decoded(stored::decode_task(&bytes)))
             .transpose()?;
-        Ok(task.map(|task| self.header_keys.open(task)))
+        let Some(mut task) = task else { return Ok(None) };
+        self.header_keys.open_in_place(&mut task);
+        calendar::attach(self, &mut task)?;
+        Ok(Some(task))
     }
 
     fn page(&self, key: TaskKey, number: u32) -> Result<Option<HistoryPage>, StoreError> {

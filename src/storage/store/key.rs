@@ -125,6 +125,7 @@ fn facet_parts(facet: Facet) -> (u8, u64) {
         Facet::Running => (8, 0),
         Facet::Retrying => (9, 0),
         Facet::Jobs(number) => (10, number),
+        Facet::Calendar(hash) => (11, hash),
     }
 }
 
@@ -172,6 +173,7 @@ pub fn facet(group: GroupId, facet: Facet, of: TaskKey) -> Vec<u8> {
         | Facet::Paused
         | Facet::Pending(_)
         | Facet::Jobs(_)
+        | Facet::Calendar(_)
         | Facet::Running
         | Facet::Retrying => [&start[..], &task(of)].concat(),
     }

@@ -132,7 +132,7 @@ impl RowCheck {
                 }
                 Facet::Target(_) if self.is_common(view, facet)? => (false, false),
                 Facet::Target(_) | Facet::Failed => (true, true),
-                Facet::Pending(_) | Facet::Jobs(_) => (false, true),
+                Facet::Pending(_) | Facet::Jobs(_) | Facet::Calendar(_) => (false, true),
             };
             if has_row {
                 self.expect(Table::Facet, &key::facet(self.group, facet, key), &[]);

@@ -45,7 +45,7 @@ pub struct NotifiedCount {
 /// Something that happened to a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NotifiedEvent {
-    /// `failed`, `skipped`, `late`, `running_longer_than`, `no_success_for` or `recovered`.
+    /// `failed`, `skipped`, `late`, `running_longer_than`, `no_success_for`, `recovered` or `calendar_expires`.
     pub kind: String,
     /// When it happened.
     pub at: Timestamp,

@@ -19,6 +19,8 @@ pub enum Fault {
     BadUrl,
     /// The body names another namespace than the request.
     OtherNamespace,
+    /// A placeholder is not accepted.
+    BadTemplate,
 }
 
 /// A rejected request, with the message for its client: the field, what is wrong, and what to write.

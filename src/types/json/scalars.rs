@@ -9,7 +9,7 @@ use serde::de::{self, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 use serde_json::value::RawValue;
 
-use crate::instant;
+use crate::instant::{self, Written};
 use crate::json::strict::RAW_JSON;
 
 /// The methods of a `JsonSchema` that is written in place, without a name of its own.
@@ -69,8 +69,7 @@ impl FromStr for Duration {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let ms = instant::duration_ms(text);
-        ms.map(Self).ok_or(r#"must be a duration, such as "90s" or "1h30m""#)
+        instant::read_duration(text).map(Self)
     }
 }
 
@@ -80,7 +79,7 @@ impl JsonSchema for Duration {
     inline_schema!("Duration", _ => json_schema!({"type": "string", "examples": ["90s", "1h30m"]}));
 }
 
-/// A point in time from 1970 to 9999. Read from RFC 3339 with any offset, and written in UTC with milliseconds.
+/// A point in time from 1970 to 9999. Read from RFC 3339 with any offset or from Unix time, and written in UTC with milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(u64);
 
@@ -106,16 +105,79 @@ impl FromStr for Timestamp {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let ms = instant::instant_ms(text);
-        ms.map(Self)
-            .ok_or("must be an RFC 3339 timestamp from 1970 to 9999, such as 2027-01-01T08:00:00Z")
+        instant::read_instant(text)?.absolute_ms().map(Self)
     }
 }
 
-crate::as_text!(Timestamp);
+crate::as_text!(Timestamp, or a number);
 
 impl JsonSchema for Timestamp {
     inline_schema!("Timestamp", _ => json_schema!({"type": "string", "format": "date-time"}));
+}
+
+/// A time in a schedule. In a request it may be local time, which the schedule's `timezone` resolves. Responses have UTC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ScheduleTime(pub Written);
+
+impl ScheduleTime {
+    /// `None` for a local time.
+    pub fn timestamp(self) -> Option<Timestamp> {
+        self.0.absolute_ms().ok().map(Timestamp)
+    }
+}
+
+impl From<Timestamp> for ScheduleTime {
+    fn from(Timestamp(ms): Timestamp) -> Self {
+        Self(Written::Absolute(ms))
+    }
+}
+
+impl fmt::Display for ScheduleTime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Written::Absolute(ms) => Timestamp(ms).fmt(f),
+            Written::Local(ms) => f.pad(instant::rfc3339_ms(ms).trim_end_matches('Z')),
+        }
+    }
+}
+
+impl FromStr for ScheduleTime {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        instant::read_instant(text).map(Self)
+    }
+}
+
+crate::as_text!(ScheduleTime, or a number);
+
+impl JsonSchema for ScheduleTime {
+    // A generated client keeps its date type, and writes a local time as one without an offset.
+    inline_schema!("ScheduleTime", generator => Timestamp::json_schema(generator));
+}
+
+/// A day of the civil calendar, written as `2027-01-05`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Date(pub jiff::civil::Date);
+
+impl fmt::Display for Date {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl FromStr for Date {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        instant::read_date(text).map(Self)
+    }
+}
+
+crate::as_text!(Date);
+
+impl JsonSchema for Date {
+    inline_schema!("Date", _ => json_schema!({"type": "string", "format": "date"}));
 }
 
 /// Any JSON value, kept byte for byte. Two are equal if their bytes are.

@@ -94,6 +94,9 @@ codes! {
     AlertNotFound: 404 "alert_not_found" "Alert rule not found"
         "The namespace has no alert rule with this name."
         "`GET /v1/alerts` lists the rules.";
+    CalendarNotFound: 404 "calendar_not_found" "Calendar not found"
+        "The namespace has no calendar with this name."
+        "`GET /v1/calendars` lists the calendars.";
     OperationNotFound: 404 "operation_not_found" "Operation not found on this node"
         "This node has no operation with this id. An operation lives on the node that accepted it, and is lost when that node restarts."
         "Send the request to that node, or repeat the bulk request.";
@@ -115,6 +118,12 @@ codes! {
     ChannelInUse: 409 "channel_in_use" "Channel is in use"
         "An alert rule sends to this channel."
         "Change or delete the rules in the channel's `used_by` first.";
+    CalendarInUse: 409 "calendar_in_use" "Calendar is in use"
+        "A pending task names this calendar."
+        "Change or delete those tasks first.";
+    Covered: 409 "covered" "Run is covered by a later one"
+        "The task uses `last_success`, and a later run has delivered the period of this one."
+        "Nothing is missing. To send the period again anyway, use a backfill.";
     Deleted: 409 "deleted" "Task was deleted"
         "The task was deleted, and its id stays reserved until its retention ends."
         "Choose another id, or add `revive=true`.";
@@ -175,6 +184,12 @@ codes! {
     UnknownChannel: 422 "unknown_channel" "Unknown channel"
         "The alert rule names a channel that its namespace does not have."
         "Create the channel first, with `PUT /v1/channels/{name}`.";
+    UnknownCalendar: 422 "unknown_calendar" "Unknown calendar"
+        "The schedule names a calendar that its namespace does not have."
+        "Create the calendar first, with `PUT /v1/calendars/{name}`.";
+    BadTemplate: 422 "bad_template" "Invalid placeholder"
+        "The callback has `template`, and a placeholder is unknown or cannot be used there."
+        "`detail` names the placeholder. Write `{{{{` for a literal `{{`.";
     OtherNamespace: 422 "other_namespace" "Namespace mismatch"
         "`namespace` in the body differs from the one in the query string, which defaults to `default`."
         "Put the namespace in the query string: `?namespace=billing`.";

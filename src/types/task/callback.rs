@@ -57,6 +57,8 @@ object! {
         /// Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined with
         /// `at_most_once`, `completion` or `success_if`.
         batch: Option<Batching> => BatchingPatch,
+        /// Replace placeholders such as `{{due:%Y-%m-%d}}` in the body, the header values, and the URL's path and query.
+        template: Option<bool> => bool,
         /// The name of the secret that signs each request, following Standard Webhooks. `xcron secret` prints it. Default: unsigned.
         #[schemars(pattern(ID_PATTERN))]
         sign_with: Option<String> => String,

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::json::{Duration, Patch, RawJson, last_key_wins};
+use crate::json::{Duration, Patch, RawJson, Timestamp, last_key_wins};
 use crate::limits::{HISTORY_FIRES_MAX, LABELS_MAX, NAME_CHARS_MAX};
 use crate::named_enum;
 use crate::task::callback::{Callback, CallbackPatch};
 use crate::task::declare::{ID_PATTERN, NAMESPACE_PATTERN, object};
 use crate::task::retry::{RetryPatch, RetryRule, flatten_union};
 use crate::task::schedule::Schedule;
+use crate::tasks::PauseRequest;
 
 object! {
     /// When a task runs, which request it sends, and what happens if that fails. Responses omit most fields that have their defaults.
@@ -63,9 +64,11 @@ object! {
         /// generated UUID.
         #[schemars(pattern(ID_PATTERN))]
         id: Option<String>,
-        /// Must be absent or `null`. Pause the task after creating it, or set `schedule.start_at`.
-        #[schemars(with = "()")]
+        /// Create the task paused. `true` is short for `{}`.
+        #[schemars(with = "Option<PauseRequest>")]
         paused: Patch<RawJson>,
+        /// How far the task had come in another cluster. `xcron import` sets it.
+        progress: Option<Progress>,
         /// If given, it must match the `namespace` query parameter.
         #[schemars(pattern(NAMESPACE_PATTERN))]
         namespace: Option<String>,
@@ -94,6 +97,25 @@ impl NewTask {
     pub fn with_id(mut self, id: impl Into<String>) -> Self {
         self.id = Some(id.into());
         self
+    }
+
+    /// Creates the task paused.
+    #[must_use]
+    pub fn with_pause(mut self, pause: &PauseRequest) -> Self {
+        self.paused = RawJson::of(pause).expect("a time and a string always encode").into();
+        self
+    }
+}
+
+object! {
+    /// What an imported task continues from.
+    pub struct Progress {
+        /// When the original was created. An interval without `anchor` counts from then.
+        created_at: Option<Timestamp>,
+        /// How many of its `max_runs` it has had.
+        runs: Option<u32>,
+        /// The value of the placeholder `last_success`.
+        last_success: Option<Timestamp>,
     }
 }
 

@@ -1,34 +1,42 @@
 //! When a task runs.
 
-use crate::json::{Duration, Timestamp, schedule_time};
+use crate::json::{Duration, ScheduleTime, Timestamp, schedule_time};
 use crate::limits::{CRON_BYTES_MAX, EXCLUSIONS_MAX, SCHEDULES_MAX, TIMEZONE_BYTES_MAX};
-use crate::task::declare::object;
+use crate::named_enum;
+use crate::task::declare::{ID_PATTERN, object};
 
 object! {
-    /// When a task runs. Set exactly one of `cron`, `at`, `after`, `every` and `any`.
+    /// When a task runs. Set exactly one of `cron`, `at`, `after`, `every`, `any` and `manual`.
     pub struct Schedule {
         /// A cron expression, such as `30 1 * * MON-FRI`.
         #[schemars(length(max = CRON_BYTES_MAX))]
         cron: Option<String>,
-        /// The IANA time zone of `cron`, such as `Europe/Berlin`. Default: `UTC`.
+        /// How the cron expressions of this schedule are read: `linux` (default), `quartz`, `spring` or `aws`.
+        dialect: Option<Dialect>,
+        /// The IANA time zone of `cron`, of times without an offset, and of placeholders, such as `Europe/Berlin`. Default: `UTC`, and
+        /// every time needs an offset.
         #[schemars(length(max = TIMEZONE_BYTES_MAX))]
         timezone: Option<String>,
         /// Run once, at this time.
         #[serde(deserialize_with = "schedule_time")]
-        at: Option<Timestamp>,
+        at: Option<ScheduleTime>,
         /// Run once, this long after the task is accepted.
         after: Option<Duration>,
         /// The interval between runs, at least `1s`.
         every: Option<Duration>,
         /// A time that the runs of `every` are aligned to. Default: when the task was created.
-        anchor: Option<Timestamp>,
+        anchor: Option<ScheduleTime>,
         /// Run whenever one of these schedules is due, up to 8. Their times and intervals must be whole seconds.
         #[schemars(length(min = 1, max = SCHEDULES_MAX))]
         any: Option<Vec<ScheduleEntry>>,
+        /// Run only when a client asks for it.
+        manual: bool,
+        /// Run on business days only. Needs `cron`, or `any` with cron expressions.
+        calendar: Option<CalendarRule>,
         /// No runs before this time. Recurring schedules only.
-        start_at: Option<Timestamp>,
+        start_at: Option<ScheduleTime>,
         /// No runs at or after this time. Recurring schedules only.
-        end_at: Option<Timestamp>,
+        end_at: Option<ScheduleTime>,
         /// Finish after this many runs. Only runs with an attempt count. Recurring schedules only.
         #[schemars(range(min = 1, max = u32::MAX))]
         max_runs: Option<u32>,
@@ -52,7 +60,7 @@ impl Schedule {
     /// Runs once, at this time.
     pub fn at(time: Timestamp) -> Self {
         Self {
-            at: Some(time),
+            at: Some(time.into()),
             ..Self::default()
         }
     }
@@ -73,7 +81,15 @@ impl Schedule {
         }
     }
 
-    /// Sets the time zone of the cron expression.
+    /// Runs only when a client asks for it.
+    pub fn manual() -> Self {
+        Self {
+            manual: true,
+            ..Self::default()
+        }
+    }
+
+    /// Sets the time zone.
     #[must_use]
     pub fn with_timezone(mut self, timezone: impl Into<String>) -> Self {
         self.timezone = Some(timezone.into());
@@ -92,16 +108,16 @@ object! {
         /// A cron expression.
         #[schemars(length(max = CRON_BYTES_MAX))]
         cron: Option<String>,
-        /// The IANA time zone of `cron`. Default: `UTC`.
+        /// The IANA time zone of this entry. Default: that of the schedule, or `UTC`.
         #[schemars(length(max = TIMEZONE_BYTES_MAX))]
         timezone: Option<String>,
         /// A single time.
         #[serde(deserialize_with = "schedule_time")]
-        at: Option<Timestamp>,
+        at: Option<ScheduleTime>,
         /// The interval between runs.
         every: Option<Duration>,
         /// A time that the runs of `every` are aligned to. Default: when the task was created.
-        anchor: Option<Timestamp>,
+        anchor: Option<ScheduleTime>,
     }
 }
 
@@ -131,12 +147,58 @@ object! {
         /// A cron expression. It excludes the whole minutes that it matches, or the seconds if it has six fields.
         #[schemars(length(max = CRON_BYTES_MAX))]
         cron: Option<String>,
-        /// The IANA time zone of `cron`. Default: that of the schedule's first cron expression, or `UTC`.
+        /// The IANA time zone of this entry. Default: that of the schedule or of its first cron expression, or `UTC`.
         #[schemars(length(max = TIMEZONE_BYTES_MAX))]
         timezone: Option<String>,
         /// The start of an excluded period, inclusive.
-        from: Option<Timestamp>,
+        from: Option<ScheduleTime>,
         /// The end of that period, exclusive.
-        to: Option<Timestamp>,
+        to: Option<ScheduleTime>,
+    }
+}
+
+named_enum! {
+    /// Whose rules a cron expression follows.
+    #[derive(Default)]
+    pub enum Dialect {
+        // The ordinals are stored: append only.
+        /// Linux crontabs, Kubernetes, GitHub Actions and Vercel.
+        #[default]
+        Linux = "linux",
+        /// Quartz and XXL-JOB.
+        Quartz = "quartz",
+        /// Spring's `@Scheduled`.
+        Spring = "spring",
+        /// Amazon `EventBridge`.
+        Aws = "aws",
+    }
+}
+
+object! {
+    /// Which business days a schedule runs on.
+    #[schemars(extend("required" = ["name"]))]
+    pub struct CalendarRule {
+        /// A calendar of the task's namespace.
+        #[schemars(pattern(ID_PATTERN))]
+        name: Option<String>,
+        /// What happens to a run on a holiday or weekend: `skip` (default), or it moves to the `next` or `previous` business day.
+        on_holiday: Option<OnHoliday>,
+        /// Run on this business day of each month: 1 is the first, and -1 the last. Both day fields of `cron` must be `*`.
+        #[schemars(range(min = -31, max = 31))]
+        business_day: Option<i32>,
+    }
+}
+
+named_enum! {
+    /// What happens to a run whose date is not a business day.
+    #[derive(Default)]
+    pub enum OnHoliday {
+        /// There is no run.
+        #[default]
+        Skip = "skip",
+        /// It moves to the next business day.
+        Next = "next",
+        /// It moves to the previous business day.
+        Previous = "previous",
     }
 }

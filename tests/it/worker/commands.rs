@@ -38,8 +38,13 @@ async fn a_crontab_moves_into_a_worker_and_runs_as_under_cron() {
     );
     assert!(errors.contains("failed: job_failed (exit code 4)"), "{errors}");
 
-    let written = fs::read(&file).expect("readable");
-    fs::write(&crontab, "@daily true\n").expect("writable");
+    fs::write(&crontab, format!("GREETING=hello\n{line}\n")).expect("writable");
+    ends(&import, 0, "send SIGHUP");
+    let updated = fs::read_to_string(&file).expect("readable");
+    assert!(updated.contains("hello") && !updated.contains("good day"), "{updated}");
+
+    let written = b"# my own\n";
+    fs::write(&file, written).expect("writable");
     ends(&import, 4, "exists with other content");
     assert_eq!(fs::read(&file).expect("readable"), written);
     assert_eq!(ends(&format!("task list {api} -o id"), 0, "cat-"), id);

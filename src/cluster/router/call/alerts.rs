@@ -1,10 +1,5 @@
 //! Sends the calls for alerts to the leaders of their groups.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
-use futures_util::{StreamExt, stream};
-
 use crate::peer::BoxFuture;
 use crate::router::alerts::{AlertCalls, AlertsCall, AlertsReply};
 use crate::router::call::{Router, unavailable};
@@ -16,11 +11,6 @@ use xcron_core::directory::Directory;
 use xcron_core::op::alert::AlertOp;
 use xcron_core::release::SECOND;
 use xcron_types::id::GroupId;
-
-/// Groups that are sent the rules at the same time.
-const GROUPS_AT_ONCE: usize = 64;
-/// How long a write of a rule waits for all groups.
-const SPREAD_DEADLINE: Duration = Duration::from_secs(3);
 
 impl Router {
     /// Whether every node can read the operations on alerts.
@@ -48,24 +38,10 @@ impl Router {
 
 impl AlertCalls for Router {
     fn spread_rules<'a>(&'a self, directory: &'a Directory) -> BoxFuture<'a, Vec<GroupId>> {
-        Box::pin(async move {
-            let (rules, replaces) = (RuleSet::of(directory), None);
-            let op = &AlertOp::SetRules { rules, replaces };
-            let mut lacking: BTreeSet<GroupId> = self.groups().count().iter().collect();
-            // A group that refuses them has a later version.
-            let mut replies = stream::iter(lacking.clone())
-                .map(|group| async move { (group, self.propose_alert(group, op.clone()).await) })
-                .buffer_unordered(GROUPS_AT_ONCE);
-            let all = async {
-                while let Some((group, reply)) = replies.next().await {
-                    if reply.is_ok() {
-                        lacking.remove(&group);
-                    }
-                }
-            };
-            let _ = tokio::time::timeout(SPREAD_DEADLINE, all).await;
-            lacking.into_iter().collect()
-        })
+        let (rules, replaces) = (RuleSet::of(directory), None);
+        let op = Box::new(AlertOp::SetRules { rules, replaces });
+        // A group that refuses them has a later version.
+        Box::pin(self.tell_all(move |group| GroupCall::Alerts(AlertsCall::Propose(group, op.clone()))))
     }
 
     fn deliveries<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, CallResult<Vec<Delivery>>> {

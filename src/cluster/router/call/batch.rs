@@ -78,7 +78,7 @@ impl Router {
     pub(super) fn check_release(&self, request: &Request) -> CallResult<()> {
         let is_too_new = self.release() < SECOND
             && match &request.intent {
-                Intent::Create(definition) | Intent::Put(definition, _) => definition.callback.needs_second_release(),
+                Intent::Create(definition) | Intent::Put(definition, _) => definition.needs_second_release(),
                 Intent::Patch(patch, _) => patch_needs_second_release(patch),
                 Intent::Arm(..) => true,
                 _ => false,

@@ -15,16 +15,17 @@ impl<V: View> Decider<'_, V> {
     /// For an id that is free, or that a task with the revision `deleted` has had.
     pub(super) fn start(&self, definition: &Definition, arming: Arming, deleted: Option<u32>) -> Decided<V> {
         let definition = without_hidden(definition, None)?.into_owned();
+        let created_ms = self.created_ms()?;
         let series = arming.restarts.then(|| self.series(&definition, arming, None));
         let series = series.transpose()?;
         let due_ms = match series {
             Some(series) => series.due_ms,
-            None => self.first_due(&definition, self.received_ms)?,
+            None => self.first_due(&definition, created_ms)?,
         };
         let task = Task {
             id: self.request.id.clone(),
             definition,
-            created_ms: self.received_ms,
+            created_ms,
             revision: deleted.map_or(1, |revision| revision.saturating_add(1)),
         };
         let start = Start {
@@ -56,6 +57,7 @@ impl<V: View> Decider<'_, V> {
     ) -> Decided<V> {
         if arming.restarts {
             check(condition, state.revision)?;
+            self.check_outset(state)?;
             return self.restart(definition, arming, state);
         }
         Ok(match self.put(definition, condition, state)? {

@@ -3,7 +3,7 @@
 
 use crate::apply::View;
 use crate::form::read;
-use crate::intent::decide::{Decided, Decider, Decision, check, without_hidden, written};
+use crate::intent::decide::{Decided, Decider, Decision, Undecided, check, without_hidden, written};
 use crate::intent::{Condition, Rejection};
 use crate::op::{Amend, Op, Replace, Seen};
 use crate::stored;
@@ -25,11 +25,16 @@ impl<V: View> Decider<'_, V> {
             }
             Condition::Revision(replaced) => replaced.checked_add(1) == Some(state.revision),
             Condition::Absent => state.revision == 1 || state.lifecycle.was_deleted(state.revision - 1),
+            Condition::Unclaimed => false,
         };
-        if is_done && task.definition.is_same(definition) {
+        let is_same = is_done && task.definition.is_same(definition);
+        if !is_same {
+            check(condition, state.revision)?;
+        }
+        self.check_outset(state)?;
+        if is_same {
             return Ok(Decision::Already(written(state.revision)));
         }
-        check(condition, state.revision)?;
         self.update(task, definition, state, true)
     }
 
@@ -58,7 +63,7 @@ impl<V: View> Decider<'_, V> {
             .any(|live| matches!(live.fire.trigger, Trigger::Redrive(_)));
         let may_amend = state.next_due_ms.is_none() && (is_redriven || !state.failed.is_empty());
         match self.due_after_update(definition, &old, state, is_named) {
-            Err(Rejection::Finished) if may_amend => Ok(self.amend(&revised(old, definition))),
+            Err(Undecided::Rejected(Rejection::Finished)) if may_amend => Ok(self.amend(&revised(old, definition))),
             due => self.replace(old, definition, due?, state),
         }
     }
@@ -83,13 +88,13 @@ impl<V: View> Decider<'_, V> {
         old: &Task,
         state: &TaskState,
         is_named: bool,
-    ) -> Result<(u64, Option<Seen>), Rejection> {
+    ) -> Result<(u64, Option<Seen>), Undecided<V::Error>> {
         let stays = (&definition.schedule, &definition.bounds) == (&old.definition.schedule, &old.definition.bounds);
         let begins_again = is_named
             && match definition.schedule {
                 Schedule::After { .. } => true,
                 Schedule::Once { .. } => state.is_touched,
-                Schedule::Cron { .. } | Schedule::Every { .. } | Schedule::Any(_) => false,
+                Schedule::Cron { .. } | Schedule::Every { .. } | Schedule::Any(_) | Schedule::Manual => false,
             };
         let kept_ms = if stays && !begins_again {
             self.kept_due(old, state)?
@@ -113,6 +118,7 @@ impl<V: View> Decider<'_, V> {
         let mut live = state.live.iter();
         match live.find(|live| live.fire.trigger == Trigger::Schedule) {
             Some(last) => Ok(Some(last.fire.due_ms)),
+            None if state.life == Life::Pending && state.extract.stays_pending => Ok(Some(TaskState::NO_DUE)),
             None if old.definition.schedule.is_periodic() => Ok(None),
             None => Err(Rejection::Finished),
         }
@@ -125,18 +131,18 @@ impl<V: View> Decider<'_, V> {
         definition: &Definition,
         old: &Task,
         state: &TaskState,
-    ) -> Result<(u64, Option<Seen>), Rejection> {
+    ) -> Result<(u64, Option<Seen>), Undecided<V::Error>> {
         let Definition { schedule, bounds, .. } = definition;
         let runs_max = u64::from(bounds.runs_max);
         let stays = (schedule, bounds) == (&old.definition.schedule, &old.definition.bounds);
         let counts_on = runs_max != 0 && stays;
         if counts_on && state.begun >= runs_max {
-            return Err(Rejection::Finished);
+            return Err(Rejection::Finished.into());
         }
         let due = self.first_due_after(state.latest_due_ms().unwrap_or(0), definition, old.created_ms, stays);
         let due_ms = due.map_err(|rejection| match rejection {
             // The client has not touched it.
-            Rejection::BadSchedule(_) if stays => Rejection::Finished,
+            Undecided::Rejected(Rejection::BadSchedule(_)) if stays => Rejection::Finished.into(),
             other => other,
         })?;
         Ok((due_ms, counts_on.then(|| Seen::of(state))))

@@ -6,6 +6,7 @@ use crate::intent::decide::{Decided, Decider, Decision, is_past, written};
 use crate::intent::{Intent, Rejection, When, dues_to_backfill};
 use crate::op::{Backfill, Op, Pause, Redrive, Resume, Run, SkipNext, Touch};
 use crate::task::{FireKey, Life, TaskState};
+use crate::template::uses_last_success;
 use xcron_types::id::FireId;
 use xcron_types::limits::{LIVE_FIRES_MAX, REPLAYS_MAX, TOUCH_BEFORE_MS};
 
@@ -130,6 +131,10 @@ impl<V: View> Decider<'_, V> {
         let mut failed = state.failed.iter();
         let failed = failed.find(|failed| failed.fire.id(key, failed.revision) == fire);
         let failed = failed.ok_or(Rejection::NotFailed)?;
+        let is_covered = !failed.fire.is_backfill() && state.last_success_ms() >= Some(failed.fire.due_ms);
+        if state.extract.is_template && is_covered && uses_last_success(&self.task(state)?.definition.callback) {
+            return Err(Rejection::Covered.into());
+        }
         room_for(1, state)?;
         let op = Op::Redrive(Redrive {
             key,

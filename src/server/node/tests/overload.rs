@@ -28,6 +28,7 @@ fn api_of(node: &Node) -> crate::ApiState {
         requests_per_second: 0,
         tasks: node.router.clone(),
         alerts: node.router.clone(),
+        calendars: node.router.clone(),
         directory: node.directory.clone(),
         channels: node.channels.clone(),
         cluster: Arc::new(node.cluster.clone()),

@@ -120,7 +120,7 @@ impl Array {
         let text =
             std::str::from_utf8(&whole.bytes).map_err(|_| ApiError::malformed("the request body is not UTF-8"))?;
         // Checks the syntax of all items.
-        let lengths = serde_json::from_str::<Vec<Length>>(text).map_err(|error| {
+        let lengths = serde_json::from_str::<Vec<Length>>(text.trim_start_matches('\u{feff}')).map_err(|error| {
             ApiError::malformed(format!(
                 "the request body must be a JSON array: {error}. For NDJSON, send Content-Type: application/x-ndjson"
             ))

@@ -1,5 +1,6 @@
 //! `?dry_run=true`: checks a write as its leader would, and explains the resulting task. Nothing is written.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::ApiState;
@@ -7,11 +8,15 @@ use crate::http::call::{random_key, show, within};
 use crate::http::error::read_error;
 use crate::http::search::{bounded, searched};
 use crate::http::{ApiError, Tagged, Upserted};
+use crate::v1::directory::fresh;
 use crate::v1::explain::explanation;
 use crate::v1::writes::words;
 use xcron_cluster::router::{Consistency, Failed};
-use xcron_core::intent::{self, Condition, Intent, Rejection, rehearse};
-use xcron_types::id::TaskId;
+use xcron_core::intent::{self, Condition, Intent, Rejection, rehearse_with};
+use xcron_core::task::{BodyForm, Definition, FireKey, HIDDEN, TaskView, secret};
+use xcron_core::template;
+use xcron_types::explain::RenderedRequest;
+use xcron_types::id::{Namespace, TaskId};
 use xcron_types::language::Language;
 use xcron_types::problem::Code;
 use xcron_types::tasks::WriteResponse;
@@ -34,7 +39,9 @@ pub(super) async fn explain(
     };
     let now_ms = api.clock.wall_ms();
     let request = intent::Request {
-        id: id.clone().unwrap_or_else(|| TaskId::generate(now_ms, [0; 10])),
+        id: id.clone().unwrap_or_else(|| {
+            TaskId::generate(now_ms, [0; 10]).within(&Namespace::parse(namespace).unwrap_or_default())
+        }),
         key: random_key(api.entropy.as_ref()),
         received_ms: now_ms,
         intent,
@@ -56,11 +63,49 @@ pub(super) async fn explain(
             None => return Err(read_error(Failed::Unknown, "id")),
         }
     }
-    let search = move || bounded("use fewer exclusions", || rehearse(&request, stored.clone(), now_ms));
+    let has_calendar = |definition: &Definition| definition.bounds.calendar.is_some();
+    let may_need_calendar = match &request.intent {
+        Intent::Create(definition) | Intent::Put(definition, _) | Intent::Arm(definition, ..) => {
+            has_calendar(definition)
+        }
+        _ => true,
+    } || stored.as_ref().is_some_and(|view| has_calendar(&view.task.definition));
+    let directory = if may_need_calendar {
+        fresh(api, limit).await?
+    } else {
+        Arc::default()
+    };
+    let known = directory.clone();
+    let search = move || {
+        bounded("use fewer exclusions", || {
+            rehearse_with(&request, stored.clone(), &known, now_ms)
+        })
+    };
     let view = searched(api, namespace, search).await?.map_err(rejected)?;
-    let view = view.ok_or_else(|| rejected(Rejection::NotFound))?;
-    let body = explanation(api, &view, id.as_ref(), Vec::new(), Language::English)
-        .await?
-        .into();
+    let mut view = view.ok_or_else(|| rejected(Rejection::NotFound))?;
+    directory.attach_calendar(namespace, &mut view.task.definition.bounds);
+    let mut body = WriteResponse::from(explanation(api, &view, id.as_ref(), Vec::new(), Language::English).await?);
+    body.request = view
+        .task
+        .definition
+        .callback
+        .is_template()
+        .then(|| rendered(view, now_ms));
     Ok(Tagged(0, Upserted { body, location: None }))
+}
+
+/// The request of the next run, or of one that is started now.
+fn rendered(TaskView { task, state }: TaskView, now_ms: u64) -> RenderedRequest {
+    let callback = template::render(&task, &state, FireKey::scheduled(state.next_due_ms.unwrap_or(now_ms)));
+    let shown = |(name, value): &(String, String)| {
+        (
+            name.clone(),
+            if callback.is_secret(name) { HIDDEN } else { value }.to_owned(),
+        )
+    };
+    RenderedRequest {
+        url: secret::masked(&callback.url),
+        headers: callback.headers.iter().map(shown).collect(),
+        body: (callback.form != BodyForm::Bytes).then(|| String::from_utf8_lossy(&callback.body).into_owned()),
+    }
 }

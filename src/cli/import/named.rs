@@ -1,11 +1,12 @@
-//! Imports channels and alert rules. Those that the cluster has already stay as they are.
+//! Imports calendars, channels and alert rules. Those that the cluster has already stay as they are.
 
 use crate::cli::import::limits::Outcome;
 use crate::cli::import::requests::send;
 use xcron_client::{Client, Request};
 use xcron_core::export::NamedLine;
-use xcron_core::form::{channel, rule};
+use xcron_core::form::{calendar, channel, rule};
 use xcron_types::alerts::{Alert, AlertDefinition, Channel, ChannelDefinition};
+use xcron_types::calendars::{Calendar, CalendarDefinition};
 use xcron_types::problem::Code;
 
 /// The secrets of a channel that exists cannot be compared: no response has them.
@@ -31,6 +32,16 @@ pub(super) async fn import_alert(client: &Client, line: &NamedLine<AlertDefiniti
     create(&line.namespace, get, put, is_same).await
 }
 
+pub(super) async fn import_calendar(client: &Client, line: &NamedLine<CalendarDefinition>) -> anyhow::Result<Outcome> {
+    let wanted = calendar::read(&line.definition);
+    let is_same = |found: Calendar| wanted.is_ok_and(|wanted| calendar::show(&wanted) == found.definition);
+    let (get, put) = (
+        client.get_calendar(&line.name),
+        client.put_calendar(&line.name, &line.definition),
+    );
+    create(&line.namespace, get, put, is_same).await
+}
+
 async fn create<T>(
     namespace: &str,
     get: Request<T>,
@@ -40,7 +51,9 @@ async fn create<T>(
     Ok(match send(get.param("namespace", namespace)).await?.map(is_same) {
         Ok(true) => Ok(()),
         Ok(false) => Err("it has a different definition in this cluster".to_owned()),
-        Err(problem) if [Code::ChannelNotFound, Code::AlertNotFound].contains(&problem.code) => {
+        Err(problem)
+            if [Code::ChannelNotFound, Code::AlertNotFound, Code::CalendarNotFound].contains(&problem.code) =>
+        {
             let created = send(put.param("namespace", namespace)).await?;
             created.map(drop).map_err(|problem| problem.detail)
         }

@@ -1,0 +1,305 @@
+//! `xcron calendar`: shows, changes, imports and deletes calendars of business days.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::Subcommand;
+
+use crate::cli::exit::{Exit, usage};
+use crate::cli::online::{Api, Online, segment};
+use crate::cli::output::Show;
+use crate::cli::output::table::{Column, Table, optional, rows};
+use crate::cli::{complain, print};
+use xcron_types::calendars::{Calendar, CalendarDefinition, CalendarEffect, RunChange};
+use xcron_types::json::Date;
+use xcron_types::text::escaped;
+use xcron_types::text_file::{self, Comments};
+
+mod dates;
+mod icalendar;
+mod spreadsheet;
+#[cfg(test)]
+mod tests;
+
+use dates::Dates;
+
+const EXAMPLES: &str = "\
+Examples:
+  xcron calendar import cn holidays-2027.ics --dry-run
+  xcron calendar import cn holidays-2027.csv
+  xcron calendar set cn --holiday 2027-10-08 --workday 2027-10-09
+  xcron calendar set gulf --weekend FRI,SAT
+  xcron task create --cron '0 1 * * *' --tz Asia/Shanghai --calendar cn --business-day 1 --to http://127.0.0.1:9000/clear
+
+A change moves the next runs of all tasks that use the calendar; --dry-run lists them.";
+
+const NAME: &str = "The calendar's name";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct Args {
+    #[command(subcommand)]
+    command: Command,
+    #[command(flatten)]
+    online: Online,
+    #[command(flatten)]
+    show: Show,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// List calendars
+    List,
+    /// Show a calendar's dates
+    Show {
+        #[arg(help = NAME)]
+        name: String,
+    },
+    /// Create or change a calendar; dates that are not given are kept
+    Set {
+        #[command(flatten)]
+        change: Change,
+        /// Dates that are not business days, such as 2027-01-01; repeat it or separate them with commas
+        #[arg(long, value_name = "DATE", value_delimiter = ',')]
+        holiday: Vec<Date>,
+        /// Dates that are business days, although they are on the weekend
+        #[arg(long, value_name = "DATE", value_delimiter = ',')]
+        workday: Vec<Date>,
+        /// Dates to remove from the holidays and workdays
+        #[arg(long, value_name = "DATE", value_delimiter = ',')]
+        remove: Vec<Date>,
+    },
+    /// Read dates from an iCalendar, CSV or JSON file; they replace the stored dates from the file's first to its last
+    Import {
+        #[command(flatten)]
+        change: Change,
+        /// The file, or '-' for standard input
+        file: PathBuf,
+    },
+    /// Delete a calendar that no pending task uses
+    Delete {
+        #[arg(help = NAME)]
+        name: String,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct Change {
+    #[arg(help = NAME)]
+    name: String,
+    /// The days of the week that are not business days, or `none` [default for a new calendar: SAT,SUN]
+    #[arg(long, value_name = "DAYS", value_delimiter = ',')]
+    weekend: Option<Vec<String>>,
+    /// The last date for which the calendar is complete [default of an import: the end of the file's last year]
+    #[arg(long, value_name = "DATE")]
+    valid_until: Option<Date>,
+    /// Start from an empty calendar instead of the stored one
+    #[arg(long)]
+    replace: bool,
+    /// Only list the dates and runs that would change
+    #[arg(long)]
+    dry_run: bool,
+}
+
+const CALENDARS: Table<Calendar> = Table {
+    columns: &[
+        Column::id("name", |calendar: &Calendar| calendar.name.clone()),
+        Column::text("weekend", |calendar: &Calendar| {
+            optional(calendar.definition.weekend.as_ref().map(|days| days.join(",")))
+        }),
+        Column::text("holidays", |calendar: &Calendar| {
+            calendar.definition.holidays.len().to_string()
+        }),
+        Column::text("workdays", |calendar: &Calendar| {
+            calendar.definition.workdays.len().to_string()
+        }),
+        Column::text("valid until", |calendar: &Calendar| {
+            optional(calendar.definition.valid_until)
+        }),
+        Column::text("warning", |calendar: &Calendar| optional(calendar.warning.as_ref())).minor(),
+    ],
+    id: |calendar| calendar.name.clone(),
+    if_empty: "no calendars; create one with 'xcron calendar import NAME FILE'",
+};
+
+const RUNS: Table<RunChange> = Table {
+    columns: &[
+        Column::id("task", |run: &RunChange| run.task.clone()),
+        Column::text("date", |run: &RunChange| run.date.to_string()),
+        Column::text("change", |run: &RunChange| run.change.to_string()),
+        Column::text("from", |run: &RunChange| optional(run.from)),
+        Column::text("to", |run: &RunChange| optional(run.to)),
+    ],
+    id: |run| run.task.clone(),
+    if_empty: "no run would change",
+};
+
+pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(online(&args.online.api()?, args.show, args.command))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
+    let client = api.sdk();
+    match command {
+        Command::List => show.table(
+            &rows(&client.list_calendars().raw().await?.body, "calendars")?,
+            &CALENDARS,
+        ),
+        Command::Show { name } => show.one(
+            &client.get_calendar(segment(&name, "calendar")?).raw().await?.body,
+            "name",
+        ),
+        Command::Set {
+            change,
+            holiday,
+            workday,
+            remove,
+        } => {
+            let mut dates = Dates::of_lists(&holiday, &workday).map_err(usage)?;
+            let stored = change.stored(api).await?;
+            if let Some(date) = remove
+                .iter()
+                .find(|date| !stored.holidays.contains(date) && !stored.workdays.contains(date))
+            {
+                return Err(usage(format!(
+                    "--remove: {date} is neither a holiday nor a workday of this calendar"
+                )));
+            }
+            dates.removed = remove;
+            change.write(api, show, &stored, &dates).await
+        }
+        Command::Import { change, file } => {
+            let dates = read(&file, change.valid_until)
+                .map_err(|why| usage(format!("cannot import {}: {why}", file.display())))?;
+            for skipped in &dates.skipped {
+                complain(&format!("not imported: {}", escaped(skipped)));
+            }
+            let stored = change.stored(api).await?;
+            change.write(api, show, &stored, &dates.replacing_span(&stored)).await
+        }
+        Command::Delete { name } => {
+            let response = client.delete_calendar(segment(&name, "calendar")?).raw().await?;
+            show.done(&name, &response.body, &format!("deleted {name}"))
+        }
+    }
+}
+
+fn read(file: &Path, until: Option<Date>) -> Result<Dates, String> {
+    let bytes = if file == Path::new("-") {
+        text_file::bytes_of(io::stdin())
+    } else {
+        std::fs::File::open(file).and_then(text_file::bytes_of)
+    };
+    parse(&bytes.map_err(|error| error.to_string())?, until)
+}
+
+/// The content says which format it is.
+fn parse(bytes: &[u8], until: Option<Date>) -> Result<Dates, String> {
+    if bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\xd0\xcf\x11\xe0") {
+        return Err("it is a workbook or an archive: save it as CSV (UTF-8)".to_owned());
+    }
+    let text = text_file::decode(&icalendar::with_whole_characters(bytes), Comments::Lines)
+        .map_err(|error| format!("{error} (in Excel: CSV UTF-8)"))?;
+    let start = text.trim_start();
+    let dates = if start.get(..6).is_some_and(|word| word.eq_ignore_ascii_case("BEGIN:")) {
+        icalendar::read(&text, until)?
+    } else if start.starts_with(['{', '[']) {
+        Dates::of_json(&text)?
+    } else {
+        spreadsheet::read(&text)?
+    };
+    if dates.days.is_empty() && dates.weekend.is_none() {
+        return Err(dates.skipped.first().map_or("it has no dates".to_owned(), |first| {
+            format!("it has no usable dates; {first}")
+        }));
+    }
+    Ok(dates)
+}
+
+impl Change {
+    async fn stored(&self, api: &Api) -> anyhow::Result<CalendarDefinition> {
+        match api
+            .lookup()
+            .get_calendar(segment(&self.name, "calendar")?)
+            .await
+            .map_err(anyhow::Error::new)
+        {
+            Ok(calendar) if !self.replace => Ok(calendar.definition),
+            Err(error) if Exit::of_error(&error) != Exit::NotFound => Err(error),
+            _ => Ok(CalendarDefinition::default()),
+        }
+    }
+
+    async fn write(&self, api: &Api, show: Show, stored: &CalendarDefinition, dates: &Dates) -> anyhow::Result<()> {
+        let (name, mut new) = (&self.name, dates.applied_to(stored));
+        new.valid_until = self.valid_until.or(new.valid_until);
+        if let Some(days) = &self.weekend {
+            new.weekend = Some(days.iter().filter(|day| *day != "none").cloned().collect());
+        }
+        let request = if self.dry_run {
+            api.sdk().preview_calendar(name, &new)
+        } else {
+            api.sdk().put_calendar(name, &new)
+        };
+        let response = request.send().await?;
+        let Calendar {
+            warning,
+            unconfirmed_groups,
+            effect,
+            ..
+        } = response.value;
+        let removed = dates.removed.iter().map(|date| format!("removed {date}"));
+        let mut lines = if self.dry_run {
+            dates.differences(stored)
+        } else {
+            removed.collect()
+        };
+        lines.extend(effect.map(|effect| in_words(name, effect)));
+        if !self.dry_run {
+            let until = new
+                .valid_until
+                .map_or(String::new(), |until| format!(", valid until {until}"));
+            lines.push(format!(
+                "saved {name} (holidays: {}, workdays: {}{until})",
+                new.holidays.len(),
+                new.workdays.len()
+            ));
+        }
+        if show.is_for_people() {
+            print(&(lines.join("\n") + "\n"))?;
+        } else {
+            show.one(&response.body, "name")?;
+        }
+        let waiting = (!unconfirmed_groups.is_empty()).then(|| {
+            format!("the tasks of groups {unconfirmed_groups:?} follow the old calendar until their group has a leader")
+        });
+        for warning in [warning, waiting].into_iter().flatten().chain(dates.doubts(&new)) {
+            complain(&format!("warning: {warning}"));
+        }
+        Ok(())
+    }
+}
+
+fn in_words(
+    name: &str,
+    CalendarEffect {
+        tasks,
+        changes,
+        truncated,
+    }: CalendarEffect,
+) -> String {
+    let table = if changes.is_empty() {
+        format!("{}\n", RUNS.if_empty)
+    } else {
+        RUNS.render(changes, false)
+    };
+    let rest = if truncated {
+        "; there are more tasks or changes than are listed"
+    } else {
+        ""
+    };
+    format!("{table}dry run: {name} was not changed (tasks examined: {tasks}{rest})")
+}

@@ -1,0 +1,158 @@
+//! Splits a line of a crontab into its schedule, its user and its command.
+
+/// Accounts that no common program is named after.
+const USERS: [&str; 9] = [
+    "root", "www-data", "nobody", "daemon", "apache", "www", "ubuntu", "ec2-user", "munin",
+];
+/// Programs whose first argument is often a path, as a user's command is. A version number may follow the name.
+const PROGRAMS: [&str; 28] = [
+    "sh",
+    "bash",
+    "zsh",
+    "cd",
+    "test",
+    "python",
+    "php",
+    "perl",
+    "ruby",
+    "node",
+    "nice",
+    "nohup",
+    "sudo",
+    "flock",
+    "find",
+    "rm",
+    "cp",
+    "mv",
+    "cat",
+    "touch",
+    "rsync",
+    "source",
+    "exec",
+    "env",
+    "time",
+    "chronic",
+    "run-parts",
+    "logrotate",
+];
+const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
+
+/// What the user has said of the columns.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::cli::import) struct Columns {
+    pub(in crate::cli::import) has_users: Option<bool>,
+    /// A line with six time fields begins with the second.
+    pub(in crate::cli::import) has_seconds: bool,
+}
+
+pub(super) struct Line<'a> {
+    pub(super) schedule: String,
+    pub(super) user: Option<&'a str>,
+    pub(super) command: &'a str,
+}
+
+impl Columns {
+    /// The same with a column of users, if nothing was said, every line could have one, and some line surely has.
+    pub(super) fn guess_users<'a>(self, lines: impl Iterator<Item = &'a str>) -> Option<Self> {
+        let words: Vec<_> = lines.map(|line| first_word(time_fields(line).1)).collect();
+        let could_all = words
+            .iter()
+            .all(|(word, rest)| word.is_empty() || is_name(word) && !rest.is_empty());
+        let is_sure = could_all && words.iter().any(|(word, _)| USERS.contains(word));
+        (self.has_users.is_none() && is_sure).then_some(Self {
+            has_users: Some(true),
+            ..self
+        })
+    }
+
+    pub(super) fn split(self, line: &str) -> Result<Line<'_>, String> {
+        let (fields, rest) = time_fields(line);
+        let refuse = |why: &str| Err(why.to_owned());
+        match fields[..] {
+            ["@reboot"] => return refuse("@reboot: it runs when a machine starts, but xcron schedules only by time"),
+            [_, _, _, _, _, _] if !self.has_seconds => {
+                return refuse("it has 6 time fields: if the first is the second, pass --seconds");
+            }
+            _ if fields.len() > 6 => {
+                return refuse("it has 7 time fields: create its task with 'xcron task create --dialect quartz'");
+            }
+            _ => {}
+        }
+        let (user, command) = match (self.has_users, first_word(rest)) {
+            (Some(true), (word, _)) if !word.is_empty() && !is_name(word) => {
+                return Err(format!(
+                    "{word:?} is not a user's name: if the crontab has no user column, pass --no-users"
+                ));
+            }
+            (Some(true), (user, command)) => (Some(user), command),
+            (None, (word, _)) if USERS.contains(&word) => {
+                return Err(format!(
+                    "{word:?} looks like a user, but other lines have none: pass --users or --no-users"
+                ));
+            }
+            _ => (None, rest),
+        };
+        match (user, command) {
+            (Some(_), "") => return refuse("it has no command: if the crontab has no user column, pass --no-users"),
+            (None, "") => return refuse("it has no command"),
+            _ if fields.contains(&"?") => {
+                return refuse("it has ?, which cron does not know: create its task with 'xcron task create --dialect'");
+            }
+            _ => {}
+        }
+        if command.starts_with('-') {
+            return Err(format!(
+                "{:?} is an option of cron that xcron does not have: remove it",
+                first_word(command).0
+            ));
+        }
+        Ok(Line {
+            schedule: fields.join(" "),
+            user,
+            command,
+        })
+    }
+
+    /// A note if the command may begin with a user.
+    pub(super) fn doubt(self, line: &Line<'_>) -> Option<String> {
+        let is_program =
+            |word: &str| PROGRAMS.contains(&word.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.'));
+        let (word, rest) = first_word(line.command);
+        let is_command = rest.starts_with(['/', '[']) || is_program(first_word(rest).0);
+        (self.has_users.is_none() && is_name(word) && !is_program(word) && is_command)
+            .then(|| format!("{word:?} is read as the program; if it is a user, pass --users"))
+    }
+}
+
+/// A macro, or five fields and any that follow. Also returns the rest of the line.
+fn time_fields(line: &str) -> (Vec<&str>, &str) {
+    let (mut fields, mut rest) = (Vec::new(), line);
+    let least = if line.starts_with('@') { 1 } else { 5 };
+    loop {
+        let (word, after) = first_word(rest);
+        if word.is_empty() || fields.len() >= least && !(least > 1 && is_time_field(word)) {
+            return (fields, rest);
+        }
+        fields.push(word);
+        rest = after;
+    }
+}
+
+fn first_word(text: &str) -> (&str, &str) {
+    let (word, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
+    (word, rest.trim_start())
+}
+
+/// Whether it could be a day of the week or a year.
+fn is_time_field(word: &str) -> bool {
+    word.split([',', '-', '/', '#']).all(|part| {
+        let value = part.strip_suffix('L').unwrap_or(part);
+        let is_number = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_digit());
+        is_number || ["*", "?"].contains(&value) || WEEKDAYS.iter().any(|day| day.eq_ignore_ascii_case(value))
+    })
+}
+
+fn is_name(word: &str) -> bool {
+    word.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+        && word.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+}

@@ -1,0 +1,267 @@
+//! Finds the tasks that a crontab's last import has made, so that an edited line updates its task. No I/O.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::cli::import::crontab::program;
+use crate::cli::import::found::{Found, Job};
+use crate::cli::task::body::replacing;
+use xcron_core::task::secret::masked;
+use xcron_types::task::{CallbackPatch, Definition, DefinitionPatch, Schedule};
+
+/// The label that names the crontab of a task.
+const LABEL: &str = "crontab";
+
+/// A task that some crontab's import has made for this URL.
+#[derive(Debug)]
+pub(super) struct Existing {
+    id: String,
+    /// `None` for a task of a release that set no label.
+    source: Option<String>,
+    command: String,
+    body: Value,
+    definition: Definition,
+}
+
+/// What becomes of the jobs that have a task, by its id: `None` if it stays as it is.
+pub(super) type Updates = BTreeMap<String, Option<Update>>;
+
+#[derive(Debug)]
+pub(super) struct Update {
+    pub(super) patch: DefinitionPatch,
+    /// What changes, for people.
+    pub(super) changes: Vec<String>,
+}
+
+impl Existing {
+    /// `shells` has the commands of the worker's file, by job.
+    pub(super) fn of(id: String, definition: Definition, to: &str, shells: &BTreeMap<String, String>) -> Option<Self> {
+        let (_, digest) = id.rsplit_once('-')?;
+        let (url, callback) = (to.replace("{id}", &id), &definition.callback);
+        if digest.len() != 8
+            || u32::from_str_radix(digest, 16).is_err()
+            || callback.url != url && callback.url != masked(&url)
+        {
+            return None;
+        }
+        let body: Value = serde_json::from_str(callback.body.as_ref()?.as_str()).ok()?;
+        let of_worker = || (body["job"] == id).then(|| shells.get(&id).cloned().unwrap_or_default());
+        Some(Self {
+            command: body["command"].as_str().map(str::to_owned).or_else(of_worker)?,
+            source: definition.labels.get(LABEL).cloned(),
+            id,
+            body,
+            definition,
+        })
+    }
+
+    fn has_command(&self, job: &Job) -> bool {
+        self.command == job.command && self.body["user"].as_str() == job.user.as_deref()
+    }
+
+    fn has_line(&self, job: &Job) -> bool {
+        job.task["schedule"]["cron"].as_str() == self.definition.schedule.cron.as_deref()
+    }
+
+    /// Keeps what was added to the task after its import, such as a calendar.
+    fn update(&self, job: &Job, source: &str) -> anyhow::Result<Option<Update>> {
+        let (stored, mut patch, mut changes) = (&self.definition, DefinitionPatch::default(), Vec::new());
+        let line: Schedule = serde_json::from_str(&job.task["schedule"].to_string())?;
+        let (old_cron, old_zone) = (&stored.schedule.cron, &stored.schedule.timezone);
+        if (old_cron, old_zone) != (&line.cron, &line.timezone) {
+            let old: Vec<&str> = [old_cron, old_zone].into_iter().flatten().map(String::as_str).collect();
+            changes.push(format!("the schedule was {:?}", old.join(" ")));
+            let kept = if old_cron.is_some() {
+                stored.schedule.clone()
+            } else {
+                Schedule::default()
+            };
+            patch.schedule = Schedule {
+                cron: line.cron,
+                timezone: line.timezone,
+                dialect: None,
+                ..kept
+            }
+            .into();
+        }
+        if self.command != job.command {
+            changes.push(format!("the command was {:?}", self.command));
+        }
+        let body = &job.task["callback"]["body"];
+        let differing = ["stdin", "user", "environment"]
+            .into_iter()
+            .filter(|field| self.body[field] != body[field]);
+        changes.extend(differing.map(|field| format!("its {field} has changed")));
+        if self.body != *body {
+            let body = replacing(stored.callback.body.as_ref(), &body.clone().into())?;
+            patch.callback = CallbackPatch {
+                body: body.into(),
+                ..CallbackPatch::default()
+            }
+            .into();
+        }
+        if self.source.is_none() {
+            patch.labels = BTreeMap::from([(LABEL.to_owned(), Some(source.to_owned()))]).into();
+            changes.push(format!("it gets the label {LABEL}={source}"));
+        }
+        Ok((!changes.is_empty()).then_some(Update { patch, changes }))
+    }
+}
+
+/// Whether a task may be that of a job.
+type Sign<'a> = &'a dyn Fn(&Job, &Existing) -> bool;
+
+/// Gives each job the id of its task, if it has one, and notes the tasks that no line accounts for.
+pub(super) fn reconcile(
+    found: &mut Found,
+    mut existing: Vec<Existing>,
+    source: &str,
+    to: &str,
+) -> anyhow::Result<Updates> {
+    let is_ours = |task: &Existing| task.source.as_deref() == Some(source);
+    let may_be_ours = |task: &Existing| is_ours(task) || task.source.is_none();
+    // From the surest sign to the weakest.
+    let signs: [Sign<'_>; 5] = [
+        &|job, task| task.id == job.id && task.has_command(job) && task.has_line(job),
+        &|job, task| may_be_ours(task) && task.has_command(job) && task.has_line(job),
+        &|job, task| may_be_ours(task) && task.id == job.id,
+        &|job, task| is_ours(task) && task.has_command(job),
+        &|job, task| is_ours(task) && task.has_line(job) && program(&task.command) == program(&job.command),
+    ];
+    let mut taken: Vec<String> = existing.iter().map(|task| task.id.clone()).collect();
+    let mut tasks: Vec<Option<Existing>> = found.jobs.iter().map(|_| None).collect();
+    for sign in signs {
+        for (job, task) in found.jobs.iter().zip(&mut tasks).filter(|(_, task)| task.is_none()) {
+            *task = existing
+                .iter()
+                .position(|other| sign(job, other))
+                .map(|at| existing.remove(at));
+        }
+    }
+    let (mut updates, mut commands) = (Updates::new(), std::mem::take(&mut found.commands));
+    for (job, task) in found.jobs.iter_mut().zip(tasks) {
+        let id = task
+            .as_ref()
+            .map_or_else(|| free_id(&job.id, &taken), |task| task.id.clone());
+        taken.push(id.clone());
+        found
+            .commands
+            .extend(commands.remove(&job.id).map(|command| (id.clone(), command)));
+        rename(job, id, to);
+        job.task.insert("labels".to_owned(), json!({ LABEL: source }));
+        if let Some(task) = task {
+            updates.insert(task.id.clone(), task.update(job, source)?);
+            continue;
+        }
+        for Existing { id, source, .. } in existing.iter().filter(|task| task.has_command(job)) {
+            let advice = source
+                .as_ref()
+                .map_or("delete it".to_owned(), |source| format!("pass --source {source:?}"));
+            let text =
+                format!("task {id} runs the same command, and both will run; if this line replaces it, {advice}");
+            found.notes.push((job.place.clone(), text));
+        }
+    }
+    for Existing { id, command, .. } in existing.iter().filter(|task| is_ours(task)) {
+        found.note(
+            id,
+            format!("it runs {command:?}, which no imported line has now; to stop it: xcron task delete {id}"),
+        );
+    }
+    Ok(updates)
+}
+
+/// The task of an edited line keeps the id of the line as it was, which may come back.
+fn free_id(id: &str, taken: &[String]) -> String {
+    let (name, mut id) = (id.rsplit_once('-').map_or(id, |(name, _)| name), id.to_owned());
+    while taken.contains(&id) {
+        id = format!("{name}-{:08x}", crc32fast::hash(id.as_bytes()));
+    }
+    id
+}
+
+fn rename(job: &mut Job, id: String, to: &str) {
+    let callback = &mut job.task["callback"];
+    callback["url"] = json!(to.replace("{id}", &id));
+    if let Some(name) = callback["body"].get_mut("job") {
+        *name = json!(id);
+    }
+    job.id = id;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::import::crontab::{Columns, read};
+    use crate::cli::import::found::Setting;
+
+    const TO: &str = "http://h/run/{id}";
+
+    /// What an import of `text` finds after one of `before`, which was named `main`. Also returns the ids of the first.
+    fn again(before: &str, text: &str, source: &str) -> (Vec<String>, Found, Updates) {
+        let setting = Setting {
+            now_ms: 0,
+            timezone: "UTC",
+            to: Some(TO),
+        };
+        let [mut first, mut second] = [before, text].map(|text| {
+            read(
+                text,
+                Columns {
+                    has_users: None,
+                    has_seconds: false,
+                },
+                &setting,
+            )
+        });
+        reconcile(&mut first, Vec::new(), "main", TO).expect("nothing to compare");
+        let existing = first.jobs.iter().map(|job| {
+            let definition = serde_json::from_str(&json!(job.task).to_string()).expect("a definition");
+            Existing::of(job.id.clone(), definition, TO, &BTreeMap::new()).expect("it is of a crontab")
+        });
+        let updates = reconcile(&mut second, existing.collect(), source, TO).expect("valid bodies");
+        (first.jobs.into_iter().map(|job| job.id).collect(), second, updates)
+    }
+
+    #[test]
+    fn an_edited_line_updates_its_task() {
+        for (text, change) in [
+            ("PATH=/bin\n0 4 * * * bill.sh -a", "its environment has changed"),
+            ("0 5 * * * bill.sh -a", r#"the schedule was "0 4 * * * UTC""#),
+            ("0 4 * * * bill.sh -b", r#"the command was "bill.sh -a""#),
+        ] {
+            let (ids, found, updates) = again("0 4 * * * bill.sh -a", text, "main");
+            assert_eq!((&found.jobs[0].id, &found.notes[..]), (&ids[0], &[][..]));
+            assert_eq!(updates[&ids[0]].as_ref().expect("changed").changes, [change]);
+        }
+    }
+
+    #[test]
+    fn an_unchanged_line_keeps_its_task_beside_a_new_one_with_the_same_command() {
+        let (ids, found, updates) = again("0 4 * * * a", "0 5 * * * a\n0 4 * * * a", "main");
+        assert_eq!((&found.jobs[1].id, updates.len()), (&ids[0], 1));
+        assert!(updates[&ids[0]].is_none());
+    }
+
+    #[test]
+    fn the_task_of_a_removed_line_is_named() {
+        let (ids, found, _) = again("0 4 * * * a\n0 5 * * * b", "0 4 * * * a", "main");
+        assert!(
+            found.notes[0].1.ends_with(&format!("xcron task delete {}", ids[1])),
+            "{:?}",
+            found.notes
+        );
+    }
+
+    #[test]
+    fn the_task_of_another_crontab_is_named_and_left_alone() {
+        let (ids, found, updates) = again("ENV=a\n0 4 * * * x", "ENV=b\n0 4 * * * x", "other");
+        assert!(updates.is_empty() && found.jobs[0].id != ids[0]);
+        assert!(
+            found.notes[0].1.contains(&ids[0]) && found.notes[0].1.contains(r#"--source "main""#),
+            "{:?}",
+            found.notes
+        );
+    }
+}

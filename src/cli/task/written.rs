@@ -1,0 +1,41 @@
+//! What the response to a write of a task says besides its result: notes, and the findings of a dry run.
+
+use crate::cli::output::Show;
+use crate::cli::{complain, print};
+use xcron_client::Request;
+use xcron_types::explain::RenderedRequest;
+use xcron_types::tasks::{TaskRevision, WriteResponse};
+use xcron_types::text::escaped;
+
+pub(super) fn report_notes(body: &[u8]) {
+    let notes = serde_json::from_slice(body).map(|written: WriteResponse| written.notes);
+    for note in notes.unwrap_or_default() {
+        complain(&format!("note: {note}"));
+    }
+}
+
+pub(super) async fn dry_run(show: Show, write: Request<TaskRevision>) -> anyhow::Result<()> {
+    let response = write.dry_run().send().await?;
+    if !show.is_for_people() {
+        return show.one(&response.body, "id");
+    }
+    let found = response.value;
+    let mut lines = [found.text, found.notes].concat();
+    let runs = found
+        .next
+        .into_iter()
+        .map(|run| run.local.unwrap_or_else(|| run.at.to_string()));
+    lines.extend(runs.map(|run| format!("run: {run}")));
+    if let Some(RenderedRequest { url, headers, body }) = found.request {
+        lines.push(format!("url: {url}"));
+        lines.extend(headers.iter().map(|(name, value)| format!("header: {name}: {value}")));
+        lines.extend(body.map(|body| format!("body: {body}")));
+    }
+    lines.push("dry run: nothing was changed".to_owned());
+    Ok(print(
+        &lines
+            .iter()
+            .map(|line| escaped(line).into_owned() + "\n")
+            .collect::<String>(),
+    )?)
+}

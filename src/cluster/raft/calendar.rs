@@ -1,0 +1,65 @@
+//! Changes a group's copy of a calendar, so that no run that is due after the change begins under the old version.
+//!
+//! The change takes effect a little after it is proposed. If its commit takes longer, the runs of the calendar wait for it.
+
+use crate::raft::error::ProposeError;
+use crate::raft::group::Group;
+use xcron_core::calendar::CalendarId;
+use xcron_core::op::Op;
+use xcron_core::op::calendar::{CalendarOp, CalendarUpdate};
+use xcron_runtime::clock::Clock;
+use xcron_types::limits::CALENDAR_DELAY_MS;
+
+/// A change that may not be applied yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ProposedChange {
+    id: CalendarId,
+    /// A later leadership begins when all earlier entries are applied or lost.
+    generation: u64,
+    version: u64,
+    at_ms: u64,
+}
+
+impl Group {
+    pub async fn set_calendar(&self, update: CalendarUpdate, clock: &dyn Clock) -> Result<(), ProposeError> {
+        let generation = self.leads().ok_or(ProposeError::NotLeader)?.generation;
+        let change = {
+            // The time is read under the lock: whoever has missed the change has read an earlier time.
+            let mut changes = self.0.calendar_changes.lock();
+            let change = ProposedChange {
+                id: CalendarId::of_key(&update.key),
+                generation,
+                version: update.version,
+                at_ms: clock.wall_ms() + CALENDAR_DELAY_MS,
+            };
+            changes.retain(|other| other.generation == generation);
+            // A removal moves no run.
+            changes.extend(update.days.is_some().then_some(change));
+            change
+        };
+        let op = Op::Calendar(Box::new(CalendarOp::Set {
+            update,
+            at_ms: change.at_ms,
+        }));
+        let result = self.propose(&op).await;
+        let mut changes = self.0.calendar_changes.lock();
+        match result {
+            Ok(_) => changes.retain(|other| other.id != change.id || other.version > change.version),
+            Err(ProposeError::Unknown) => {}
+            Err(ProposeError::NotLeader | ProposeError::Overloaded) => {
+                if let Some(own) = changes.iter().position(|other| *other == change) {
+                    changes.swap_remove(own);
+                }
+            }
+        }
+        result.map(drop)
+    }
+
+    /// The highest version of a calendar that this leadership has proposed for a time before `now_ms`, and not seen applied.
+    pub fn proposed_calendar(&self, id: CalendarId, generation: u64, now_ms: u64) -> Option<u64> {
+        let changes = self.0.calendar_changes.lock();
+        let is_in_force =
+            |change: &&ProposedChange| (change.id, change.generation) == (id, generation) && change.at_ms < now_ms;
+        changes.iter().filter(is_in_force).map(|change| change.version).max()
+    }
+}

@@ -1,0 +1,50 @@
+//! Checks `paused` and `progress` of a new task.
+
+use crate::task::{Definition, Outset};
+use xcron_types::json::{Invalid, RawJson, Timestamp, must_be, parse};
+use xcron_types::limits::NOTE_CHARS_MAX;
+use xcron_types::task::Progress;
+use xcron_types::tasks::PauseRequest;
+
+#[derive(serde::Deserialize)]
+struct Paused {
+    paused: PauseRequest,
+}
+
+/// `None` for a task that begins as usual.
+pub(super) fn read(paused: Option<&RawJson>, progress: Option<Progress>) -> Result<Option<Box<Outset>>, Invalid> {
+    let request = match paused.map(RawJson::as_str) {
+        None | Some("false") if progress.is_none() => return Ok(None),
+        None | Some("false") => None,
+        Some("true") => Some(PauseRequest::default()),
+        // Inside its field, so that an error has the whole path.
+        Some(object) => Some(parse::<Paused>(format!(r#"{{"paused":{object}}}"#).as_bytes())?.paused),
+    };
+    let Progress {
+        created_at,
+        runs,
+        last_success,
+    } = progress.unwrap_or_default();
+    Ok(Some(Box::new(Outset {
+        pause: request.map(|request| pause(request, "paused.note")).transpose()?,
+        created_ms: created_at.map(Timestamp::as_millis),
+        runs: runs.unwrap_or(0),
+        last_success_ms: last_success.map(Timestamp::as_millis),
+    })))
+}
+
+/// The end and the note of a pause.
+pub fn pause(PauseRequest { until, note }: PauseRequest, note_field: &str) -> Result<(Option<u64>, String), Invalid> {
+    let note = note.unwrap_or_default();
+    if note.chars().count() > NOTE_CHARS_MAX {
+        return Err(must_be(note_field, format_args!("at most {NOTE_CHARS_MAX} characters")));
+    }
+    Ok((until.map(Timestamp::as_millis), note))
+}
+
+pub(super) fn check(outset: &Outset, definition: &Definition) -> Result<(), Invalid> {
+    if (1..=outset.runs).contains(&definition.bounds.runs_max) {
+        return Err(must_be("progress.runs", "less than `schedule.max_runs`"));
+    }
+    Ok(())
+}

@@ -1,0 +1,119 @@
+//! What a decision depends on besides the task: its calendar, and the state in which a new task begins.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use crate::apply::View;
+use crate::calendar::{CalendarCopy, CalendarId, catch_up};
+use crate::form::invalid::malformed;
+use crate::intent::decide::{Decider, Decision, Undecided, written};
+use crate::intent::{Intent, Rejection};
+use crate::op::Op;
+use crate::op::calendar::{CalendarOp, SeenCalendar, Terms};
+use crate::task::{Definition, Outset, TaskState};
+
+impl<V: View> Decider<'_, V> {
+    /// The operation that must come first, if the write depends on a next due time that is behind the task's calendar.
+    pub(super) fn catch_up(&self, state: &TaskState) -> Result<Option<Decision>, Undecided<V::Error>> {
+        let is_independent = matches!(
+            self.request.intent,
+            Intent::Create(_) | Intent::Delete(_) | Intent::Run | Intent::Redrive(_)
+        );
+        let Some(id) = state.extract.calendar.filter(|_| !is_independent) else {
+            return Ok(None);
+        };
+        let Ok(Some(timetable)) = self.task(state)?.timetable() else {
+            return Ok(None);
+        };
+        let Some(since_ms) = timetable.business().map(|business| business.calendar.since_ms) else {
+            return Ok(None);
+        };
+        let seen = SeenCalendar { id, since_ms };
+        self.calendar.set(Some(seen));
+        Ok(catch_up(self.key, &timetable, state, self.expire_ms()).map(|moved| {
+            let op = CalendarOp::Move {
+                seen,
+                moves: vec![moved],
+            };
+            Decision::Propose(Op::Calendar(Box::new(op)), written(state.revision))
+        }))
+    }
+
+    /// The definition with its calendar attached. Only a task that names a deleted calendar already may go on using it.
+    pub(super) fn with_calendar<'d>(
+        &self,
+        definition: &'d Definition,
+    ) -> Result<Cow<'d, Definition>, Undecided<V::Error>> {
+        let Some(used) = &definition.bounds.calendar else {
+            return Ok(Cow::Borrowed(definition));
+        };
+        let id = CalendarId::of(self.request.id.namespace(), &used.name);
+        let known = self.calendar.get().filter(|seen| seen.id == id);
+        let copy = CalendarCopy::read(self.view, id).map_err(Undecided::View)?;
+        let copy = copy.filter(|copy| !copy.is_deleted || known.is_some());
+        let CalendarCopy { calendar, .. } = copy.ok_or_else(|| Rejection::UnknownCalendar(used.name.clone()))?;
+        self.calendar.set(known.or(Some(SeenCalendar {
+            id,
+            since_ms: calendar.since_ms,
+        })));
+        let mut definition = definition.clone();
+        if let Some(used) = &mut definition.bounds.calendar {
+            used.attached = Some(Arc::new(calendar));
+        }
+        Ok(Cow::Owned(definition))
+    }
+
+    fn outset(&self) -> Option<&Outset> {
+        match &self.request.intent {
+            Intent::Create(definition) | Intent::Put(definition, _) | Intent::Arm(definition, ..) => {
+                definition.outset.as_deref()
+            }
+            _ => None,
+        }
+    }
+
+    /// The creation time of a new task. Checks its outset.
+    pub(super) fn created_ms(&self) -> Result<u64, Rejection> {
+        let Some(outset) = self.outset() else {
+            return Ok(self.received_ms);
+        };
+        if matches!(outset.pause, Some((Some(until_ms), _)) if until_ms <= self.received_ms) {
+            return Err(Rejection::Invalid(malformed("`paused.until` is in the past")));
+        }
+        Ok(outset.created_ms.unwrap_or(u64::MAX).min(self.received_ms))
+    }
+
+    /// A `PUT` does not pause a task that exists, and must not seem to.
+    pub(super) fn check_outset(&self, state: &TaskState) -> Result<(), Rejection> {
+        if self.outset().is_some() && state.pause.is_none() {
+            let message = "`paused` applies only to a new task, and this one exists: call POST /v1/tasks/{id}/pause";
+            return Err(Rejection::Invalid(malformed(message)));
+        }
+        Ok(())
+    }
+
+    pub(super) fn with_terms(&self, decision: Decision) -> Decision {
+        let Decision::Propose(op, written) = decision else {
+            return decision;
+        };
+        let sets_due = match &op {
+            Op::Resume(_) | Op::SkipNext(_) | Op::Touch(_) => true,
+            Op::Amend(_) => false,
+            op => op.task().is_some(),
+        };
+        let calendar = self.calendar.get().filter(|_| sets_due);
+        let outset = self
+            .outset()
+            .filter(|_| written.is_new)
+            .map(|outset| (outset.clone(), self.received_ms));
+        if calendar.is_none() && outset.is_none() {
+            return Decision::Propose(op, written);
+        }
+        let terms = Terms {
+            key: self.key,
+            calendar,
+            outset,
+        };
+        Decision::Propose(Op::With(Box::new(terms), Box::new(op)), written)
+    }
+}

@@ -1,0 +1,232 @@
+//! Placeholders in a callback: checks them, and replaces them for one run (doc/api/placeholders.md).
+//!
+//! Their values depend only on the run and on what the task's state has fixed for it, never on the time of sending.
+
+mod placeholder;
+#[cfg(test)]
+mod tests;
+
+use std::fmt::Write;
+
+use crate::schedule::{LocalClock, Shift, steps};
+use crate::task::{BodyForm, Callback, Definition, FireKey, Overlap, Task, TaskState};
+use placeholder::{Name, Piece, Values, pieces};
+use xcron_types::json::{Fault, Invalid};
+use xcron_types::limits::{PLACEHOLDERS_MAX, SCHEDULE_STEPS_MAX};
+
+/// 2027-09-29T12:34:56.789Z, a Wednesday in September: its names are the longest.
+const SAMPLE_MS: u64 = 1_822_221_296_789;
+
+/// Where a text stands, which decides how values are escaped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Place {
+    Url,
+    Header,
+    Text,
+    /// Within a string of JSON that is sent as text.
+    Json,
+    Markup,
+}
+
+/// The callback of one run. A placeholder that cannot be replaced stays as it is: [`check`] cannot see stored secrets.
+pub fn render(task: &Task, state: &TaskState, fire: FireKey) -> Callback {
+    let (definition, fixed) = (&task.definition, state.fixed(fire));
+    let previous = || steps::within(SCHEDULE_STEPS_MAX, || task.timetable().ok()??.previous(fire.due_ms))?;
+    let last_success_ms = if fire.is_backfill() {
+        previous()
+    } else {
+        fixed.last_success_ms
+    };
+    let start_ms = definition.bounds.start_ms.unwrap_or(task.created_ms);
+    let calendar = definition
+        .bounds
+        .calendar
+        .as_ref()
+        .and_then(|used| used.attached.as_ref());
+    let values = Values {
+        task: task.id.id(),
+        run: fire.id(task.id.key(), fixed.revision).to_string(),
+        due_ms: fire.due_ms,
+        last_success_ms: last_success_ms.unwrap_or(start_ms).min(fire.due_ms),
+        clock: clock_of(definition),
+        calendar: calendar.map(|calendar| calendar.as_of(fixed.calendar_ms)),
+    };
+    rewritten(&definition.callback, |_, place, text| {
+        let piece = |piece: Piece<'_>| match piece {
+            Piece::Text(text) => text.to_owned(),
+            Piece::Placeholder(text, placeholder) => {
+                let value = placeholder.and_then(|placeholder| placeholder.value(&values));
+                value.map_or_else(|_| text.to_owned(), |value| place.escaped(&value))
+            }
+        };
+        pieces(text).map(piece).collect()
+    })
+}
+
+pub fn uses_last_success(callback: &Callback) -> bool {
+    let mut is_used = false;
+    rewritten(callback, |_, _, text| {
+        is_used |= pieces(text)
+            .any(|piece| matches!(piece, Piece::Placeholder(_, Ok(found)) if found.name == Name::LastSuccess));
+        String::new()
+    });
+    is_used
+}
+
+/// Refuses placeholders that are unknown, or that this task cannot have.
+pub fn check(definition: &Definition) -> Result<(), Invalid> {
+    let callback = &definition.callback;
+    let invalid = |message: String| Invalid::new(Fault::BadTemplate, message);
+    if callback.batch_max().is_some() {
+        let why = "`callback.template` cannot be combined with `callback.batch`: each item of a batch has its task, id and due time";
+        return Err(invalid(why.to_owned()));
+    }
+    let values = Values {
+        task: "",
+        run: String::new(),
+        due_ms: SAMPLE_MS,
+        last_success_ms: SAMPLE_MS,
+        clock: clock_of(definition),
+        calendar: None,
+    };
+    let (mut count, mut first_error) = (0, None);
+    rewritten(callback, |field, place, text| {
+        for piece in pieces(text) {
+            let Piece::Placeholder(text, placeholder) = piece else {
+                continue;
+            };
+            count += 1;
+            let checked = placeholder.and_then(|placeholder| {
+                let has_business_days = placeholder
+                    .shifts
+                    .iter()
+                    .any(|shift| matches!(shift, Shift::BusinessDays(_)));
+                let problem = match placeholder.value(&values)? {
+                    _ if count > PLACEHOLDERS_MAX => {
+                        return Err(format!("is one too many: the limit is {PLACEHOLDERS_MAX}"));
+                    }
+                    _ if has_business_days && definition.bounds.calendar.is_none() => {
+                        "counts business days, which needs `schedule.calendar`"
+                    }
+                    _ if placeholder.name == Name::LastSuccess && definition.overlap == Overlap::Allow => {
+                        "needs one run at a time: set `overlap` to \"queue_one\" or \"skip\""
+                    }
+                    value if place == Place::Header && !value.is_ascii() => "must be ASCII in a header",
+                    _ => return Ok(()),
+                };
+                Err(problem.to_owned())
+            });
+            if let Err(problem) = checked {
+                let shown: String = text.chars().take(40).collect();
+                first_error.get_or_insert(format!("`{field}`: the placeholder {shown:?} {problem}"));
+            }
+        }
+        String::new()
+    });
+    first_error.map_or(Ok(()), |message| Err(invalid(message)))
+}
+
+/// Refuses a placeholder in the host, before the URL is checked as a whole.
+pub fn check_host(url: &str) -> Result<(), Invalid> {
+    if split_origin(url).0.contains("{{") {
+        return Err(Invalid::new(
+            Fault::BadTemplate,
+            "`callback.url` can have placeholders only in its path and query",
+        ));
+    }
+    Ok(())
+}
+
+fn split_origin(url: &str) -> (&str, &str) {
+    let host_at = url.find("://").map_or(0, |at| at + 3);
+    url.split_at(
+        url[host_at..]
+            .find(['/', '\\', '?', '#'])
+            .map_or(url.len(), |at| host_at + at),
+    )
+}
+
+fn clock_of(definition: &Definition) -> LocalClock {
+    let named = definition.timezone().and_then(|zone| LocalClock::new(zone).ok());
+    named.unwrap_or_else(|| LocalClock::new("UTC").expect("the bundled database has UTC"))
+}
+
+/// The callback with each text that may have placeholders replaced. `replace` also gets the path of its field.
+fn rewritten(callback: &Callback, mut replace: impl FnMut(&str, Place, &str) -> String) -> Callback {
+    let mut new = callback.clone();
+    let (origin, rest) = split_origin(&callback.url);
+    new.url = origin.to_owned() + &replace("callback.url", Place::Url, rest);
+    for (_, value) in &mut new.headers {
+        *value = replace("callback.headers", Place::Header, value);
+    }
+    let body = String::from_utf8_lossy(&callback.body);
+    new.body = match callback.form {
+        BodyForm::Json => with_json_values(&body, |text| replace("callback.body", Place::Text, text)).into(),
+        BodyForm::Text => replace(
+            "callback.body_text",
+            Place::of_media_type(callback.content_type()),
+            &body,
+        )
+        .into(),
+        BodyForm::Bytes => return new,
+    };
+    new
+}
+
+/// Valid JSON with the string values replaced that have a placeholder. All other bytes stay.
+fn with_json_values(mut json: &str, mut replace: impl FnMut(&str) -> String) -> String {
+    let mut new = String::with_capacity(json.len());
+    while let Some(start) = json.find('"') {
+        let mut strings =
+            serde_json::Deserializer::from_str(&json[start..]).into_iter::<&serde_json::value::RawValue>();
+        let Some(Ok(string)) = strings.next() else { break };
+        let (written, rest) = json[start..].split_at(string.get().len());
+        new += &json[..start];
+        match serde_json::from_str::<String>(written) {
+            Ok(text) if text.contains("{{") && !rest.trim_start().starts_with(':') => {
+                new += &serde_json::Value::from(replace(&text)).to_string();
+            }
+            _ => new += written,
+        }
+        json = rest;
+    }
+    new + json
+}
+
+impl Place {
+    fn of_media_type(content_type: &str) -> Self {
+        let media_type = content_type
+            .split(';')
+            .next()
+            .unwrap_or_default()
+            .trim()
+            .to_ascii_lowercase();
+        let kinds = [
+            ("x-www-form-urlencoded", Self::Url),
+            ("json", Self::Json),
+            ("xml", Self::Markup),
+            ("html", Self::Markup),
+        ];
+        kinds
+            .iter()
+            .find(|(end, _)| media_type.ends_with(end))
+            .map_or(Self::Text, |(_, place)| *place)
+    }
+
+    fn escaped(self, value: &str) -> String {
+        let mut escaped = String::with_capacity(value.len());
+        for c in value.chars() {
+            let written = match self {
+                Self::Url if !c.is_ascii_alphanumeric() && !"-._~".contains(c) => c
+                    .encode_utf8(&mut [0; 4])
+                    .bytes()
+                    .try_for_each(|byte| write!(escaped, "%{byte:02X}")),
+                Self::Json if matches!(c, '"' | '\\') => write!(escaped, "\\{c}"),
+                Self::Markup if "&<>\"'".contains(c) => write!(escaped, "&#{};", u32::from(c)),
+                _ => escaped.write_char(c),
+            };
+            written.expect("a string takes every text");
+        }
+        escaped
+    }
+}

@@ -1,0 +1,137 @@
+//! The syntax and the value of one placeholder: `{{name}}`, or for an instant `{{name-1d+2h:format}}`.
+
+use crate::schedule::{CalendarVersion, LocalClock, Shift};
+use xcron_types::limits::{BUSINESS_DAYS_MAX, PLACEHOLDER_BYTES_MAX};
+
+const UNKNOWN: &str =
+    "is unknown: use task, run, due or last_success, as in {{due-1d:%Y-%m-%d}}; write {{{{ for a literal {{";
+const BAD_OFFSET: &str = "has an invalid offset: write + or -, a number below 1000, and s, m, h, d, w, mo, y or bd";
+
+pub(super) enum Piece<'t> {
+    Text(&'t str),
+    /// As it was written, and what that means. An error completes a sentence about it.
+    Placeholder(&'t str, Result<Placeholder<'t>, String>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Name {
+    Task,
+    Run,
+    Due,
+    LastSuccess,
+}
+
+pub(super) struct Placeholder<'t> {
+    pub(super) name: Name,
+    pub(super) shifts: Vec<Shift>,
+    format: Option<&'t str>,
+}
+
+/// What the placeholders of one run stand for.
+pub(super) struct Values<'v> {
+    pub(super) task: &'v str,
+    pub(super) run: String,
+    pub(super) due_ms: u64,
+    pub(super) last_success_ms: u64,
+    pub(super) clock: LocalClock,
+    pub(super) calendar: Option<CalendarVersion<'v>>,
+}
+
+pub(super) fn pieces(mut text: &str) -> impl Iterator<Item = Piece<'_>> {
+    std::iter::from_fn(move || {
+        let (piece, length) = match text.find("{{") {
+            _ if text.is_empty() => return None,
+            _ if text.starts_with("{{{{") => (Piece::Text("{{"), 4),
+            // The brace of a JSON object, before a placeholder.
+            _ if text.starts_with("{{{") => (Piece::Text("{"), 1),
+            Some(0) => match text.find("}}") {
+                Some(end) => (
+                    Piece::Placeholder(&text[..end + 2], Placeholder::parse(&text[2..end])),
+                    end + 2,
+                ),
+                None => (
+                    Piece::Placeholder(text, Err("has no closing }}".to_owned())),
+                    text.len(),
+                ),
+            },
+            start => (
+                Piece::Text(&text[..start.unwrap_or(text.len())]),
+                start.unwrap_or(text.len()),
+            ),
+        };
+        text = &text[length..];
+        Some(piece)
+    })
+}
+
+impl<'t> Placeholder<'t> {
+    fn parse(text: &'t str) -> Result<Self, String> {
+        let (head, format) = text
+            .trim()
+            .split_once(':')
+            .map_or((text.trim(), None), |(head, format)| (head, Some(format)));
+        let (name, mut offsets) = head.split_at(head.find(['+', '-']).unwrap_or(head.len()));
+        let name = match name.trim() {
+            _ if text.len() > PLACEHOLDER_BYTES_MAX => return Err(too_long()),
+            "task" if text.trim() == name => Name::Task,
+            "run" if text.trim() == name => Name::Run,
+            "due" => Name::Due,
+            "last_success" => Name::LastSuccess,
+            _ => return Err(UNKNOWN.to_owned()),
+        };
+        if format.is_some_and(|format| !format.contains('%')) {
+            return Err("needs a strftime format, such as %Y-%m-%d for yyyy-MM-dd".to_owned());
+        }
+        let mut shifts = Vec::new();
+        while !offsets.is_empty() {
+            let offset;
+            (offset, offsets) = offsets.split_at(offsets[1..].find(['+', '-']).map_or(offsets.len(), |at| at + 1));
+            shifts.push(shift(offset.trim()).ok_or(BAD_OFFSET)?);
+        }
+        let business_days = shifts.iter().map(|shift| {
+            if let Shift::BusinessDays(count) = shift {
+                count.abs()
+            } else {
+                0
+            }
+        });
+        if business_days.sum::<i64>() > BUSINESS_DAYS_MAX.into() {
+            return Err(format!("counts more than {BUSINESS_DAYS_MAX} business days"));
+        }
+        Ok(Self { name, shifts, format })
+    }
+
+    pub(super) fn value(&self, values: &Values<'_>) -> Result<String, String> {
+        let at_ms = match self.name {
+            Name::Task => return Ok(values.task.to_owned()),
+            Name::Run => return Ok(values.run.clone()),
+            Name::Due => values.due_ms,
+            Name::LastSuccess => values.last_success_ms,
+        };
+        match values.clock.write(at_ms, &self.shifts, values.calendar, self.format) {
+            Ok(value) if value.len() > PLACEHOLDER_BYTES_MAX => Err(too_long()),
+            Ok(value) if value.contains(char::is_control) => Err("must not produce a control character".to_owned()),
+            written => written.map_err(|error| format!("cannot be formatted: {error}")),
+        }
+    }
+}
+
+fn too_long() -> String {
+    format!("must have at most {PLACEHOLDER_BYTES_MAX} bytes, and so must its value")
+}
+
+fn shift(text: &str) -> Option<Shift> {
+    let (count, unit) = text.split_at(text.find(char::is_alphabetic)?);
+    let count = count.parse::<i64>().ok().filter(|count| (-999..=999).contains(count))?;
+    Some(match unit {
+        "s" => Shift::Seconds(count),
+        "m" => Shift::Seconds(count * 60),
+        "h" => Shift::Seconds(count * 3_600),
+        "d" => Shift::Days(count),
+        "w" => Shift::Days(count * 7),
+        "mo" => Shift::Months(count),
+        "y" => Shift::Months(count * 12),
+        "bd" => Shift::BusinessDays(count),
+        _ => return None,
+    })
+}

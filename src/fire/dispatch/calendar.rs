@@ -1,0 +1,58 @@
+//! Checks before each attempt that a task has the present version of its calendar (doc/decisions/059-calendars.md).
+
+use crate::dispatch::fired::Fired;
+use crate::dispatch::made::{Made, Then};
+use crate::dispatch::read::Step;
+use crate::dispatch::{Dispatcher, Queued};
+use xcron_cluster::raft::Group;
+use xcron_core::calendar::{CalendarCopy, catch_up};
+use xcron_core::op::Op;
+use xcron_core::op::calendar::{CalendarOp, SeenCalendar};
+use xcron_core::schedule::Timetable;
+use xcron_core::task::TaskState;
+
+impl Fired {
+    /// The version of the calendar with which it was read.
+    pub(super) fn calendar(&self) -> Option<SeenCalendar> {
+        let id = self.state.extract.calendar?;
+        let since_ms = self.rules.timetable.as_ref()?.business()?.calendar.since_ms;
+        Some(SeenCalendar { id, since_ms })
+    }
+}
+
+impl Dispatcher {
+    /// What happens instead of an attempt. `None`: whatever is due at `now_ms` is due under every version to come.
+    pub(super) async fn follow_calendar(&self, group: &Group, fire: Queued, task: &Fired, now_ms: u64) -> Option<Step> {
+        let (seen, later) = (task.calendar()?, || Some(Step::Done(Made::nothing(Then::Requeue))));
+        // Before the copy is read: a change leaves this list only when it is applied.
+        let proposed = group.proposed_calendar(seen.id, fire.generation, now_ms);
+        let Ok(Some(CalendarCopy { calendar, .. })) = CalendarCopy::read(group.store().as_ref(), seen.id) else {
+            return later();
+        };
+        if proposed > Some(calendar.version) {
+            return later();
+        }
+        if calendar.since_ms != seen.since_ms {
+            return Some(Step::Again);
+        }
+        let (key, expire_ms) = (fire.key, now_ms.saturating_add(task.retention_ms));
+        let compute =
+            move |table: &Option<Timetable>, state: &TaskState| catch_up(key, table.as_ref()?, state, expire_ms);
+        let input = (&task.rules.timetable, &task.state);
+        let moved = self.searches().patiently(task.id.namespace(), input, compute).await?;
+        // Most runs stay where they are, and need not wait for the log.
+        let stays = (moved.next_due_ms, moved.moved_from_ms) == (task.state.next_due_ms, task.state.moved_from_ms);
+        if stays && task.state.pause.is_none() {
+            return None;
+        }
+        let op = Op::Calendar(Box::new(CalendarOp::Move {
+            seen,
+            moves: vec![moved],
+        }));
+        if group.propose_waiting(&op).await.is_ok() {
+            Some(Step::Again)
+        } else {
+            later()
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! `?dry_run=true`: the runs that a change of a calendar would move, add or remove.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::ApiState;
+use crate::http::ApiError;
+use crate::http::call::{timed_out, within};
+use crate::http::error::read_error;
+use crate::http::search::searched;
+use crate::v1::directory::Editor;
+use xcron_cluster::router::{Consistency, Cursor};
+use xcron_core::calendar::CalendarId;
+use xcron_core::schedule::{Calendar, Day, steps};
+use xcron_core::secondary_index::Facet;
+use xcron_core::task::{Life, Task};
+use xcron_types::calendars::{CalendarEffect, RunChange};
+use xcron_types::json::Timestamp;
+use xcron_types::limits::{CALENDAR_DRY_RUN_CHANGES_MAX, CALENDAR_DRY_RUN_TASKS_MAX, REQUEST_STEPS_MAX};
+
+/// After this time the dry run goes on with the tasks that it has.
+const READ_TIME: Duration = Duration::from_secs(2);
+
+pub(super) async fn effect(
+    api: &ApiState,
+    editor: &Editor,
+    name: &str,
+    old: Option<&Calendar>,
+    new: Calendar,
+) -> Result<CalendarEffect, ApiError> {
+    let Some(old) = old else {
+        return Ok(CalendarEffect::default());
+    };
+    let read = within(editor.limit, tasks(api, editor, name)).await;
+    let (tasks, has_more) =
+        read.ok_or_else(|| timed_out(editor.limit, "could not read the calendar's tasks", "retry"))??;
+    let (tasks, versions, now_ms) = (Arc::new(tasks), [old.clone(), new].map(Arc::new), api.clock.wall_ms());
+    let search = move || {
+        let dates = versions[0].days.affected_by(&versions[1].days, Day::at(now_ms));
+        let mut effect = CalendarEffect {
+            truncated: has_more,
+            ..CalendarEffect::default()
+        };
+        let examine = |task: &Task| {
+            effect
+                .changes
+                .extend(changes(task, &versions, &dates, now_ms).unwrap_or_default());
+            effect.tasks += 1;
+            effect.changes.sort_by_key(|change| change.date);
+            effect.truncated |= effect.changes.len() > CALENDAR_DRY_RUN_CHANGES_MAX;
+            effect.changes.truncate(CALENDAR_DRY_RUN_CHANGES_MAX);
+        };
+        let is_whole = steps::within(REQUEST_STEPS_MAX, || tasks.iter().for_each(examine)).is_some();
+        effect.truncated |= !is_whole;
+        Ok(effect)
+    };
+    searched(api, editor.namespace.as_str(), search).await
+}
+
+/// Pending tasks that name the calendar, without their bodies, and whether there may be more.
+async fn tasks(api: &ApiState, editor: &Editor, name: &str) -> Result<(Vec<Task>, bool), ApiError> {
+    let id = CalendarId::of(editor.namespace.as_str(), name);
+    let (began, mut tasks, mut next) = (api.clock.monotonic(), Vec::new(), Some(Cursor::default()));
+    while let Some(from) =
+        next.take_if(|_| tasks.len() <= CALENDAR_DRY_RUN_TASKS_MAX && api.clock.monotonic() < began + READ_TIME)
+    {
+        let page = api
+            .tasks
+            .page_of(
+                &editor.namespace,
+                Some(Facet::Label(id.label())),
+                from,
+                Consistency::Stale,
+            )
+            .await;
+        let page = page.map_err(|failed| read_error(failed, "id"))?;
+        for mut view in page.tasks {
+            view.task.definition.callback.body = Vec::new();
+            tasks.extend(
+                (view.state.life == Life::Pending && view.state.extract.calendar == Some(id)).then_some(view.task),
+            );
+        }
+        next = page.next;
+    }
+    let has_more = next.is_some() || tasks.len() > CALENDAR_DRY_RUN_TASKS_MAX;
+    tasks.truncate(CALENDAR_DRY_RUN_TASKS_MAX);
+    Ok((tasks, has_more))
+}
+
+fn changes(task: &Task, versions: &[Arc<Calendar>; 2], dates: &BTreeSet<Day>, now_ms: u64) -> Option<Vec<RunChange>> {
+    let [old, new] = versions.each_ref().map(|calendar| {
+        let mut task = task.clone();
+        task.definition.bounds.calendar.as_mut()?.attached = Some(calendar.clone());
+        task.timetable().ok()?
+    });
+    let (old, new) = old.zip(new)?;
+    let span = (now_ms.max(old.start_ms.saturating_sub(1)), old.end_ms);
+    let changes = old
+        .business()?
+        .changes(new.business()?, dates, span)
+        .map(|(date, change, from_ms, to_ms)| RunChange {
+            task: task.id.id().to_owned(),
+            date: date.date(),
+            change,
+            from: from_ms.map(Timestamp::from_millis),
+            to: to_ms.map(Timestamp::from_millis),
+        });
+    Some(changes.take(CALENDAR_DRY_RUN_CHANGES_MAX + 1).collect())
+}

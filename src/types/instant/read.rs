@@ -1,0 +1,322 @@
+//! The one reader of instants, dates and durations, in the forms that people type. Each error completes a sentence about the field.
+
+use jiff::civil::{Date, Time};
+use jiff::{SignedDuration, Span, SpanRelativeTo};
+
+use crate::instant::{DAY_MS, EPOCH};
+use crate::limits::INSTANT_MS_MAX;
+use crate::text::plain;
+
+const NOT_AN_INSTANT: &str = "must be an RFC 3339 timestamp from 1970 to 9999, such as 2027-01-01T08:00:00Z";
+const NO_OFFSET: &str = "has no offset from UTC: add one, as in 2027-01-01T08:00:00+08:00 or 2027-01-01T00:00:00Z";
+const BAD_OFFSET: &str =
+    "must end with Z or an offset such as +08:00, not with AM, PM or the name of a zone; in a URL, write + as %2B";
+const YEAR_NOT_FIRST: &str = "must begin with the year, as in 2027-01-05: otherwise day and month are ambiguous";
+const NO_SUCH_DATE: &str = "names a date that does not exist";
+const NO_SUCH_TIME: &str = "names a time that does not exist: hours are 0 to 23, minutes and seconds 0 to 59";
+const BAD_NUMBER: &str =
+    "is ambiguous: Unix time has 10 digits in seconds and 13 in milliseconds, or write 2027-01-01T08:00:00Z";
+const NOT_A_DATE: &str = "must be a date, such as 2027-01-05";
+const NOT_A_DURATION: &str = r#"must be a duration, such as "90s" or "1h30m""#;
+const NO_UNIT: &str = r#"must be a duration with a unit, such as "90s" or "1h30m""#;
+const MONTHS: &str =
+    r#"cannot count in months or years, whose length varies: write "30d" for days or "30m" for minutes"#;
+
+/// What a text says of an instant, in milliseconds since 1970-01-01T00:00:00.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Written {
+    /// In UTC.
+    Absolute(u64),
+    /// On the clocks of a time zone that the text does not name.
+    Local(u64),
+}
+
+impl Written {
+    pub fn absolute_ms(self) -> Result<u64, &'static str> {
+        match self {
+            Self::Absolute(ms) => Ok(ms),
+            Self::Local(_) => Err(NO_OFFSET),
+        }
+    }
+}
+
+/// Reads a date, a date and time with or without an offset, or Unix time. An instant between two milliseconds is the later one,
+/// because no run may be early.
+pub fn read_instant(text: &str) -> Result<Written, &'static str> {
+    let text = plain(text);
+    let mut rest = Rest(text.trim());
+    if let Some(ms) = rest.unix_ms()? {
+        return Ok(Written::Absolute(ms));
+    }
+    let midnight = rest.date(NOT_AN_INSTANT)?.to_datetime(Time::midnight());
+    let time_ms = if rest.0.is_empty() { 0 } else { rest.time_ms()? };
+    let local_ms = midnight.duration_since(EPOCH).as_millis() + i128::from(time_ms);
+    let offset_minutes = rest.offset_minutes()?;
+    let ms = u64::try_from(local_ms - i128::from(offset_minutes.unwrap_or(0)) * 60_000);
+    let ms = ms.ok().filter(|ms| *ms <= INSTANT_MS_MAX).ok_or(NOT_AN_INSTANT)?;
+    Ok(offset_minutes.map_or(Written::Local(ms), |_| Written::Absolute(ms)))
+}
+
+/// Reads a date whose year comes first. Spreadsheets add the time 00:00.
+pub fn read_date(text: &str) -> Result<Date, &'static str> {
+    let text = plain(text);
+    let mut rest = Rest(text.trim());
+    let date = rest.date(NOT_A_DATE)?;
+    let is_midnight = rest.0.is_empty() || (rest.time_ms() == Ok(0) && rest.0.is_empty());
+    is_midnight.then_some(date).ok_or(NOT_A_DATE)
+}
+
+/// Reads a duration such as `90s`, `1h30m`, `1w`, `2 hours` or `P1DT12H`, in milliseconds. A day has 24 hours.
+pub fn read_duration(text: &str) -> Result<u64, &'static str> {
+    let duration = text.parse().or_else(|_| loose_duration(plain(text).trim()))?;
+    let ms = u64::try_from(SignedDuration::as_millis(&duration)).ok();
+    ms.filter(|ms| *ms <= INSTANT_MS_MAX).ok_or(NOT_A_DURATION)
+}
+
+fn loose_duration(text: &str) -> Result<SignedDuration, &'static str> {
+    let is_number = |text: &str| text.trim_end().parse::<f64>().is_ok_and(f64::is_finite);
+    if is_number(text) {
+        return Err(NO_UNIT);
+    }
+    // Many tools write `1M` for a month.
+    if text.strip_suffix('M').is_some_and(is_number) {
+        return Err(MONTHS);
+    }
+    let text = text.to_ascii_lowercase();
+    let (days, rest) = text.split_once('d').unwrap_or_default();
+    // The library takes no hours in clock form after the days.
+    if let (Ok(days), Ok(rest)) = (days.parse::<u32>(), rest.parse::<SignedDuration>()) {
+        let days = SignedDuration::from_secs(i64::from(days) * (DAY_MS / 1_000).cast_signed());
+        return days
+            .checked_add(rest)
+            .filter(|_| !rest.is_negative())
+            .ok_or(NOT_A_DURATION);
+    }
+    let span: Span = text.parse().map_err(|_| NOT_A_DURATION)?;
+    if span.get_years() != 0 || span.get_months() != 0 {
+        return Err(MONTHS);
+    }
+    (span.to_duration(SpanRelativeTo::days_are_24_hours())).map_err(|_| NOT_A_DURATION)
+}
+
+/// The text that is not read yet.
+#[derive(Clone, Copy)]
+struct Rest<'t>(&'t str);
+
+impl<'t> Rest<'t> {
+    fn digits(&mut self) -> &'t str {
+        let digits;
+        (digits, self.0) = self.0.split_at(self.0.bytes().take_while(u8::is_ascii_digit).count());
+        digits
+    }
+
+    /// Skips one of these characters, if it comes next.
+    fn skip(&mut self, any: &[char]) -> bool {
+        self.0.strip_prefix(any).map(|rest| self.0 = rest).is_some()
+    }
+
+    /// `None` unless the whole text is a number.
+    fn unix_ms(mut self) -> Result<Option<u64>, &'static str> {
+        let whole = self.digits();
+        let fraction_ms = self.fraction_ms();
+        match (whole.len(), whole.parse::<u64>(), fraction_ms) {
+            _ if whole.is_empty() || !self.0.is_empty() => Ok(None),
+            (10, Ok(seconds), Some(ms)) => Ok(Some(seconds * 1_000 + ms)),
+            (13, Ok(ms), Some(0)) => Ok(Some(ms)),
+            _ => Err(BAD_NUMBER),
+        }
+    }
+
+    /// Rounded up. `None` for a point without digits.
+    fn fraction_ms(&mut self) -> Option<u64> {
+        if !self.skip(&['.', ',']) {
+            return Some(0);
+        }
+        let digits = Some(self.digits()).filter(|digits| !digits.is_empty())?;
+        let mut values = digits.bytes().map(|digit| u64::from(digit - b'0'));
+        let ms = (0..3).fold(0, |ms, _| ms * 10 + values.next().unwrap_or(0));
+        Some(ms + u64::from(values.any(|value| value != 0)))
+    }
+
+    fn date(&mut self, malformed: &'static str) -> Result<Date, &'static str> {
+        let first = self.digits();
+        let [year, month, day] = if first.len() == 8 {
+            [&first[..4], &first[4..6], &first[6..]]
+        } else {
+            let month = self.skip(&['-', '/', '.', '年']).then(|| self.digits());
+            let day = self.skip(&['-', '/', '.', '月']).then(|| self.digits());
+            self.skip(&['日']);
+            [first, month.ok_or(malformed)?, day.ok_or(malformed)?]
+        };
+        match (
+            year.len(),
+            month.len(),
+            day.len(),
+            year.parse(),
+            month.parse(),
+            day.parse(),
+        ) {
+            (4, ..=2, ..=2, Ok(year), Ok(month), Ok(day)) => Date::new(year, month, day).map_err(|_| NO_SUCH_DATE),
+            (1..=2, 1.., 1.., ..) => Err(YEAR_NOT_FIRST),
+            _ => Err(malformed),
+        }
+    }
+
+    /// Reads the separator after a date, and the time of day.
+    fn time_ms(&mut self) -> Result<u64, &'static str> {
+        if !self.skip(&['T', 't', ' ']) {
+            return Err(NOT_AN_INSTANT);
+        }
+        self.0 = self.0.trim_start();
+        let first = self.digits();
+        let [hour, minute, second] = match first.len() {
+            6 => [&first[..2], &first[2..4], &first[4..]],
+            1..=2 if self.skip(&[':']) => [first, self.digits(), if self.skip(&[':']) { self.digits() } else { "" }],
+            _ => return Err(NOT_AN_INSTANT),
+        };
+        let fraction_ms = if second.is_empty() { Some(0) } else { self.fraction_ms() };
+        let number = |digits: &str| digits.parse::<u64>().unwrap_or(0);
+        match (
+            minute.len(),
+            second.len(),
+            fraction_ms,
+            [hour, minute, second].map(number),
+        ) {
+            (2, 0 | 2, Some(ms), [hour @ ..24, minute @ ..60, second @ ..60]) => {
+                Ok(((hour * 60 + minute) * 60 + second) * 1_000 + ms)
+            }
+            (2, 0 | 2, Some(_), _) => Err(NO_SUCH_TIME),
+            _ => Err(NOT_AN_INSTANT),
+        }
+    }
+
+    /// Reads the rest. `None` if there is none.
+    fn offset_minutes(mut self) -> Result<Option<i64>, &'static str> {
+        // Java adds the zone in brackets, but the offset says it all.
+        let offset = self.0.strip_suffix(']').and_then(|rest| rest.split_once('['));
+        self.0 = offset
+            .filter(|(offset, _)| !offset.is_empty())
+            .map_or(self.0, |(offset, _)| offset)
+            .trim();
+        if self.0.is_empty() {
+            return Ok(None);
+        }
+        if ["Z", "UTC", "GMT"].iter().any(|name| name.eq_ignore_ascii_case(self.0)) {
+            return Ok(Some(0));
+        }
+        self.0 = self
+            .0
+            .strip_prefix("UTC")
+            .or(self.0.strip_prefix("GMT"))
+            .unwrap_or(self.0);
+        let sign = if self.0.starts_with('-') { -1 } else { 1 };
+        let first = self.skip(&['+', '-']).then(|| self.digits()).ok_or(BAD_OFFSET)?;
+        let (hours, minutes) = match first.len() {
+            4 => first.split_at(2),
+            1..=2 => (first, if self.skip(&[':']) { self.digits() } else { "00" }),
+            _ => return Err(BAD_OFFSET),
+        };
+        match (self.0, minutes.len(), hours.parse::<i64>(), minutes.parse::<i64>()) {
+            ("", 2, Ok(hours @ ..24), Ok(minutes @ ..60)) => Ok(Some(sign * (hours * 60 + minutes))),
+            _ => Err(BAD_OFFSET),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// 2027-01-05T00:00:00Z.
+    const MIDNIGHT_MS: u64 = 1_799_107_200_000;
+
+    #[test]
+    fn ordinary_forms_of_an_instant_are_the_same_instant() {
+        for text in [
+            "2027-01-05t00:00:00z",
+            "2027-01-05 00:00:00+00:00",
+            "2027-01-05T08:00:00+0800",
+            "2027-01-05T08:00+08",
+            "2027/1/5 8:00 GMT+8",
+            "2027-01-04 18:30:00,000 -05:30",
+            " 2027-01-05\u{3000}00：00\u{a0}UTC\n",
+            "2027-01-05T08:00+08:00[Asia/Shanghai]",
+            "20270105T000000Z",
+            "1799107200",
+            "1799107200.0",
+            "1799107200000",
+        ] {
+            assert_eq!(read_instant(text), Ok(Written::Absolute(MIDNIGHT_MS)), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_text_without_an_offset_is_local() {
+        for text in ["2027-01-05", "2027-01-05 00:00", "2027年1月5日 0:00:00"] {
+            assert_eq!(read_instant(text), Ok(Written::Local(MIDNIGHT_MS)), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_refused_instant_names_its_cause() {
+        for (text, cause) in [
+            ("01/05/2027 08:00Z", YEAR_NOT_FIRST),
+            ("2027-02-30T08:00Z", NO_SUCH_DATE),
+            ("2027-01-05T24:00Z", NO_SUCH_TIME),
+            ("2027-01-05 08:00 CST", BAD_OFFSET),
+            ("2027-01-05 08:00 PM", BAD_OFFSET),
+            ("2027-01-05T08:00:00 08:00", BAD_OFFSET),
+            ("2027-01-05T08:00[Asia/Shanghai]", BAD_OFFSET),
+            ("20270105", BAD_NUMBER),
+            ("20270105080000", BAD_NUMBER),
+            ("tomorrow", NOT_AN_INSTANT),
+        ] {
+            assert_eq!(read_instant(text), Err(cause), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_date_may_have_midnight_but_no_other_time() {
+        for text in [
+            "2027-01-05",
+            "2027/1/5",
+            "20270105",
+            "2027.01.05",
+            "2027-01-05 00:00:00",
+        ] {
+            assert_eq!(read_date(text), Ok(Date::constant(2027, 1, 5)), "{text}");
+        }
+        assert_eq!(read_date("2027-01-05 08:00"), Err(NOT_A_DATE));
+        assert_eq!(read_date("5.1.2027"), Err(YEAR_NOT_FIRST));
+    }
+
+    #[test]
+    fn ordinary_forms_of_a_duration_are_the_same_duration() {
+        for text in [
+            "P7D",
+            "P1W",
+            "1w",
+            "1W",
+            "168H",
+            "7 days",
+            "P6DT24H",
+            "6d\u{a0}23H 60M",
+            "７d ",
+        ] {
+            assert_eq!(read_duration(text), Ok(7 * DAY_MS), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_refused_duration_names_its_cause() {
+        for (text, cause) in [
+            ("30", NO_UNIT),
+            ("1M", MONTHS),
+            ("P1M", MONTHS),
+            ("1 year", MONTHS),
+            ("-1w", NOT_A_DURATION),
+        ] {
+            assert_eq!(read_duration(text), Err(cause), "{text}");
+        }
+    }
+}

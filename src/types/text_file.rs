@@ -1,0 +1,248 @@
+//! The one reader of text files, in the forms that editors and spreadsheets save: UTF-8 with or without a byte order mark (BOM), or
+//! UTF-16, with any line ends.
+
+use std::fs::File;
+use std::io::{self, BufRead, Read};
+use std::path::Path;
+
+use crate::limits::TEXT_FILE_BYTES_MAX;
+
+pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// Where a file may have comments. They may be in any encoding, because nothing reads them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Comments {
+    None,
+    /// Lines that begin with `#`.
+    Lines,
+    /// Also the rest of a line, from a `#` after a space and outside quotes.
+    Trailing,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line} is not UTF-8 or UTF-16 text: save the file as UTF-8")]
+pub struct NotText {
+    pub line: usize,
+}
+
+impl From<NotText> for io::Error {
+    fn from(error: NotText) -> Self {
+        Self::new(io::ErrorKind::InvalidData, error)
+    }
+}
+
+/// Reads a file with [`decode`].
+pub fn read(path: &Path, comments: Comments) -> io::Result<String> {
+    Ok(decode(&bytes_of(File::open(path)?)?, comments)?)
+}
+
+/// Reads to the end, unless there is more than any text file has.
+pub fn bytes_of(input: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if input.take(TEXT_FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? > TEXT_FILE_BYTES_MAX {
+        let message = format!("it has more than {TEXT_FILE_BYTES_MAX} bytes");
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    }
+    Ok(bytes)
+}
+
+/// The text, with a line feed for each line end.
+pub fn decode(bytes: &[u8], comments: Comments) -> Result<String, NotText> {
+    let mut text = String::with_capacity(bytes.len());
+    for (number, line) in (1..).zip(lines(&as_utf8(bytes))) {
+        let valid = line.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        if line.contains(&0) || (valid.len() < line.len() && !comments.begin_in(valid)) {
+            return Err(NotText { line: number });
+        }
+        if number > 1 {
+            text.push('\n');
+        }
+        text += &String::from_utf8_lossy(line);
+    }
+    Ok(text)
+}
+
+/// [`decode`] for a parser that has its own messages for binary files, such as one of PEM.
+pub fn as_text_if_possible(bytes: Vec<u8>) -> Vec<u8> {
+    decode(&bytes, Comments::Trailing).map_or(bytes, String::into_bytes)
+}
+
+/// The text with its line ends as they are.
+pub fn decode_exact(bytes: &[u8]) -> Result<String, NotText> {
+    decode(bytes, Comments::None)?;
+    Ok(String::from_utf8_lossy(&as_utf8(bytes)).into_owned())
+}
+
+impl Comments {
+    fn begin_in(self, start_of_line: &str) -> bool {
+        let is_unquoted = |before: &str| {
+            ['"', '\'']
+                .iter()
+                .all(|quote| before.matches(*quote).count().is_multiple_of(2))
+        };
+        start_of_line
+            .match_indices('#')
+            .map(|(at, _)| &start_of_line[..at])
+            .any(|before| match self {
+                Self::None => false,
+                _ if before.trim().is_empty() => true,
+                Self::Lines => false,
+                Self::Trailing => before.ends_with([' ', '\t']) && is_unquoted(before),
+            })
+    }
+}
+
+fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let by_feeds = bytes.split(|byte| *byte == b'\n');
+    by_feeds.flat_map(|line| line.strip_suffix(b"\r").unwrap_or(line).split(|byte| *byte == b'\r'))
+}
+
+/// Reads a code unit, if a file that begins like this is UTF-16. Without a BOM, its first character must be ASCII.
+fn utf16_unit(start: &[u8]) -> Option<fn([u8; 2]) -> u16> {
+    match start {
+        [0xff, 0xfe, ..] | [1..0x80, 0, ..] => Some(u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, 1..0x80, ..] => Some(u16::from_be_bytes),
+        _ => None,
+    }
+}
+
+pub fn is_utf16(start: &[u8]) -> bool {
+    utf16_unit(start).is_some()
+}
+
+/// Without a BOM. Damaged UTF-16 becomes a byte that is not UTF-8 either.
+fn as_utf8(bytes: &[u8]) -> Vec<u8> {
+    let mut utf8 = utf16_unit(bytes).map_or_else(|| bytes.to_vec(), |unit| transcoded(bytes, unit));
+    if utf8.starts_with(BYTE_ORDER_MARK) {
+        utf8.drain(..BYTE_ORDER_MARK.len());
+    }
+    utf8
+}
+
+fn transcoded(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Vec<u8> {
+    let ((units, odd), mut utf8) = (bytes.as_chunks(), Vec::with_capacity(bytes.len()));
+    for decoded in char::decode_utf16(units.iter().copied().map(unit)) {
+        match decoded {
+            Ok(c) => utf8.extend(c.encode_utf8(&mut [0; 4]).bytes()),
+            Err(_) => utf8.push(0xff),
+        }
+    }
+    utf8.extend(odd.iter().map(|_| 0xff));
+    utf8
+}
+
+/// Reads a file of any length as UTF-8. If its lines end with a lone CR, they end with a line feed here. The caller skips a BOM.
+#[derive(Debug)]
+pub struct Utf8Stream<R> {
+    input: R,
+    form: Option<StreamForm>,
+    ready: io::Cursor<Vec<u8>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct StreamForm {
+    unit: Option<fn([u8; 2]) -> u16>,
+    /// Decided by the first line end: later ones may be part of a value.
+    ends_with_cr: Option<bool>,
+}
+
+/// Even, so that no code unit is split.
+const CHUNK_BYTES: u64 = 64 << 10;
+
+impl<R: BufRead> Utf8Stream<R> {
+    pub fn new(input: R) -> Self {
+        Self {
+            input,
+            form: None,
+            ready: io::Cursor::default(),
+        }
+    }
+
+    fn next_chunk(&mut self) -> io::Result<Vec<u8>> {
+        let mut chunk = Vec::new();
+        self.input.by_ref().take(CHUNK_BYTES).read_to_end(&mut chunk)?;
+        let form = self.form.get_or_insert(StreamForm {
+            unit: utf16_unit(&chunk),
+            ends_with_cr: None,
+        });
+        if let Some(unit) = form.unit {
+            // The second half of a surrogate pair.
+            if chunk
+                .last_chunk()
+                .is_some_and(|last| (0xd800..0xdc00).contains(&unit(*last)))
+            {
+                self.input.by_ref().take(2).read_to_end(&mut chunk)?;
+            }
+            chunk = transcoded(&chunk, unit);
+        }
+        if form.ends_with_cr.is_none() && chunk.iter().rev().skip(1).any(|byte| b"\r\n".contains(byte)) {
+            form.ends_with_cr = Some(!chunk.contains(&b'\n'));
+        }
+        if form.ends_with_cr == Some(true) {
+            chunk
+                .iter_mut()
+                .filter(|byte| **byte == b'\r')
+                .for_each(|byte| *byte = b'\n');
+        }
+        Ok(chunk)
+    }
+}
+
+impl<R: BufRead> Read for Utf8Stream<R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        if self.ready.fill_buf()?.is_empty() {
+            self.ready = io::Cursor::new(self.next_chunk()?);
+        }
+        self.ready.read(into)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn saved_forms(clean: &str) -> Vec<Vec<u8>> {
+        let texts = [clean.to_owned(), format!("\u{feff}{clean}"), clean.replace('\n', "\r")];
+        let forms = |text: &String| {
+            let utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
+            [
+                text.clone().into_bytes(),
+                utf16(u16::to_le_bytes),
+                utf16(u16::to_be_bytes),
+            ]
+        };
+        texts.iter().flat_map(forms).collect()
+    }
+
+    #[test]
+    fn every_saved_form_gives_the_clean_text() {
+        let clean = "a = \"春节🧧\"\n\n# b\n";
+        for bytes in [
+            saved_forms(clean),
+            saved_forms(&clean.replace('\n', "\r\n"))[..6].to_vec(),
+        ]
+        .concat()
+        {
+            assert_eq!(decode(&bytes, Comments::None).as_deref(), Ok(clean), "{bytes:?}");
+        }
+    }
+
+    #[test]
+    fn a_stream_gives_the_clean_text_across_its_chunks() {
+        let clean = "a🧧\n".repeat(40_000);
+        for bytes in saved_forms(&clean) {
+            let text = io::read_to_string(Utf8Stream::new(&bytes[..])).expect("UTF-8");
+            assert!(text.trim_start_matches('\u{feff}') == clean, "{:?}", &bytes[..8]);
+        }
+    }
+
+    #[test]
+    fn another_encoding_is_accepted_in_comments_only() {
+        let line = |bytes: &[u8], comments| decode(bytes, comments).err().map(|error| error.line);
+        assert_eq!(line(b"a\r # \xb4\xba\xbd\xda\rb", Comments::Lines), None);
+        assert_eq!(line(b"a\r # \xb4\xba\xbd\xda\rb", Comments::None), Some(2));
+        assert_eq!(line(b"a = 1 # gr\xfc\xdf", Comments::Trailing), None);
+        assert_eq!(line(b"a = 1 # gr\xfc\xdf", Comments::Lines), Some(1));
+        assert_eq!(line(b"\r\n\r\na = \"1 # gr\xfc\xdf\"", Comments::Trailing), Some(3));
+    }
+}
