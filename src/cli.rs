@@ -3,6 +3,7 @@
 //! `exit.rs` has the exit codes, `online.rs` the connection to a node, and `output.rs` the output formats.
 
 mod alert;
+mod apply;
 mod backup;
 mod bench;
 mod calendar;
@@ -96,7 +97,7 @@ enum Command {
     Import(import::Args),
     /// Rebuild a cluster from a surviving data directory after a permanent loss of quorum
     Recover(recover::Args),
-    /// Accept a node's clock after a jump that no peer can confirm
+    /// Show a node's time, accept a jump of its clock, or advance the test clock
     Clock(clock::Args),
     /// Run a local playground cluster, with a receiver that prints every callback
     Dev(dev::Args),
@@ -106,6 +107,10 @@ enum Command {
     Worker(worker::Args),
     /// Print the secret that receivers use to verify callback signatures
     Secret(secret::Args),
+    /// Show how the cluster differs from a file of tasks, calendars, flows, channels and alert rules
+    Plan(apply::PlanArgs),
+    /// Make the cluster match such a file
+    Apply(apply::ApplyArgs),
     /// Set up the business days that schedules can follow
     Calendar(calendar::Args),
     /// Rate-limit or pause the callbacks of a group of tasks
@@ -182,6 +187,8 @@ fn start(command: Command) -> anyhow::Result<ExitCode> {
         Command::Listen(args) => listen::run(args, SystemClock::default()),
         Command::Worker(args) => worker::run(&args, Arc::new(SystemClock::default())),
         Command::Secret(args) => secret::run(&args),
+        Command::Plan(args) => apply::plan(&args),
+        Command::Apply(args) => apply::apply(&args),
         Command::Calendar(args) => calendar::run(args),
         Command::Flow(args) => flow::run(args),
         Command::Channel(args) => channel::run(args),

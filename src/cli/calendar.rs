@@ -191,7 +191,7 @@ fn read(file: &Path, until: Option<Date>) -> Result<Dates, String> {
     let bytes = if file == Path::new("-") {
         text_file::bytes_of(io::stdin())
     } else {
-        std::fs::File::open(file).and_then(text_file::bytes_of)
+        text_file::bytes_at(file)
     };
     parse(&bytes.map_err(|error| error.to_string())?, until)
 }

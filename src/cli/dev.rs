@@ -29,9 +29,12 @@ use self::nodes::DevNodes;
 use self::proxy::TypedLine;
 use self::receiver::Receiver;
 use self::tally::DemoTally;
-use crate::cli::{cluster, print};
+use crate::cli::{cluster, print, serve};
 use xcron_cluster::admin::status::ClusterStatus;
-use xcron_runtime::clock::{Clock, SystemClock};
+use xcron_runtime::clock::{Clock, FrozenClock, SystemClock};
+use xcron_server::config::Config;
+use xcron_types::id::GroupCount;
+use xcron_types::json::Timestamp;
 use xcron_types::limits::REPLICAS_DEFAULT;
 
 /// Most nodes: each is a process with a store of its own.
@@ -45,7 +48,8 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   xcron dev                  three nodes, APIs on 127.0.0.1:8000 to 8002
   xcron dev --port 0         the same on free ports
-  xcron dev --dir play       keep data and logs in ./play, and resume from there next time";
+  xcron dev --dir play       keep data and logs in ./play, and resume from there next time
+  xcron dev --clock 2027-01-01T00:00:00Z    one node on a test clock, which 'xcron clock advance' moves";
 
 /// Arguments of `xcron dev`.
 #[derive(Debug, clap::Args)]
@@ -63,6 +67,12 @@ pub(super) struct Args {
     /// Do not open the dashboard in a browser
     #[arg(long)]
     no_open: bool,
+    /// Run one node whose clock stands still at this time until it is advanced
+    #[arg(long, value_name = "TIMESTAMP", conflicts_with_all = ["nodes", "dir"])]
+    clock: Option<Timestamp>,
+    /// With --clock: stop when standard input closes, for example when the parent process exits
+    #[arg(long, requires = "clock")]
+    until_stdin_ends: bool,
 }
 
 /// Runs the cluster until it is told to end.
@@ -75,6 +85,20 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         (temporary.path().to_owned(), Some(temporary))
     };
     std::fs::create_dir_all(&directory).with_context(|| format!("--dir: cannot create {}", directory.display()))?;
+    if let Some(start) = args.clock {
+        let mut config = Config {
+            data: directory,
+            // Each step of the clock looks at every group.
+            groups: GroupCount::new(1).expect("it is in range"),
+            ..Config::default()
+        };
+        config.listen.set_port(args.port);
+        return serve::run_with(
+            config,
+            Arc::new(FrozenClock::at(start.as_millis())),
+            args.until_stdin_ends,
+        );
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let ended = runtime.block_on(async {
         let mut dev = Dev::new(args, &directory)?;

@@ -16,7 +16,7 @@ use xcron_types::text::{escaped, escaped_json};
 mod fields;
 pub(super) mod table;
 pub(super) mod times;
-mod yaml;
+pub(super) mod yaml;
 
 /// The flags that select the output format.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::num::NonZero;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -14,6 +15,7 @@ use tracing::{info, warn};
 use crate::cli::config::refuse;
 use crate::cli::online::VARIABLES;
 use crate::cli::{logging, print, process, signals, systemd};
+use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::version;
 use xcron_server::config::{Config, Flags, Source};
 use xcron_server::node::{self, Basics, World};
@@ -72,15 +74,19 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     config.chose_groups = chose_groups;
     config.rejoin = args.rejoin;
+    run_with(config, Arc::new(SystemClock::default()), args.until_stdin_ends)
+}
+
+pub(super) fn run_with(config: Config, clock: Arc<dyn Clock>, until_stdin_ends: bool) -> anyhow::Result<ExitCode> {
     process::make_files_private();
     process::reserve_open_files();
     logging::start(&config.log)?;
-    let result = start(config, args.until_stdin_ends);
+    let result = start(config, clock, until_stdin_ends);
     logging::flush();
     result.map(|()| ExitCode::SUCCESS)
 }
 
-fn start(mut config: Config, until_stdin_ends: bool) -> anyhow::Result<()> {
+fn start(mut config: Config, clock: Arc<dyn Clock>, until_stdin_ends: bool) -> anyhow::Result<()> {
     process::fit(&mut config, process::raise_open_files())?;
     if config.allow_remote && !config.require_token && !config.listen.ip().to_canonical().is_loopback() {
         warn!(
@@ -89,7 +95,8 @@ fn start(mut config: Config, until_stdin_ends: bool) -> anyhow::Result<()> {
         );
     }
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    let names = names.filter(|name| !VARIABLES.contains(&name.as_str()));
+    // A node on the test clock reads no variable.
+    let names = names.filter(|name| !VARIABLES.contains(&name.as_str()) && clock.frozen().is_none());
     for variable in Flags::unknown_variables(names) {
         warn!(variable, "ignoring unknown environment variable");
     }
@@ -105,6 +112,7 @@ fn start(mut config: Config, until_stdin_ends: bool) -> anyhow::Result<()> {
     // However many requests wait, fires and heartbeats do not queue behind them: doc/decisions/036-overload.md.
     let (runtime, api_runtime) = (start("xcron-node")?, start("xcron-api")?);
     let basics = Basics {
+        clock,
         api_runtime: Some(api_runtime.handle().clone()),
         ..Basics::of_this_machine()
     };

@@ -28,7 +28,7 @@ mod lifecycle;
 mod list;
 pub(super) mod paging;
 pub(super) mod schedule;
-mod selection;
+pub(super) mod selection;
 mod update;
 mod wait;
 mod written;

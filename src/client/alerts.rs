@@ -27,6 +27,11 @@ impl Client {
         request.repeat(Repeat::Always).body(definition)
     }
 
+    /// Says in `changed` whether [`Self::put_channel`] would change anything.
+    pub fn preview_channel(&self, name: &str, definition: &ChannelDefinition) -> Request<Channel> {
+        self.put_channel(name, definition).param("dry_run", true).read_only()
+    }
+
     /// Deletes a channel that no alert rule names.
     pub fn delete_channel(&self, name: &str) -> Request<Removed> {
         self.scoped(Method::DELETE, &channel(name)).repeat(Repeat::Never)

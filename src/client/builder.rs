@@ -196,7 +196,7 @@ impl Builder {
         }
         let mut roots = Vec::new();
         if let Some(path) = &self.ca_file {
-            let pem = std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
+            let pem = xcron_types::text_file::bytes_at(path).map_err(|error| format!("{}: {error}", path.display()))?;
             let found: Result<_, _> =
                 CertificateDer::pem_slice_iter(&xcron_types::text_file::as_text_if_possible(pem)).collect();
             roots = found.map_err(|error| format!("{}: {error}", path.display()))?;

@@ -1,18 +1,25 @@
 //! For receivers of long jobs: reads a callback's report headers, and sends reports to whichever node responds.
 
+use std::fmt::Display;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use http::{HeaderMap, Method, Uri};
 
 use crate::builder::Builder;
 use crate::client::Client;
 use crate::error::{Error, Result};
-use xcron_types::jobs::{REPORTS_PATH, ReportRequest, ReportResponse};
+use xcron_types::jobs::{REPORTS_PATH, ReportRequest, ReportResponse, ReportStatus};
 use xcron_types::limits::{REPORT_ORIGINS_MAX, URL_BYTES_MAX};
 use xcron_types::problem::Retry;
 use xcron_types::webhook;
+
+/// A job learns of its cancellation from a heartbeat, so it sends some even if none is required.
+const HEARTBEAT_MAX: Duration = Duration::from_secs(30);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the callback of a long job says about its reports. The callback's signature covers none of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,6 +121,46 @@ impl Reporter {
             }
         }
         Err(failure.expect("there is an origin"))
+    }
+
+    /// Does the work of a long job: sends heartbeats while it runs, and then its output or error until a node accepts that.
+    ///
+    /// Returns `None`, and drops `work`, if the job is cancelled. Fails if its result cannot be reported within the job's timeout.
+    pub async fn run<E: Display>(
+        &self,
+        job: &JobHeaders,
+        work: impl Future<Output = std::result::Result<String, E>>,
+    ) -> Result<Option<ReportResponse>> {
+        let (path, heartbeat) = (&job.report_path, ReportRequest::new(ReportStatus::Running));
+        let interval = job
+            .heartbeat
+            .map_or(HEARTBEAT_MAX, |limit| HEARTBEAT_MAX.min(limit / 3));
+        let cancelled = async {
+            while !self.send(path, &heartbeat).await.is_ok_and(|response| response.cancel) {
+                tokio::time::sleep(interval).await;
+            }
+        };
+        let report = match select(pin!(work), pin!(cancelled)).await {
+            Either::Left((Ok(output), _)) => ReportRequest {
+                output: Some(output),
+                ..ReportRequest::new(ReportStatus::Succeeded)
+            },
+            Either::Left((Err(error), _)) => ReportRequest {
+                message: Some(error.to_string()),
+                ..ReportRequest::new(ReportStatus::Failed)
+            },
+            Either::Right(_) => return Ok(None),
+        };
+        let mut left = job.timeout.unwrap_or(HEARTBEAT_MAX);
+        loop {
+            match self.send(path, &report).await {
+                Err(error) if !Self::is_permanent(&error) && !left.is_zero() => {
+                    tokio::time::sleep(REPEAT_INTERVAL).await;
+                }
+                result => return result.map(Some),
+            }
+            left = left.saturating_sub(REPEAT_INTERVAL);
+        }
     }
 
     /// Whether repeating the report is useless, as with an expired URL.

@@ -71,6 +71,21 @@ impl Lines {
         }))
     }
 
+    /// One value on each line, however long it takes, up to one that `is_last`.
+    pub(crate) fn values_until<T: DeserializeOwned + Send + 'static>(mut self, is_last: fn(&T) -> bool) -> Stream<T> {
+        self.idle_timeout = None;
+        Box::pin(stream::try_unfold(Some(self), move |lines| async move {
+            let Some(mut lines) = lines else { return Ok(None) };
+            let line = lines
+                .next()
+                .await?
+                .ok_or_else(|| no_response(&lines.url, "the last line is missing"))?;
+            let value = decode_line(&lines.url, &line)?;
+            let rest = (!is_last(&value)).then_some(lines);
+            Ok(Some((value, rest)))
+        }))
+    }
+
     /// Server-sent events. `decode` gets an event's name and data, and returns `None` for an event to skip.
     pub(crate) fn events<T: Send + 'static>(
         self,

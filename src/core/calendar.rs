@@ -19,20 +19,11 @@ use xcron_types::id::TaskKey;
 use xcron_types::language::Language;
 use xcron_types::limits::CALENDAR_WARNING_DAYS;
 
-/// Identifies a calendar in a group. Stored, as is all that is derived from it: frozen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct CalendarId([u8; 8]);
+mod id;
+
+pub use id::CalendarId;
 
 impl CalendarId {
-    pub fn of(namespace: &str, name: &str) -> Self {
-        Self::of_key(&format!("{namespace}/{name}"))
-    }
-
-    /// By its key in the directory.
-    pub fn of_key(key: &str) -> Self {
-        Self(*TaskKey::of(key.as_bytes()).0.first_chunk().expect("a key has 16 bytes"))
-    }
-
     pub fn row(self, home: TaskKey) -> AuxKey {
         CalendarCopy::key(self.0, home)
     }

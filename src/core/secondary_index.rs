@@ -92,6 +92,11 @@ pub fn flow(name: &str) -> u64 {
     label("\0", name)
 }
 
+/// The same for the tasks of an owner.
+pub fn owner(name: &str) -> u64 {
+    label("\u{3}", name)
+}
+
 /// The hash by which periodic tasks are found. No label has a control character.
 pub fn periodic() -> u64 {
     // `label("\u{1}", "periodic")`. Each outcome asks for it.

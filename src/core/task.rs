@@ -8,6 +8,7 @@ mod definition;
 mod detail;
 mod extract;
 mod fire;
+mod fixing;
 mod handling;
 mod health;
 mod history;

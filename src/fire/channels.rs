@@ -70,7 +70,7 @@ impl NetworkMessenger {
             let sent = mail::send(&self.deliver, channel, fields, message.id, rendered).await;
             return sent.map(|reply| channel.shown(&reply)).map_err(shown);
         }
-        let now_ms = self.clock.wall_ms();
+        let now_ms = self.clock.real_ms();
         let post = post::compose(channel, message, dashboard, &self.secret, now_ms)?;
         let reply = self.deliver.post(post.url, post.headers, post.json, now_ms).await;
         channel.judge(&reply.map_err(shown)?)

@@ -190,7 +190,9 @@ impl Keeper {
         metrics.firing_held.set(directory.firing_held_ms.is_some());
         metrics.last_backup.set(directory.last_backup_ms().unwrap_or(0) / 1_000);
         let limits = directory.user_flows().map(|(key, limits)| {
-            let pace = limits.pause.is_none().then_some(limits.pace);
+            // Rates count in real time, which an advance of the test clock does not wait for.
+            let rate = limits.pace.rate.filter(|_| self.parts.clock.frozen().is_none());
+            let pace = limits.pause.is_none().then_some(Pace { rate, ..limits.pace });
             (target_of_flow(key), (key, pace))
         });
         let limits: BTreeMap<Target, (&String, Option<Pace>)> = limits.collect();

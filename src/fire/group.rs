@@ -296,7 +296,8 @@ impl GroupFiring {
             {
                 let watch = JobWatch {
                     generation: lead.generation,
-                    since_ms,
+                    // A step of the test clock is no interruption.
+                    since_ms: self.clock.frozen().map_or(since_ms, |_| 0),
                     now_ms,
                 };
                 let ends = keys

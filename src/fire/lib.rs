@@ -18,6 +18,7 @@ mod recorder;
 pub mod scrub;
 mod speeds;
 pub mod target_rules;
+pub mod test_clock;
 pub mod throttle;
 pub mod window;
 pub mod windows;

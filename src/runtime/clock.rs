@@ -5,6 +5,7 @@
 //! Sleeps use tokio's clock: they only decide when to check again, never whether a task is due.
 
 use std::fmt::Debug;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
@@ -19,6 +20,17 @@ pub trait Clock: Debug + Send + Sync + 'static {
     /// The monotonic time in milliseconds, for durations that must not depend on the wall clock.
     fn monotonic_ms(&self) -> u64 {
         u64::try_from(self.monotonic().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Itself, if it is the test clock.
+    fn frozen(&self) -> Option<&FrozenClock> {
+        None
+    }
+
+    /// The wall time for what others check by their own clocks: signatures, tokens and certificates.
+    fn real_ms(&self) -> u64 {
+        self.frozen()
+            .map_or_else(|| self.wall_ms(), |frozen| frozen.machine.wall_ms())
     }
 }
 
@@ -55,6 +67,41 @@ impl Clock for SystemClock {
 
     fn monotonic(&self) -> Duration {
         boottime().saturating_sub(self.start)
+    }
+}
+
+/// The test clock. Its wall time stands still until it is advanced; its monotonic time is the machine's.
+#[derive(Debug)]
+pub struct FrozenClock {
+    wall_ms: AtomicU64,
+    machine: SystemClock,
+}
+
+impl FrozenClock {
+    pub fn at(wall_ms: u64) -> Self {
+        Self {
+            wall_ms: wall_ms.into(),
+            machine: SystemClock::default(),
+        }
+    }
+
+    /// It never goes back.
+    pub fn advance_to(&self, wall_ms: u64) {
+        self.wall_ms.fetch_max(wall_ms, Ordering::SeqCst);
+    }
+}
+
+impl Clock for FrozenClock {
+    fn wall_ms(&self) -> u64 {
+        self.wall_ms.load(Ordering::SeqCst)
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.machine.monotonic()
+    }
+
+    fn frozen(&self) -> Option<&FrozenClock> {
+        Some(self)
     }
 }
 

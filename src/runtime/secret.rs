@@ -9,7 +9,6 @@ mod page_tokens;
 mod reports;
 
 use std::fmt;
-use std::fs::File;
 use std::io;
 use std::path::Path;
 
@@ -262,7 +261,7 @@ pub const BOM_WARNING: &str = "this file begins with a byte order mark (BOM), wh
 
 /// Reads a file of keys, and whether [`BOM_WARNING`] applies. A UTF-8 file that is valid with its BOM keeps it: clusters run on such keys.
 pub fn read_key_file(path: &Path) -> io::Result<(String, bool)> {
-    let bytes = text_file::bytes_of(File::open(path)?)?;
+    let bytes = text_file::bytes_at(path)?;
     match std::str::from_utf8(&bytes) {
         Ok(text) if key_lines(text).is_ok() => Ok((text.to_owned(), text.starts_with('\u{feff}'))),
         _ => Ok((text_file::decode(&bytes, Comments::Lines)?, false)),

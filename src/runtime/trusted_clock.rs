@@ -18,7 +18,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use crate::clock::Clock;
+use crate::clock::{Clock, FrozenClock};
 use crate::log_limit::LogLimit;
 use xcron_types::id::NodeId;
 use xcron_types::limits::{CLOCK_LATE_START_MS, CLOCK_OFFSET_MS_MAX, CLOCK_STEP_MS_MAX};
@@ -47,6 +47,10 @@ impl Clock for TrustedClock {
 
     fn monotonic(&self) -> Duration {
         self.0.clock.monotonic()
+    }
+
+    fn frozen(&self) -> Option<&FrozenClock> {
+        self.0.clock.frozen()
     }
 }
 
@@ -470,6 +474,8 @@ fn ms_of(since: Duration) -> i64 {
 /// Returns wall time minus monotonic time in milliseconds, the monotonic time, and the wall time.
 fn moment(clock: &dyn Clock) -> (i64, Duration, u64) {
     let (now, wall_ms) = (clock.monotonic(), clock.wall_ms());
+    // The test clock is compared with itself, so it never jumps.
+    let now = clock.frozen().map_or(now, |_| Duration::from_millis(wall_ms));
     (signed(wall_ms) - ms_of(now), now, wall_ms)
 }
 

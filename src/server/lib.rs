@@ -55,6 +55,8 @@ pub struct ApiState {
     pub alerts: Arc<dyn xcron_cluster::router::alerts::AlertCalls>,
     pub calendars: Arc<dyn xcron_cluster::router::calendars::CalendarCalls>,
     pub channels: ChannelParts,
+    /// Only under `xcron dev --clock`.
+    pub test_clock: Option<Arc<xcron_fire::test_clock::TestClock>>,
     /// Reads the state of the cluster, and drains nodes.
     pub cluster: Arc<dyn ClusterCalls>,
     /// Work that goes on after its request was answered.

@@ -46,6 +46,7 @@ use xcron_cluster::raft::Groups;
 use xcron_cluster::router::{DirectoryFollower, Router};
 use xcron_fire::dispatch::Dispatcher;
 use xcron_fire::firing::Firing;
+use xcron_fire::test_clock::{Observed, TestClock};
 use xcron_fire::windows::Windows;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
@@ -168,7 +169,7 @@ fn certificate(
                 return Ok(());
             };
             metrics.certificate_expiry.set(expiry_secs);
-            if expiry_secs < clock.wall_ms() / 1_000 {
+            if expiry_secs < clock.real_ms() / 1_000 {
                 return Err(format!("it expired at {}", rfc3339_ms(expiry_secs * 1_000)));
             }
             Ok(())
@@ -228,6 +229,8 @@ struct Node {
     windows: Windows,
     dispatcher: Dispatcher,
     firing: Firing,
+    /// Only on the test clock.
+    observed: Option<Arc<Observed>>,
     view: watch::Receiver<Arc<ClusterView>>,
     /// It has no peers.
     is_alone: bool,
@@ -319,6 +322,7 @@ impl Node {
             tasks: self.router.clone(),
             alerts: self.router.clone(),
             calendars: self.router.clone(),
+            test_clock: self.test_clock(),
             directory: self.directory.clone(),
             channels: self.channels.clone(),
             cluster: Arc::new(self.cluster.clone()),
@@ -339,6 +343,17 @@ impl Node {
             searches: self.dispatcher.searches().clone(),
             requests_per_second: self.config.requests_per_second,
         })
+    }
+
+    fn test_clock(&self) -> Option<Arc<TestClock>> {
+        Some(Arc::new(TestClock {
+            observed: self.observed.clone()?,
+            clock: self.clock.clone(),
+            groups: self.groups.clone(),
+            windows: self.windows.clone(),
+            dispatcher: self.dispatcher.clone(),
+            stuck: tokio::sync::Mutex::default(),
+        }))
     }
 
     fn jobs(&self) -> Arc<crate::Jobs> {

@@ -396,6 +396,7 @@ pub(crate) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
         directory: Arc::new(FakeDirectory),
         alerts: Arc::new(deliveries::FakeAlerts),
         calendars: Arc::new(deliveries::FakeAlerts),
+        test_clock: None,
         channels: channels::parts(),
         cluster: Arc::new(FakeCluster {
             held_ms: Mutex::new(Some(2_592_000_000)),

@@ -16,6 +16,7 @@ mod bulk;
 mod bursts;
 mod calendars;
 mod channels;
+mod clock;
 mod cluster;
 pub(crate) mod directory;
 mod events;
@@ -68,4 +69,5 @@ pub(crate) fn routes() -> Routes {
         .merge(export::routes())
         .merge(backup::routes())
         .merge(cluster::routes())
+        .merge(clock::routes())
 }

@@ -119,6 +119,9 @@ pub struct Channel {
     pub waiting: Option<u64>,
     /// When it last received an alert of one of these rules.
     pub last_sent_at: Option<Timestamp>,
+    /// In a dry run: whether the write would change anything, including a secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changed: Option<bool>,
 }
 
 /// Why a channel takes no messages.
@@ -248,4 +251,13 @@ pub struct AlertList {
 /// A response may gain fields, even if it contains those of a request.
 fn open(schema: &mut schemars::Schema) {
     schema.remove("additionalProperties");
+}
+
+/// The parameters of a write of a channel.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ChannelQuery {
+    /// Only validate the channel, and compare it with the stored one. Defaults to `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = true)]
+    pub dry_run: Option<bool>,
 }

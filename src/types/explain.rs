@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::json::diff::FieldChange;
 use crate::json::{Bounded, Timestamp};
 use crate::language::Language;
 use crate::named_enum;
@@ -75,6 +76,18 @@ pub struct Explanation {
     /// In a dry run of a task with placeholders: the request of its next run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<RenderedRequest>,
+    /// In a dry run of a write to a task that exists: what would change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub diff: Option<TaskDiff>,
+}
+
+/// How a write would change a task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TaskDiff {
+    /// The revision that it was compared with, for `If-Match`.
+    pub revision: u32,
+    /// Empty if the write would change nothing. Secrets are compared too.
+    pub changes: Vec<FieldChange>,
 }
 
 /// A callback with its placeholders replaced. Secret values are hidden.

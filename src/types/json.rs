@@ -6,6 +6,7 @@
 //! A request type must not use serde's `flatten`, `untagged` or `tag`. They buffer the input, which bypasses these checks and breaks
 //! [`RawJson`].
 
+pub mod diff;
 mod error;
 pub mod invalid;
 pub mod merge;

@@ -6,6 +6,7 @@ mod as_text;
 pub mod audit;
 pub mod backup;
 pub mod calendars;
+pub mod clock;
 pub mod cluster;
 pub mod common;
 pub mod events;

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::common::Consistency;
-use crate::explain::{Explanation, RenderedRequest, ScheduledRun};
+use crate::explain::{Explanation, RenderedRequest, ScheduledRun, TaskDiff};
 use crate::json::{Duration, Timestamp};
 use crate::task::{Definition, Outcome, Trigger};
 use crate::{flattened, named_enum};
@@ -12,6 +12,27 @@ use crate::{flattened, named_enum};
 mod actions;
 mod batch;
 mod list;
+impl Task {
+    /// Its fields besides the definition and the namespace.
+    pub const READ_ONLY: [&str; 15] = [
+        "id",
+        "revision",
+        "status",
+        "health",
+        "consecutive_failures",
+        "created_at",
+        "next_due_at",
+        "next_start_at",
+        "counts",
+        "paused",
+        "queued",
+        "retrying",
+        "claimed",
+        "running",
+        "outcomes",
+    ];
+}
+
 #[cfg(test)]
 mod tests;
 
@@ -207,6 +228,9 @@ pub struct WriteResponse {
     /// In a dry run of a task with placeholders: the request of its next run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<RenderedRequest>,
+    /// In a dry run of a write to a task that exists: what would change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub diff: Option<TaskDiff>,
 }
 
 impl From<TaskRevision> for WriteResponse {
@@ -227,6 +251,7 @@ impl From<Explanation> for WriteResponse {
             next,
             notes,
             request,
+            diff,
         }: Explanation,
     ) -> Self {
         Self {
@@ -236,6 +261,7 @@ impl From<Explanation> for WriteResponse {
             next: Some(next),
             notes,
             request,
+            diff,
         }
     }
 }

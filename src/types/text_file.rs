@@ -33,7 +33,11 @@ impl From<NotText> for io::Error {
 
 /// Reads a file with [`decode`].
 pub fn read(path: &Path, comments: Comments) -> io::Result<String> {
-    Ok(decode(&bytes_of(File::open(path)?)?, comments)?)
+    Ok(decode(&bytes_at(path)?, comments)?)
+}
+
+pub fn bytes_at(path: &Path) -> io::Result<Vec<u8>> {
+    bytes_of(File::open(path)?)
 }
 
 /// Reads to the end, unless there is more than any text file has.
@@ -93,8 +97,10 @@ impl Comments {
 }
 
 fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let by_feeds = bytes.split(|byte| *byte == b'\n');
-    by_feeds.flat_map(|line| line.strip_suffix(b"\r").unwrap_or(line).split(|byte| *byte == b'\r'))
+    let mut previous = 0;
+    // The LF of a CRLF is left at the start of the next line.
+    let is_end = move |byte: &u8| std::mem::replace(&mut previous, *byte) != b'\r' && *byte == b'\n' || *byte == b'\r';
+    bytes.split(is_end).map(|line| line.strip_prefix(b"\n").unwrap_or(line))
 }
 
 /// Reads a code unit, if a file that begins like this is UTF-16. Without a BOM, its first character must be ASCII.

@@ -60,6 +60,35 @@ def previewed(schedule):
         start = (dues[-1] + timedelta(seconds=1)).isoformat()
 
 
+def a_year_on_the_test_clock():
+    """In real dates, since the test clock can start at any time."""
+    real, zone, at = CALENDARS["cn"], ZoneInfo("Europe/Berlin"), time(2, 30)
+    days = [date(2025, 1, 1) + DAY * n for n in range(365)]
+    calendar = {
+        "holidays": [str(day) for day in days if day in real],
+        "workdays": [str(day) for day in days if day.weekday() > 4 and real.is_working_day(day)],
+    }
+    command = [PROGRAM, "dev", "--clock", "2025-01-01T00:00:00+01:00", "--port", "0", "--until-stdin-ends"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as node:
+        api = node.stdout.readline().split()[3]
+
+        def call(method, path, body):
+            with urllib.request.urlopen(urllib.request.Request(api + path, json.dumps(body).encode(), method=method)) as response:
+                return [json.loads(line) for line in response]
+
+        call("PUT", "/v1/calendars/cn", calendar)
+        for name, rule in {"nightly": None, "clearing": {"name": "cn"}}.items():
+            schedule = {"cron": "30 2 * * *", "timezone": zone.key, "calendar": rule}
+            call("PUT", f"/v1/tasks/{name}", {"schedule": schedule, "callback": {"url": f"{API}/healthz", "method": "GET"}})
+        start = datetime.now(UTC)
+        *attempts, _ = call("POST", "/v1/clock/advance", {"by": "365d"})
+        seconds = (datetime.now(UTC) - start).total_seconds()
+    for name, wanted in {"nightly": days, "clearing": filter(real.is_working_day, days)}.items():
+        found = [(datetime.fromisoformat(one["at"]), one["status"]) for one in attempts if one["task"] == name]
+        assert found == [(instant(day, at, zone), 200) for day in wanted], name
+    print(f"test clock: the {len(attempts)} callbacks of a year are right, in {seconds:.1f} s")
+
+
 def main():
     compared = schedules = in_gaps = 0
     for name, real in CALENDARS.items():
@@ -80,3 +109,4 @@ def main():
 
 
 main()
+a_year_on_the_test_clock()

@@ -155,14 +155,20 @@ async fn a_calendar_near_its_end_is_reported_everywhere() {
     ends(&format!("calendar set cn --valid-until {until} {api}"), 0, "warning");
     ends(&format!("check {api}"), 1, &until);
     ends(&format!("task explain clearing {api}"), 0, &until);
-    assert!(
-        client
-            .request(Method::GET, "/", "")
-            .await
-            .expect("a page")
-            .text()
-            .contains(&until)
-    );
+    let curl = [
+        "-s",
+        "--noproxy",
+        "*",
+        "-H",
+        "accept: text/html",
+        &node.address().to_string(),
+    ]
+    .map(str::to_owned);
+    let overview = std::process::Command::new("curl")
+        .args(curl)
+        .output()
+        .expect("curl runs");
+    assert!(String::from_utf8_lossy(&overview.stdout).contains(&until));
     sink.wait_for_count(1).await;
     assert!(String::from_utf8_lossy(&sink.arrivals()[0].body).contains("calendar_expires"));
 }

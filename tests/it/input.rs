@@ -157,7 +157,7 @@ async fn a_slow_rate_holds_over_a_restart() {
             .await
             .ok()?
             .text()
-            .contains("flow=\"slow\"")
+            .contains("default/slow")
             .then_some(())
     };
     eventually("the limit", knows).await;

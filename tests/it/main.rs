@@ -4,6 +4,7 @@
 
 mod access;
 mod alerts;
+mod apply;
 mod backup;
 mod batches;
 mod bursts;
@@ -49,6 +50,7 @@ mod runs;
 mod sdk;
 mod targets;
 mod teams;
+mod test_clock;
 mod text;
 mod watching;
 mod worker;

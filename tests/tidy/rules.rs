@@ -165,6 +165,7 @@ pub const ONLY: &[Only] = &[
         // The resolver reads the two variables that glibc's reads.
         within: &[
             "src/cli/",
+            "src/client/test_node.rs",
             "src/fire/deliver/names/system.rs",
             "src/main.rs",
             "src/runtime/build.rs",
@@ -184,17 +185,24 @@ pub const ONLY: &[Only] = &[
             "src/storage/store/",
             "src/storage/wal/files",
             "src/storage/wal/lock",
+            "src/types/text_file",
         ],
     },
     Only {
         path: "std::process",
-        within: &["src/cli/", "src/main.rs", "src/runtime/build.rs"],
+        within: &[
+            "src/cli/",
+            "src/client/test_node.rs",
+            "src/main.rs",
+            "src/runtime/build.rs",
+        ],
     },
     Only {
         path: "std::time::SystemTime",
         within: &[
             "src/cli/bench/",
             "src/client/examples/",
+            "src/client/receiver.rs",
             "src/client/signature.rs",
             "src/runtime/clock.rs",
         ],

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use xcron::core::calendar::CalendarId;
-use xcron::core::facet::{Facet, flow, id_text, label, periodic};
+use xcron::core::facet::{Facet, flow, id_text, label, owner, periodic};
 use xcron::core::task::{Life, LiveFire, Phase, Task as StoredTask, TaskState, Trigger};
 
 use crate::history::Violation;
@@ -107,6 +107,10 @@ fn facets(spec: Option<&StoredTask>, state: &TaskState) -> BTreeSet<(u8, u64)> {
             }
         }
     }
+    facets.extend(
+        spec.and_then(|spec| spec.definition.owner.as_deref())
+            .map(|name| (LABEL, owner(name))),
+    );
     let is_periodic = spec.is_some_and(|spec| spec.definition.schedule.is_periodic());
     facets.extend(is_periodic.then(|| (LABEL, periodic())));
     facets.extend(state.pause.iter().map(|_| (PAUSED, 0)));

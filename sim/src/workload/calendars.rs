@@ -46,6 +46,7 @@ impl Keeper {
                 "callback": { "url": "http://ok.test/", "template": true, "body": { "day": "{{due-1bd:%F}}" } },
                 "misfire": { "policy": "all" },
                 "overlap": "allow",
+            "owner": "simulation",
             });
             keeper.create(id, &task).await;
         }

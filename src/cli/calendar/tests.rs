@@ -1,3 +1,5 @@
+//! Reading calendar files, and what they make of a stored calendar.
+
 use super::*;
 
 fn date(text: &str) -> Date {

@@ -34,6 +34,9 @@ pub(super) struct List {
     /// Only tasks in this flow
     #[arg(long, value_name = "NAME")]
     flow: Option<String>,
+    /// Only tasks that 'xcron apply' has made for this owner
+    #[arg(long, value_name = "NAME")]
+    owner: Option<String>,
     /// Sort by next run, soonest first; leaves out paused and finished tasks
     #[arg(long)]
     due: bool,
@@ -82,6 +85,7 @@ impl List {
             label: self.labels,
             target: self.target,
             flow: self.flow,
+            owner: self.owner,
             kind: self.kind,
             failed: self.failed.then_some(true),
             order: self.due.then_some(ListOrder::Due),

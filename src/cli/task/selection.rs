@@ -102,7 +102,7 @@ fn question(preview: &BulkPreview) -> String {
     format!("{action} {at_least}{count} ({samples}{others})? [y/N] ")
 }
 
-fn confirm(question: &str) -> anyhow::Result<bool> {
+pub(in crate::cli) fn confirm(question: &str) -> anyhow::Result<bool> {
     if !io::stdin().is_terminal() {
         bail!("{question}\ncannot ask for confirmation without a terminal: pass --yes");
     }

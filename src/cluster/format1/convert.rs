@@ -51,6 +51,7 @@ pub(super) fn rows(rows: &old::Rows) -> NewRows {
 fn task(spec: &old::Spec) -> Task {
     let definition = Definition {
         outset: None,
+        owner: None,
         schedule: match spec.schedule.clone() {
             old::Schedule::Once { at_ms } => Schedule::Once { at_ms },
             old::Schedule::Cron { expression, timezone } => Schedule::Cron { expression, timezone },

@@ -3,22 +3,12 @@
 //! The change takes effect a little after it is proposed. If its commit takes longer, the runs of the calendar wait for it.
 
 use crate::raft::error::ProposeError;
-use crate::raft::group::Group;
+use crate::raft::group::{Group, ProposedChange};
 use xcron_core::calendar::CalendarId;
 use xcron_core::op::Op;
 use xcron_core::op::calendar::{CalendarOp, CalendarUpdate};
 use xcron_runtime::clock::Clock;
 use xcron_types::limits::CALENDAR_DELAY_MS;
-
-/// A change that may not be applied yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ProposedChange {
-    id: CalendarId,
-    /// A later leadership begins when all earlier entries are applied or lost.
-    generation: u64,
-    version: u64,
-    at_ms: u64,
-}
 
 impl Group {
     pub async fn set_calendar(&self, update: CalendarUpdate, clock: &dyn Clock) -> Result<(), ProposeError> {

@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::raft::applier::{Applier, Priority};
-use crate::raft::calendar::ProposedChange;
 use crate::raft::demand::Demand;
 use crate::raft::departing::Departing;
 use crate::raft::error::ProposeError;
@@ -23,6 +22,7 @@ use crate::raft::members::Members;
 use crate::raft::parts::RaftParts;
 use crate::raft::replica::Replica;
 use crate::raft::wake::Wake;
+use xcron_core::calendar::CalendarId;
 use xcron_storage::store::{BackupView, GroupStore};
 use xcron_types::id::{GroupId, NodeId};
 use xcron_types::limits::PROPOSALS_PER_GROUP_MAX;
@@ -225,4 +225,14 @@ impl Group {
         self.flush().await;
         self.0.machine.abandon_proposals();
     }
+}
+
+/// A change of a calendar that may not be applied yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ProposedChange {
+    pub(super) id: CalendarId,
+    /// A later leadership begins when all earlier entries are applied or lost.
+    pub(super) generation: u64,
+    pub(super) version: u64,
+    pub(super) at_ms: u64,
 }

@@ -201,13 +201,26 @@ fn the_operations_are_frozen() {
             until_ms: 2,
         }),
     ];
-    assert_eq!(ops.iter().map(encoded).collect::<Vec<_>>(), ["@OPS"]);
+    assert_eq!(
+        ops.iter().map(encoded).collect::<Vec<_>>(),
+        [
+            "1a000964656661756c742f6305014101acc502000080a8aff4ac34",
+            "1a0195fe02fe3ce1000901",
+            "1a0295fe02fe3ce10009020109090909090909090909090909090909030104000506",
+            "1a0395fe02fe3ce1000902010909090909090909090909090909090903",
+            "1b090909090909090909090909090909090195fe02fe3ce100090201010103016e0104050106070001",
+            "1c080808080808080808080808080808080102"
+        ]
+    );
 }
 
 #[test]
 fn a_copy_is_frozen() {
     let calendar = Calendar::new(1, 2, days(&BTreeSet::from([3]))).changed(4, START, days(&BTreeSet::new()));
-    assert_eq!(encoded(&CalendarCopy::new("default/c".to_owned(), calendar)), "@COPY");
+    assert_eq!(
+        encoded(&CalendarCopy::new("default/c".to_owned(), calendar)),
+        "0964656661756c742f630480a8aff4ac34410000000180a8aff4ac34e8c502339fcfe7f3f97c3e9fcfe7f3f97c3e9fcfe7f3f97c3e9fcfe7f3f17c3e9fcfe7f3f97c3e9fcfe7f3f97c3e9fcfe7f3f97c3e9fcf0000"
+    );
 }
 
 #[test]
@@ -222,6 +235,19 @@ fn a_task_and_its_state_are_frozen() {
     state.templated.note_success(Some(6));
     state.fix(FireKey::scheduled(7), 1);
     let (of_task, of_state) = (encode_task(&task), encode_state(&state));
-    assert_eq!([hex(&of_task), hex(&of_state)], ["@TASK", "@STATE"]);
+    assert_eq!(
+        [hex(&of_task), hex(&of_state)],
+        [
+            "0101740101010b3020302031203f202a20320a417369612f546f6b796f10687474703a2f2f682f7b7b6475657d7d027b7d060d01020f01001b001c01011d0b0a417369612f546f6b796f1e03016301",
+            "01bc78591e015bf91684cb042da39d66380100010700000000000000000007081402e78a9e9b8fd9d58f880187bae7be94dfbbf3380f00100201741b0995fe02fe3ce10009081c001d001e0a01010601070001010607"
+        ]
+    );
     assert_eq!((decode_task(&of_task), decode_state(&of_state)), (Ok(task), Ok(state)));
+}
+
+#[test]
+fn an_owner_is_frozen() {
+    let task = task_of(r#"{"schedule":{"every":"1s"},"owner":"shop","callback":{"url":"http://h/"}}"#);
+    assert!(hex(&encode_task(&task)).ends_with("21050473686f70"));
+    assert_eq!(decode_task(&encode_task(&task)), Ok(task));
 }

@@ -87,7 +87,7 @@ pub fn batch_item(bytes: &[u8], namespace: &Namespace, now_ms: u64) -> Result<Ba
 
 /// Reads the whole definition of a task whose id is in the path. The caller checks its [`sizes`].
 pub fn whole(bytes: &[u8], namespace: &str, now_ms: u64) -> Result<Definition, Invalid> {
-    let task: NewTask = parse(bytes)?;
+    let task: NewTask = parse(bytes).or_else(|error| of_response(bytes).unwrap_or(Err(error)))?;
     check_namespace(task.namespace.as_deref(), namespace)?;
     if task.id.is_some() {
         return Err(malformed("`id` belongs in the path, not in the body"));
@@ -106,6 +106,16 @@ pub fn whole(bytes: &[u8], namespace: &str, now_ms: u64) -> Result<Definition, I
         outset,
         ..definition(task.into(), now_ms)?
     })
+}
+
+/// Reads what `GET` has returned, without what only the node sets. `None` if it is no such response.
+fn of_response(bytes: &[u8]) -> Option<Result<NewTask, Invalid>> {
+    let mut members = JsonMembers::parse(bytes).ok()?;
+    members.get("revision").and(members.get("status"))?;
+    members
+        .0
+        .retain(|(name, _)| !xcron_types::tasks::Task::READ_ONLY.contains(&&**name));
+    Some(from_members(members))
 }
 
 /// Checks the names of the fields in a merge patch, and returns its text. The result of the patch is checked when it is applied.
@@ -146,6 +156,7 @@ pub fn patch_needs_second_release(patch: &str) -> bool {
     let schedule = member(patch, "schedule").and_then(|text| parse(text.as_bytes()).ok());
     let is_newer = |(schedule, bounds): (Schedule, Bounds)| schedule.needs_second_release(&bounds);
     fields.iter().any(|name| member(callback, name).is_some())
+        || member(patch, "owner").is_some()
         || urls.any(|url| secret::has_hidden(&url))
         || schedule.is_some_and(|given| schedule::read(given, 0).is_ok_and(is_newer))
 }
@@ -243,6 +254,7 @@ fn definition(given: api::Definition, now_ms: u64) -> Result<Definition, Invalid
         retry,
         delivery,
         flow,
+        owner,
         retention,
         history,
     } = given;
@@ -271,6 +283,9 @@ fn definition(given: api::Definition, now_ms: u64) -> Result<Definition, Invalid
         retention_ms: duration_within("retention", retention, 0..=RETENTION_MS_MAX)?,
         flow: self::flow(flow)?,
         history: self::history(history.unwrap_or_default())?,
+        owner: owner
+            .map(|name| check_name("owner", &name).map(|_| name.into()))
+            .transpose()?,
         outset: None,
     };
     if definition.callback.is_template() {

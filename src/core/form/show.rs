@@ -8,11 +8,13 @@ use base64::engine::general_purpose::STANDARD;
 use crate::form::handling::{show_completion, show_success_if};
 use crate::retry::RetryPolicy;
 use crate::schedule::DayChoice;
+use crate::task::secret;
 use crate::task::{
     BodyForm, Bounds, CalendarUse, Callback, Definition, Dialect, Exclusion, HIDDEN, HistoryLimit, Method, Misfire,
     OnResult, Outcome, Overlap, Schedule, Verdicts,
 };
 use xcron_types::id::{TaskId, TaskKey};
+use xcron_types::json::diff::{self, FieldChange};
 use xcron_types::json::{Duration, RawJson, ScheduleTime, Timestamp};
 use xcron_types::task::{self as api, NotifyOn, ResultNotification, RetryRule, StatusPattern};
 
@@ -30,6 +32,7 @@ pub fn whole(stored: &Definition, url: impl Fn(&str) -> Cow<'_, str>) -> Result<
         retry,
         delivery,
         flow,
+        owner,
         history,
         retention_ms,
         outset: _,
@@ -47,12 +50,40 @@ pub fn whole(stored: &Definition, url: impl Fn(&str) -> Cow<'_, str>) -> Result<
         retry: retry.map(|policy| RetryRule::Policy(self::retry(policy))),
         delivery: Some(*delivery),
         flow: flow.clone(),
+        owner: owner.as_deref().map(str::to_owned),
         retention: retention_ms.map(Duration::from_millis),
         history: (*history != HistoryLimit::default()).then(|| api::History {
             max_age: Some(Duration::from_millis(history.ms)),
             max_fires: Some(history.fires),
         }),
     })
+}
+
+/// What differs between two definitions. Secrets are compared, but not shown.
+pub fn changes(old: &Definition, new: &Definition) -> Result<Vec<FieldChange>, serde_json::Error> {
+    let literal = |definition| whole(definition, |url| secret::literal(url).into());
+    // A header that either of them calls secret is hidden in both.
+    let hidden = |definition| {
+        let mut shown = whole(definition, |url| secret::masked(url).into())?;
+        let headers = shown.callback.headers.iter_mut();
+        for (_, value) in headers.filter(|(name, _)| old.callback.is_secret(name) || new.callback.is_secret(name)) {
+            HIDDEN.clone_into(value);
+        }
+        Ok::<_, serde_json::Error>(shown)
+    };
+    let (shown, secret) = (diff::changes(&hidden(old)?, &hidden(new)?)?, RawJson::of(&HIDDEN)?);
+    let show = |FieldChange { field, .. }| {
+        let known = shown.iter().find(|change| change.field == field).cloned();
+        known.unwrap_or(FieldChange {
+            field,
+            from: Some(secret.clone()),
+            to: Some(secret.clone()),
+        })
+    };
+    Ok(diff::changes(&literal(old)?, &literal(new)?)?
+        .into_iter()
+        .map(show)
+        .collect())
 }
 
 /// Like [`whole`], but with the values of secret headers hidden, for responses.

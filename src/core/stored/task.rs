@@ -61,6 +61,7 @@ sections! {
     CHOSEN_ZONES = 31 since SECOND,
     /// Only between nodes.
     OUTSET = 32 since SECOND,
+    OWNER = 33 since SECOND,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -175,7 +176,8 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
             retention_ms,
             flow,
             history,
-            outset,
+            outset: _,
+            owner: _,
         } = definition;
         let Callback {
             url,
@@ -223,8 +225,7 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
         sections.put(SIGN_WITH, sign_with.as_ref());
         sections.put(SECRET_HEADERS, (!secret_headers.is_empty()).then_some(secret_headers));
         put_handling(&mut sections, handling.as_deref());
-        put_reading(&mut sections, definition);
-        sections.put(OUTSET, outset.as_ref());
+        put_second_release(&mut sections, definition);
         Self {
             schedule: schedule.into(),
             url,
@@ -299,11 +300,12 @@ impl Definition {
             flow: sections.get(WHAT, FLOW)?,
             history: sections.get(WHAT, HISTORY)?.unwrap_or_default(),
             outset: sections.get(WHAT, OUTSET)?,
+            owner: sections.get(WHAT, OWNER)?,
         })
     }
 }
 
-fn put_reading(sections: &mut Sections<'_>, definition: &Definition) {
+fn put_second_release(sections: &mut Sections<'_>, definition: &Definition) {
     let Bounds {
         dialect,
         timezone,
@@ -314,6 +316,8 @@ fn put_reading(sections: &mut Sections<'_>, definition: &Definition) {
     sections.put(TIMEZONE, timezone.as_ref());
     sections.put(CALENDAR, calendar.as_ref().map(|used| (&used.name, used.choice)));
     sections.put(CHOSEN_ZONES, definition.has_overridden_exclusion().then_some(()));
+    sections.put(OUTSET, definition.outset.as_ref());
+    sections.put(OWNER, definition.owner.as_ref());
 }
 
 #[inline]
@@ -420,6 +424,7 @@ pub fn extract_of(bytes: &[u8]) -> Extract {
     let namespace = id.other_namespace();
     let is_periodic = !matches!(definition.schedule, ScheduleV1::Once { .. } | ScheduleV1::After { .. });
     let flow: Option<String> = sections.get(WHAT, FLOW).unwrap_or_default();
+    let owner: Option<String> = sections.get(WHAT, OWNER).unwrap_or_default();
     let labels: Option<Vec<(String, String)>> = sections.get(WHAT, LABELS).unwrap_or_default();
     let labels = labels.unwrap_or_default();
     let labels = labels.iter().map(|(name, value)| secondary_index::label(name, value));
@@ -443,6 +448,7 @@ pub fn extract_of(bytes: &[u8]) -> Extract {
             .chain(flow.as_deref().map(secondary_index::flow))
             .chain(is_periodic.then(secondary_index::periodic))
             .chain(calendar.map(CalendarId::label))
+            .chain(owner.as_deref().map(secondary_index::owner))
             .chain(labels)
             .collect(),
         flow: flow.map(|flow| flow_of(namespace.unwrap_or_default(), &flow)),

@@ -33,6 +33,8 @@ pub struct Definition {
     pub delivery: Delivery,
     /// The name of the limits that its callbacks share with those of other tasks. `None`: those of the target.
     pub flow: Option<String>,
+    /// What manages it.
+    pub owner: Option<Box<str>>,
     pub history: HistoryLimit,
     /// How long the task is kept after its end, in milliseconds. `None`: the nodes' setting `retention_secs`.
     pub retention_ms: Option<u64>,
@@ -54,6 +56,7 @@ impl Definition {
     /// Whether release 0.1.0 would misread it.
     pub fn needs_second_release(&self) -> bool {
         self.outset.is_some()
+            || self.owner.is_some()
             || self.callback.needs_second_release()
             || self.schedule.needs_second_release(&self.bounds)
     }

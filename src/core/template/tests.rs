@@ -1,3 +1,5 @@
+//! The values, the escaping and the refusals of placeholders.
+
 use serde_json::{Value, json};
 
 use super::*;

@@ -243,7 +243,7 @@ impl Access {
         let callers = directory.and_then(|directory| self.callers(directory.as_ref()));
         let callers = callers.ok_or(Unidentified::Unconfirmed)?;
         let (caller, expire_ms) = callers.get(&digest).ok_or(Unidentified::Unknown)?;
-        match expire_ms.filter(|expire_ms| *expire_ms <= self.0.clock.wall_ms()) {
+        match expire_ms.filter(|expire_ms| *expire_ms <= self.0.clock.real_ms()) {
             Some(expire_ms) => Err(Unidentified::Expired {
                 name: caller.name.to_string(),
                 at: rfc3339_ms(expire_ms),

@@ -168,6 +168,7 @@ impl CreateFields<'_> {
         };
         let definition = Definition {
             outset: None,
+            owner: None,
             name: String::new(),
             labels: Vec::new(),
             bounds: Bounds::default(),

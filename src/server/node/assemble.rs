@@ -28,6 +28,7 @@ use xcron_fire::dispatch::{self, Dispatcher};
 use xcron_fire::firing::{self, Firing};
 use xcron_fire::flows::{FlowParts, keep_flows};
 use xcron_fire::queues::QueueLimits;
+use xcron_fire::test_clock::Observed;
 use xcron_fire::windows::Windows;
 use xcron_runtime::disk::Space;
 use xcron_runtime::failure::Failure;
@@ -51,14 +52,13 @@ impl Node {
         secret: ClusterSecret,
     ) -> Result<Self, NodeError> {
         found::warn_of_groups(&config, world.identity.groups);
-        let failure = Failure::default();
+        let (failure, observed) = (Failure::default(), observe(&mut world));
         let windows = Windows::new(world.identity.groups, world.metrics.fire.clone());
         let trusted_clock = trusted_clock(&config, &world);
         let (local, peers) = peers(&world).unzip();
         let call: Arc<dyn Call> = peers.clone().map_or(Arc::new(NoPeers), |peers| Arc::new(peers));
         let parts = raft_parts(&world, &windows, &call, &failure)?;
-        let founds_cluster = world.identity.stage == Stage::Founding;
-        let (groups, hosted) = Groups::start(parts, founds_cluster).await?;
+        let (groups, hosted) = Groups::start(parts, world.identity.stage == Stage::Founding).await?;
         mark_settled(&world)?;
         let mut watches = std::mem::take(&mut world.loops);
         let space = watch_disk(&world, &failure, &mut watches);
@@ -102,6 +102,7 @@ impl Node {
             windows,
             dispatcher,
             firing,
+            observed,
             view: world.view,
             is_alone,
             trusted_clock,
@@ -112,6 +113,14 @@ impl Node {
             identity_store: world.identity_store,
         })
     }
+}
+
+/// On the test clock, puts an observer in front of the callbacks.
+fn observe<P>(world: &mut World<P>) -> Option<Arc<Observed>> {
+    world.clock.frozen()?;
+    let observed = Arc::new(Observed::new(world.deliver.clone(), world.clock.clone()));
+    world.deliver = observed.clone();
+    Some(observed)
 }
 
 fn raft_parts<P>(

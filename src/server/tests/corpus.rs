@@ -96,7 +96,6 @@ async fn a_body_that_is_not_an_object_is_1000() {
         b"{\"format\":\"a\0b\"}".to_vec(),
         b"{\"format\":\"\\ud800\"}".to_vec(),
         b"\0".to_vec(),
-        b"\xef\xbb\xbf{}".to_vec(),
         b"type=1&format=x".to_vec(),
         deep("[", "]", 126).into_bytes(),
         deep("{\"a\":", "}", 10_000).into_bytes(),

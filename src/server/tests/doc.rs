@@ -136,7 +136,6 @@ fn the_cron_examples_first_run_when_the_page_says() {
         );
     }
     for refused in [
-        "5/15 * * * *",
         "0 0 * * ? *",
         "0 0 0 * * * *",
         "~/5 * * * *",

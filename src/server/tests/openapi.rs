@@ -245,9 +245,10 @@ async fn every_example_works() {
                 let (app, readiness) = app_with(has(clearing()));
                 readiness.send_replace(Readiness::Ready);
                 let response = send(&app, example(path, &method, operation, other, body)).await;
-                // A node that serves has a cluster already, and there is no operation.
-                let is_success =
-                    response.status.is_success() || ["/v1/cluster/init", "/v1/operations/{id}"].contains(&path);
+                // A node that serves has a cluster already, and has no operation, calendar or test clock.
+                let is_success = response.status.is_success()
+                    || ["/v1/cluster/init", "/v1/operations/{id}", "/v1/clock/advance"].contains(&path)
+                    || (path == "/v1/calendars/{name}" && method != Method::PUT);
                 assert!(
                     is_success,
                     "{method} {path} {other:?} {body}: {} {}",

@@ -383,9 +383,9 @@ fn faults() -> Vec<(String, u16, &'static str, &'static str)> {
         (at("tomorrow"), 422, "bad_schedule", "`schedule.at`"),
         (at("2026-02-28T23:59:59Z"), 422, "past", "`schedule.at`"),
         (
-            but("/schedule", json!({"at": "2027-01-01T00:00:00Z", "timezone": "UTC"})),
-            400,
-            "malformed",
+            but("/schedule", json!({"at": "2027-01-01T00:00:00Z", "timezone": "Mars"})),
+            422,
+            "bad_schedule",
             "`schedule.timezone`",
         ),
         (but("/callback", json!(1)), 400, "malformed", "`callback`"),

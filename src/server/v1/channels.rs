@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::extract::State;
 
 use crate::auth::audit::Change;
+use crate::http::QueryFirst;
 use crate::http::call::{random_key, within};
 use crate::http::{ApiError, Context, Extended, Json, JsonBytes, Operation, Path, PathParameter, Routes};
 use crate::v1::directory::{Editor, fresh, newest};
@@ -18,6 +19,7 @@ use xcron_core::flow::{flow_key, parts_of};
 use xcron_core::form::channel::{read, show};
 use xcron_fire::channels::Messenger;
 use xcron_storage::header_keys::HeaderKeys;
+use xcron_types::alerts::ChannelQuery;
 use xcron_types::alerts::{Channel, ChannelDefinition, ChannelFailure, ChannelList, ChannelTest, Removed};
 use xcron_types::id::{FireId, Namespace, TaskId, TaskKey};
 use xcron_types::json::Timestamp;
@@ -113,6 +115,7 @@ async fn put(
     State(api): Shared,
     editor: Editor,
     Path(ChannelName(name)): Path<ChannelName>,
+    QueryFirst(query): QueryFirst<ChannelQuery>,
     Json(definition): Json<ChannelDefinition>,
 ) -> Result<Extended<Json<Channel>, Change>, ApiError> {
     let (directory, key) = (newest(&api, editor.limit).await?, flow_key(&editor.namespace, &name));
@@ -122,8 +125,20 @@ async fn put(
         .channels
         .get(&key)
         .map(|old| keys.open_channel(&key, old.clone()));
-    let channel = keys.seal_channel(&key, read(definition, old.as_ref())?);
+    let new = read(definition, old.as_ref())?;
+    let changed = Some(old.as_ref() != Some(&new));
+    let channel = keys.seal_channel(&key, new);
     let edit = Edit::PutChannel(key.clone(), Box::new(channel.clone()));
+    if query.dry_run == Some(true) {
+        Editor::check(&directory, &edit)?;
+        return Ok(Extended(
+            Json(Channel {
+                changed,
+                ..public(&directory, &key, &channel, None)
+            }),
+            None,
+        ));
+    }
     editor.edit(&api, &directory, edit).await?;
     let sending = deliveries(&api, &directory, &editor.namespace, editor.limit).await;
     let shown = public(&directory, &key, &channel, sending.as_deref());
@@ -242,6 +257,7 @@ fn public(directory: &Directory, key: &str, channel: &channel::Channel, sending:
         name: name.to_owned(),
         definition: show(channel),
         target: channel.target.clone(),
+        changed: None,
         used_by: directory.users_of(key).map(str::to_owned).collect(),
         failing: failures
             .min_by_key(|failure| failure.since_ms)

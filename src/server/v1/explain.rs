@@ -161,6 +161,7 @@ pub(super) async fn explanation(
         next,
         notes,
         request: None,
+        diff: None,
     })
 }
 

@@ -61,6 +61,7 @@ struct Filter {
     due_after_ms: Option<u64>,
     due_before_ms: Option<u64>,
     health: Option<Health>,
+    owner: Option<String>,
 }
 
 /// Page tokens depend on this text, so it is frozen. A newer field appears only if it is set.
@@ -80,6 +81,9 @@ impl fmt::Debug for Filter {
             .field("due_before_ms", &self.due_before_ms);
         if let Some(health) = &self.health {
             text.field("health", health);
+        }
+        if let Some(owner) = &self.owner {
+            text.field("owner", owner);
         }
         text.finish()
     }
@@ -241,6 +245,7 @@ impl Filter {
             has_failed: given.failed.is_some(),
             target: target(&namespace, given.target.as_deref())?,
             flow: given.flow,
+            owner: given.owner,
             id_prefix: given.id_prefix.unwrap_or_default(),
             labels: given.label.into_iter().map(|label| (label.name, label.value)).collect(),
             order,
@@ -259,7 +264,11 @@ impl Filter {
             Some(StatusFilter::Finished) => state.life == Life::Finished,
         };
         let Definition {
-            labels, schedule, flow, ..
+            labels,
+            schedule,
+            flow,
+            owner,
+            ..
         } = &view.task.definition;
         has_status
             && self.health.is_none_or(|wanted| state.health() == wanted)
@@ -268,6 +277,7 @@ impl Filter {
             && (!self.has_failed || !state.failed.is_empty())
             && self.target.is_none_or(|target| target == state.target)
             && (self.flow.is_none() || self.flow == *flow)
+            && (self.owner.is_none() || self.owner.as_deref() == owner.as_deref())
             && view.task.id.id().starts_with(&self.id_prefix)
             && self.labels.iter().all(|wanted| labels.contains(wanted))
     }
@@ -296,7 +306,11 @@ impl Filter {
         if rare.is_none() && !self.id_prefix.is_empty() {
             return Some(FoundBy::Ids(secondary_index::id_text(namespace, &self.id_prefix)));
         }
-        rare.or(label)
+        rare.or(self
+            .owner
+            .as_deref()
+            .map(|name| Facet::Label(secondary_index::owner(name))))
+            .or(label)
             .or(flow)
             .or(self.target.map(Facet::target))
             .or(periodic)

@@ -77,7 +77,7 @@ async fn create(
         let message = format!("the request is for namespace {only}, but `namespace` in the body is {named}");
         return Err(ApiError::new(Code::OtherNamespace, message));
     }
-    let (mut name, now_ms) = (new.name, api.clock.wall_ms());
+    let (mut name, now_ms) = (new.name, api.clock.real_ms());
     let mut expire_ms = new.expires_in.map(|lifetime| now_ms + lifetime.as_millis());
     if let Some(team) = &caller.namespace {
         let directory = known(&api)?;

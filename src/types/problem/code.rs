@@ -148,6 +148,9 @@ codes! {
     ClockNotHeld: 409 "clock_not_held" "No clock jump to accept"
         "The node is not waiting for a clock jump to be accepted."
         "If the node is not ready, `/readyz` gives the reason.";
+    ClockNotFrozen: 409 "clock_not_frozen" "Not a test clock"
+        "The node has the real clock, which cannot be advanced."
+        "Start a node with `xcron dev --clock`.";
     AlreadyMember: 409 "already_member" "Node is already in a cluster"
         "The node already belongs to a cluster."
         "Nothing to do. `GET /v1/cluster` shows the cluster.";

@@ -44,6 +44,9 @@ object! {
         /// The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the callback's target.
         #[schemars(pattern(ID_PATTERN))]
         flow: Option<String> => String,
+        /// What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner.
+        #[schemars(pattern(ID_PATTERN))]
+        owner: Option<String> => String,
         /// How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`.
         retention: Option<Duration> => Duration,
         /// How much run history the task keeps.

@@ -37,6 +37,10 @@ pub struct Filter {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(pattern(ID_PATTERN), example = &"billing-api")]
     pub flow: Option<String>,
+    /// Only tasks with this `owner`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(pattern(ID_PATTERN), example = &"billing-repo")]
+    pub owner: Option<String>,
     /// Only recurring tasks (`periodic`), or only the others (`one_shot`).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = &"periodic")]

@@ -96,7 +96,9 @@ impl Columns {
             (Some(_), "") => return refuse("it has no command: if the crontab has no user column, pass --no-users"),
             (None, "") => return refuse("it has no command"),
             _ if fields.contains(&"?") => {
-                return refuse("it has ?, which cron does not know: create its task with 'xcron task create --dialect'");
+                return refuse(
+                    "it has ?, which cron does not know: create its task with 'xcron task create --dialect'",
+                );
             }
             _ => {}
         }

@@ -92,6 +92,8 @@ fn read_with(path: &str, value: &Value) -> Result<(), Invalid> {
     match keys[..] {
         ["schedule", "timezone"] => task["schedule"] = json!({"cron": "* * * * *"}),
         ["schedule", "cron" | "at" | "after" | "every" | "any"] => task["schedule"] = json!({}),
+        ["schedule", "calendar", ..] => task["schedule"] = json!({"cron": "0 1 * * *", "calendar": {"name": "c"}}),
+        ["schedule", "dialect"] => task["schedule"] = json!({"cron": "@daily"}),
         ["callback", "on_result", ..] => task["callback"]["on_result"] = json!({"url": "http://h/"}),
         ["callback", "success_if", _] => task["callback"]["success_if"] = json!({"pointer": "/a", "in": [0]}),
         ["callback", "completion", _] => task["callback"]["completion"] = json!({"timeout": "7d"}),

@@ -29,6 +29,7 @@ fn api_of(node: &Node) -> crate::ApiState {
         tasks: node.router.clone(),
         alerts: node.router.clone(),
         calendars: node.router.clone(),
+        test_clock: None,
         directory: node.directory.clone(),
         channels: node.channels.clone(),
         cluster: Arc::new(node.cluster.clone()),

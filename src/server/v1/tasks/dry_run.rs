@@ -14,8 +14,8 @@ use crate::v1::writes::words;
 use xcron_cluster::router::{Consistency, Failed};
 use xcron_core::intent::{self, Condition, Intent, Rejection, rehearse_with};
 use xcron_core::task::{BodyForm, Definition, FireKey, HIDDEN, TaskView, secret};
-use xcron_core::template;
-use xcron_types::explain::RenderedRequest;
+use xcron_core::{form, template};
+use xcron_types::explain::{RenderedRequest, TaskDiff};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::language::Language;
 use xcron_types::problem::Code;
@@ -75,7 +75,7 @@ pub(super) async fn explain(
     } else {
         Arc::default()
     };
-    let known = directory.clone();
+    let (known, old) = (directory.clone(), stored.as_ref().map(|view| view.task.clone()));
     let search = move || {
         bounded("use fewer exclusions", || {
             rehearse_with(&request, stored.clone(), &known, now_ms)
@@ -85,6 +85,13 @@ pub(super) async fn explain(
     let mut view = view.ok_or_else(|| rejected(Rejection::NotFound))?;
     directory.attach_calendar(namespace, &mut view.task.definition.bounds);
     let mut body = WriteResponse::from(explanation(api, &view, id.as_ref(), Vec::new(), Language::English).await?);
+    body.diff = old.and_then(|old| {
+        let changes = form::show::changes(&old.definition, &view.task.definition).ok()?;
+        Some(TaskDiff {
+            revision: old.revision,
+            changes,
+        })
+    });
     body.request = view
         .task
         .definition

@@ -1,0 +1,153 @@
+//! `xcron plan` and `xcron apply`: make one namespace match files.
+//!
+//! `document.rs` and `manifest.rs` read the files. `planner.rs` asks the node what would change, `report.rs` shows that, and
+//! `execute.rs` does it. Nothing is remembered between two runs, so the next one finishes what one has left.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use crate::cli::exit::{Exit, usage};
+use crate::cli::online::Online;
+use crate::cli::task::selection::confirm;
+use crate::cli::{complain, print};
+use xcron_client::Client;
+use xcron_types::id::TaskId;
+use xcron_types::text::escaped_json;
+
+mod document;
+mod execute;
+pub(super) mod export;
+mod manifest;
+mod planner;
+mod report;
+mod runs;
+#[cfg(test)]
+mod tests;
+
+use planner::{Options, Plan};
+
+/// The exit code of a plan that has changes, under `--exit-code`. The lower ones are errors.
+const EXIT_CHANGES: u8 = 8;
+
+const EXAMPLES: &str = "\
+Examples:
+  xcron plan -f xcron.yaml --owner shop --prune --exit-code
+  xcron apply -f xcron.yaml --owner shop --prune --yes
+  xcron plan --schema > xcron.schema.json
+
+xcron.yaml:
+  tasks:
+    - id: clearing
+      schedule: {cron: 0 1 * * *, timezone: Asia/Shanghai}
+      callback:
+        url: https://shop.example/clear
+        headers: {authorization: 'Bearer ${CLEARING_TOKEN}'}";
+
+#[derive(Debug, clap::Args)]
+struct Sources {
+    /// A YAML, TOML or JSON file, or '-' for YAML on standard input; can be repeated
+    #[arg(short = 'f', long = "file", value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Name that marks the tasks as belonging to these files, such as that of their repository
+    #[arg(long, value_name = "NAME", value_parser = |name: &str| TaskId::parse(name).map(|_| name.to_owned()))]
+    owner: Option<String>,
+    /// Also delete this owner's tasks that the files no longer have
+    #[arg(long, requires = "owner")]
+    prune: bool,
+    /// Change tasks that belong to another owner too
+    #[arg(long)]
+    take_over: bool,
+    #[command(flatten)]
+    online: Online,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct PlanArgs {
+    #[command(flatten)]
+    sources: Sources,
+    /// Exit with 8 if anything would change
+    #[arg(long)]
+    exit_code: bool,
+    /// Print each change as a line of JSON
+    #[arg(long)]
+    json: bool,
+    /// Print the JSON Schema of the file, for editors
+    #[arg(long, exclusive = true)]
+    schema: bool,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct ApplyArgs {
+    #[command(flatten)]
+    sources: Sources,
+    /// Apply without confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+pub(super) fn plan(args: &PlanArgs) -> anyhow::Result<ExitCode> {
+    if args.schema {
+        print(&(serde_json::to_string_pretty(&manifest::schema())? + "\n"))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let (_, plan) = runtime.block_on(args.sources.plan())?;
+    if args.json {
+        for step in &plan.steps {
+            print(&(escaped_json(&serde_json::to_string(step)?) + "\n"))?;
+        }
+    } else {
+        print(&report::text(&plan))?;
+    }
+    Ok(ExitCode::from(if args.exit_code && !plan.steps.is_empty() {
+        EXIT_CHANGES
+    } else {
+        0
+    }))
+}
+
+pub(super) fn apply(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let (client, plan) = runtime.block_on(args.sources.plan())?;
+    print(&report::text(&plan))?;
+    if plan.steps.is_empty() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    if !args.yes && !confirm("apply these changes? [y/N] ")? {
+        complain("nothing was changed");
+        return Ok(Exit::Failed.into());
+    }
+    runtime.block_on(execute::run(&client, &plan.steps))?;
+    print(&format!(
+        "applied: {}\n",
+        report::counts(&plan.steps, ["created", "updated", "deleted"])
+    ))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Sources {
+    async fn plan(&self) -> anyhow::Result<(Client, Plan)> {
+        if self.files.is_empty() {
+            return Err(usage("pass a file with -f; 'xcron export --as yaml' writes one"));
+        }
+        let items = manifest::read_files(&self.files, &|name| std::env::var(name).ok())?;
+        let api = self.online.api()?;
+        api.refuse_curl()?;
+        // Without a node, this fails at once instead of after all retries.
+        let now = api.lookup().clock().await?.now;
+        let client = api.with_failover().await?;
+        let options = Options {
+            owner: self.owner.as_deref(),
+            prunes: self.prune,
+            takes_over: self.take_over,
+            now,
+        };
+        let plan = planner::plan(&client, &items, options).await?;
+        for note in &plan.notes {
+            complain(&format!("note: {note}"));
+        }
+        Ok((client, plan))
+    }
+}

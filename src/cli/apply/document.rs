@@ -1,0 +1,306 @@
+//! Reads YAML, TOML or JSON into one tree that knows its lines. Numbers keep their digits. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use saphyr_parser::{Event, Parser, ScalarStyle};
+use serde_json::value::RawValue;
+use toml::de::{DeTable, DeValue};
+
+use xcron_types::json::JsonMembers;
+
+const DEPTH_MAX: usize = 100;
+/// What anchors and aliases may copy, in bytes of JSON.
+const COPIED_BYTES_MAX: usize = 64 << 20;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Node {
+    /// That of its key, if it has one.
+    pub(super) line: usize,
+    pub(super) value: Value,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Value {
+    /// A number, a boolean or null, as JSON.
+    Literal(String),
+    Text(String),
+    List(Vec<Node>),
+    Map(Vec<(String, Node)>),
+}
+
+/// A line, and what is wrong there.
+pub(super) type Mistake = (usize, String);
+
+impl Node {
+    pub(super) fn get(&self, name: &str) -> Option<&Self> {
+        match &self.value {
+            Value::Map(members) => members.iter().find(|(key, _)| key == name).map(|(_, node)| node),
+            Value::List(items) => items.get(name.parse::<usize>().ok()?),
+            Value::Literal(_) | Value::Text(_) => None,
+        }
+    }
+
+    /// The line of a field such as `schedule.any[1].cron`, or of as much of it as there is.
+    pub(super) fn line_of(&self, field: &str) -> usize {
+        let mut names = field.split(['.', '/', '[', ']']).filter(|name| !name.is_empty());
+        let path = std::iter::successors(Some(self), |node| node.get(names.next()?));
+        path.last().map_or(self.line, |node| node.line)
+    }
+
+    pub(super) fn json(&self) -> String {
+        let quoted = |text: &str| serde_json::Value::from(text).to_string();
+        match &self.value {
+            Value::Literal(json) => json.clone(),
+            Value::Text(text) => quoted(text),
+            Value::List(items) => format!("[{}]", items.iter().map(Self::json).collect::<Vec<_>>().join(",")),
+            Value::Map(members) => {
+                let members: Vec<String> = members
+                    .iter()
+                    .map(|(name, node)| format!("{}:{}", quoted(name), node.json()))
+                    .collect();
+                format!("{{{}}}", members.join(","))
+            }
+        }
+    }
+}
+
+/// Where the lines of a text begin.
+struct Lines(Vec<usize>);
+
+impl Lines {
+    fn of(text: &str) -> Self {
+        Self(text.match_indices('\n').map(|(at, _)| at + 1).collect())
+    }
+
+    fn at(&self, offset: usize) -> usize {
+        self.0.partition_point(|start| *start <= offset) + 1
+    }
+}
+
+fn check_depth(line: usize, depth: usize) -> Result<(), Mistake> {
+    if depth > DEPTH_MAX {
+        return Err((line, format!("it is nested deeper than {DEPTH_MAX} levels")));
+    }
+    Ok(())
+}
+
+fn map(members: Vec<(String, Node)>) -> Result<Value, Mistake> {
+    let mut lines = BTreeMap::new();
+    for (name, node) in &members {
+        if let Some(first) = lines.insert(name, node.line) {
+            return Err((node.line, format!("`{name}` is already set in line {first}")));
+        }
+    }
+    Ok(Value::Map(members))
+}
+
+pub(super) fn of_json(text: &str) -> Result<Node, Mistake> {
+    fn convert(raw: &RawValue, (text, lines): (&str, &Lines), depth: usize) -> Result<Node, Mistake> {
+        let (json, line) = (raw.get(), lines.at(raw.get().as_ptr().addr() - text.as_ptr().addr()));
+        check_depth(line, depth)?;
+        let wrong = |error: serde_json::Error| (line, error.to_string());
+        let inner = |raw| convert(raw, (text, lines), depth + 1);
+        let value = match json.as_bytes()[0] {
+            b'{' => {
+                let JsonMembers(members) = serde_json::from_str(json).map_err(wrong)?;
+                map(members
+                    .into_iter()
+                    .map(|(name, raw)| Ok((name.into_owned(), inner(raw)?)))
+                    .collect::<Result<_, _>>()?)?
+            }
+            b'[' => Value::List(
+                serde_json::from_str::<Vec<&RawValue>>(json)
+                    .map_err(wrong)?
+                    .into_iter()
+                    .map(inner)
+                    .collect::<Result<_, _>>()?,
+            ),
+            b'"' => Value::Text(serde_json::from_str(json).map_err(wrong)?),
+            _ => Value::Literal(json.to_owned()),
+        };
+        Ok(Node { line, value })
+    }
+    let raw = serde_json::from_str(text).map_err(|error| (error.line(), error.to_string()))?;
+    convert(raw, (text, &Lines::of(text)), 0)
+}
+
+pub(super) fn of_toml(text: &str) -> Result<Node, Mistake> {
+    fn convert(value: &DeValue<'_>, line: usize, lines: &Lines) -> Result<Node, Mistake> {
+        let value = match value {
+            DeValue::String(text) => Value::Text(text.to_string()),
+            DeValue::Datetime(time) => Value::Text(time.to_string()),
+            DeValue::Boolean(value) => Value::Literal(value.to_string()),
+            DeValue::Integer(number) => {
+                let number = i128::from_str_radix(number.as_str(), number.radix());
+                Value::Literal(number.map_err(|error| (line, error.to_string()))?.to_string())
+            }
+            DeValue::Float(number) => literal(number.as_str().trim_start_matches('+'))
+                .ok_or((line, format!("JSON has no number {number}")))?,
+            DeValue::Array(items) => Value::List(
+                items
+                    .iter()
+                    .map(|item| convert(item.get_ref(), lines.at(item.span().start), lines))
+                    .collect::<Result<_, _>>()?,
+            ),
+            DeValue::Table(table) => {
+                let members = table.iter().map(|(key, item)| {
+                    Ok((
+                        key.get_ref().to_string(),
+                        convert(item.get_ref(), lines.at(key.span().start), lines)?,
+                    ))
+                });
+                Value::Map(members.collect::<Result<_, _>>()?)
+            }
+        };
+        Ok(Node { line, value })
+    }
+    let lines = Lines::of(text);
+    // The library's own text quotes the line, which may hold a secret.
+    let table = DeTable::parse(text).map_err(|error| {
+        (
+            lines.at(error.span().map_or(0, |span| span.start)),
+            error.message().to_owned(),
+        )
+    })?;
+    convert(&DeValue::Table(table.into_inner()), 1, &lines)
+}
+
+/// A number as JSON writes it.
+fn literal(text: &str) -> Option<Value> {
+    let is_number =
+        text.starts_with(|c: char| c == '-' || c.is_ascii_digit()) && serde_json::from_str::<&RawValue>(text).is_ok();
+    is_number.then(|| Value::Literal(text.to_owned()))
+}
+
+/// Each of its documents.
+pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, Mistake> {
+    let events = Parser::new_from_str(text).map(|event| match event {
+        Ok((event, span)) => Ok((event, span.start.line())),
+        Err(error) => Err((
+            error.marker().line(),
+            format!("{}; a value that begins with *, @ or {{{{ needs quotes", error.info()),
+        )),
+    });
+    let (mut reader, mut documents) = (
+        Yaml {
+            events,
+            anchors: BTreeMap::new(),
+            copied_bytes: 0,
+        },
+        Vec::new(),
+    );
+    while let Some((event, _)) = reader.events.next().transpose()? {
+        if matches!(event, Event::DocumentStart(_)) {
+            documents.extend(reader.node(0)?);
+        }
+    }
+    Ok(documents)
+}
+
+struct Yaml<I> {
+    events: I,
+    /// Each with its bytes as JSON.
+    anchors: BTreeMap<usize, (Value, usize)>,
+    copied_bytes: usize,
+}
+
+impl<'t, I: Iterator<Item = Result<(Event<'t>, usize), Mistake>>> Yaml<I> {
+    /// `None` at the end of a list or a map.
+    fn node(&mut self, depth: usize) -> Result<Option<Node>, Mistake> {
+        let Some((event, line)) = self.events.next().transpose()? else {
+            return Ok(None);
+        };
+        check_depth(line, depth)?;
+        let (value, anchor) = match event {
+            Event::Scalar(.., Some(tag)) | Event::SequenceStart(_, Some(tag)) | Event::MappingStart(_, Some(tag)) => {
+                return Err((
+                    line,
+                    format!(
+                        "tags such as !{} are not supported; quotes make a value a string",
+                        tag.suffix
+                    ),
+                ));
+            }
+            Event::Scalar(text, style, anchor, None) => (scalar(&text, style), anchor),
+            Event::SequenceStart(anchor, None) => (
+                Value::List(std::iter::from_fn(|| self.node(depth + 1).transpose()).collect::<Result<_, _>>()?),
+                anchor,
+            ),
+            Event::MappingStart(anchor, None) => (self.members(depth + 1)?, anchor),
+            Event::Alias(anchor) => {
+                let (value, bytes) = self
+                    .anchors
+                    .get(&anchor)
+                    .cloned()
+                    .ok_or((line, "an alias cannot be inside its own anchor".to_owned()))?;
+                self.count_copy(line, bytes)?;
+                check_depth(line, depth + height(&value))?;
+                (value, 0)
+            }
+            _ => return Ok(None),
+        };
+        let node = Node { line, value };
+        if anchor != 0 {
+            let bytes = node.json().len();
+            self.count_copy(line, bytes)?;
+            self.anchors.insert(anchor, (node.value.clone(), bytes));
+        }
+        Ok(Some(node))
+    }
+
+    fn count_copy(&mut self, line: usize, bytes: usize) -> Result<(), Mistake> {
+        self.copied_bytes += bytes;
+        if self.copied_bytes > COPIED_BYTES_MAX {
+            return Err((
+                line,
+                format!("the aliases stand for more than {COPIED_BYTES_MAX} bytes"),
+            ));
+        }
+        Ok(())
+    }
+
+    /// `<<` merges other maps into this one, whose own members win.
+    fn members(&mut self, depth: usize) -> Result<Value, Mistake> {
+        let (mut members, mut merged) = (Vec::new(), Vec::new());
+        while let Some(Node { line, value: key }) = self.node(depth)? {
+            let (Value::Text(name) | Value::Literal(name)) = key else {
+                return Err((
+                    line,
+                    "a key must be a string; a value that begins with {{ needs quotes".to_owned(),
+                ));
+            };
+            match (name == "<<", self.node(depth)?.map(|node| node.value)) {
+                (true, Some(Value::List(maps))) => merged.extend(maps),
+                (true, value) => merged.extend(value.map(|value| Node { line, value })),
+                (false, value) => members.extend(value.map(|value| (name, Node { line, value }))),
+            }
+        }
+        let mut names: BTreeSet<String> = members.iter().map(|(name, _)| name.clone()).collect();
+        for Node { line, value } in merged {
+            let Value::Map(others) = value else {
+                return Err((line, "`<<` needs a map, or a list of maps".to_owned()));
+            };
+            members.extend(others.into_iter().filter(|(name, _)| names.insert(name.clone())));
+        }
+        map(members)
+    }
+}
+
+fn height(value: &Value) -> usize {
+    let below = match value {
+        Value::List(items) => items.iter().map(|node| height(&node.value)).max(),
+        Value::Map(members) => members.iter().map(|(_, node)| height(&node.value)).max(),
+        Value::Literal(_) | Value::Text(_) => None,
+    };
+    below.map_or(0, |below| below + 1)
+}
+
+/// As in YAML 1.2, `no` and `08:00` are strings. So is a number that JSON cannot write, such as `007`.
+fn scalar(text: &str, style: ScalarStyle) -> Value {
+    match text {
+        _ if style != ScalarStyle::Plain => Value::Text(text.to_owned()),
+        "" | "~" | "null" | "Null" | "NULL" => Value::Literal("null".to_owned()),
+        "true" | "True" | "TRUE" | "false" | "False" | "FALSE" => Value::Literal(text.to_lowercase()),
+        _ => literal(text).unwrap_or_else(|| Value::Text(text.to_owned())),
+    }
+}

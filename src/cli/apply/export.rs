@@ -1,0 +1,153 @@
+//! `xcron export --as yaml`: writes one namespace as a file for `xcron apply`.
+
+use std::io::Write;
+
+use futures_util::TryStreamExt;
+use serde::Serialize;
+use serde_json::value::{RawValue, to_raw_value};
+
+use crate::cli::complain;
+use crate::cli::online::Api;
+use crate::cli::output::yaml;
+use xcron_client::Client;
+use xcron_core::task::{HIDDEN, secret};
+use xcron_types::flows::FlowLimits;
+use xcron_types::task::Definition;
+use xcron_types::tasks::{Filter, StatusFilter};
+
+/// A file is read as a whole, so it cannot hold more.
+const TASKS_MAX: usize = 100_000;
+
+#[derive(Serialize)]
+struct File {
+    calendars: Vec<Box<RawValue>>,
+    flows: Vec<Box<RawValue>>,
+    channels: Vec<Box<RawValue>>,
+    alerts: Vec<Box<RawValue>>,
+    tasks: Vec<Box<RawValue>>,
+}
+
+pub(in crate::cli) async fn write(api: &Api, out: &mut impl Write) -> anyhow::Result<()> {
+    let client = api.lookup();
+    let (tasks, countdowns) = tasks(client).await?;
+    let flows = client.list_flows().await?.flows.into_iter();
+    let flows = flows.map(|flow| {
+        (
+            flow.name,
+            FlowLimits {
+                rate: flow.rate,
+                concurrency: flow.concurrency.map(|most| u64::from(most).into()),
+            },
+        )
+    });
+    let file = File {
+        calendars: items(
+            "name",
+            client
+                .list_calendars()
+                .await?
+                .calendars
+                .into_iter()
+                .map(|one| (one.name, one.definition)),
+        )?,
+        flows: items("name", flows.filter(|(_, limits)| *limits != FlowLimits::default()))?,
+        channels: items(
+            "name",
+            client
+                .list_channels()
+                .await?
+                .channels
+                .into_iter()
+                .map(|one| (one.name, one.definition)),
+        )?,
+        alerts: items(
+            "name",
+            client
+                .list_alerts()
+                .await?
+                .alerts
+                .into_iter()
+                .map(|one| (one.name, one.definition)),
+        )?,
+        tasks: items("id", tasks)?,
+    };
+    let text = yaml::one(&to_raw_value(&file)?)?.replace("${", "$${");
+    out.write_all(text.as_bytes())?;
+    if countdowns > 0 {
+        complain(&format!(
+            "not exported: tasks with `after` ({countdowns}), which a file cannot hold"
+        ));
+    }
+    if text.contains(HIDDEN) {
+        complain(&format!(
+            "note: {HIDDEN} keeps a stored secret; for another cluster, replace it with a variable such as ${{TOKEN}}"
+        ));
+    }
+    Ok(())
+}
+
+/// The pending tasks by id, and the number of those that are left out because they have `after`.
+async fn tasks(client: &Client) -> anyhow::Result<(Vec<(String, Definition)>, u64)> {
+    let filter = Filter {
+        status: Some(StatusFilter::Pending),
+        ..Filter::default()
+    };
+    let (mut pages, mut tasks, mut countdowns) =
+        (client.list_tasks(&filter).page_size(1_000).pages(), Vec::new(), 0_u64);
+    while let Some(page) = pages.try_next().await? {
+        anyhow::ensure!(
+            page.value.incomplete.is_empty(),
+            "cannot list all tasks: some groups have no leader"
+        );
+        for task in page.value.tasks {
+            countdowns += u64::from(task.definition.schedule.after.is_some());
+            tasks.extend(
+                task.definition
+                    .schedule
+                    .after
+                    .is_none()
+                    .then(|| (task.id, for_git(task.definition))),
+            );
+        }
+        anyhow::ensure!(
+            tasks.len() <= TASKS_MAX,
+            "the namespace has more than {TASKS_MAX} tasks: export it without --as"
+        );
+    }
+    tasks.sort_by(|(one, _), (other, _)| one.cmp(other));
+    Ok((tasks, countdowns))
+}
+
+fn for_git(mut definition: Definition) -> Definition {
+    let callback = &mut definition.callback;
+    for url in callback
+        .on_result
+        .iter_mut()
+        .map(|on_result| &mut on_result.url)
+        .chain([&mut callback.url])
+    {
+        if !secret::has_hidden(url) {
+            *url = secret::masked(url);
+        }
+    }
+    Definition {
+        owner: None,
+        ..definition
+    }
+}
+
+/// Each object with its name as the first member.
+fn items<T: Serialize>(
+    key: &str,
+    named: impl IntoIterator<Item = (String, T)>,
+) -> serde_json::Result<Vec<Box<RawValue>>> {
+    let item = |(name, definition): (String, T)| {
+        let members = serde_json::to_string(&definition)?;
+        RawValue::from_string(format!(
+            "{{\"{key}\":{},{}",
+            serde_json::to_string(&name)?,
+            &members[1..]
+        ))
+    };
+    named.into_iter().map(item).collect()
+}

@@ -1,0 +1,372 @@
+//! The items of the files: their lists, names and variables, and all that can be checked without a node.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use schemars::JsonSchema;
+use schemars::generate::SchemaSettings;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::cli::apply::document::{self, Mistake, Node, Value};
+use crate::cli::exit::usage;
+use xcron_types::alerts::{AlertDefinition, ChannelDefinition};
+use xcron_types::calendars::CalendarDefinition;
+use xcron_types::flows::FlowLimits;
+use xcron_types::json::{Invalid, parse};
+use xcron_types::task::NewTask;
+use xcron_types::text_file::{self, Comments};
+
+/// Errors that one message lists.
+const ERRORS_SHOWN: usize = 20;
+
+pub(super) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// In the order of their writes: each may name those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Kind {
+    Calendar,
+    Flow,
+    Channel,
+    Alert,
+    Task,
+}
+
+impl Kind {
+    const ALL: [Self; 5] = [Self::Calendar, Self::Flow, Self::Channel, Self::Alert, Self::Task];
+
+    /// With an `s`, it is the name of its list.
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Self::Calendar => "calendar",
+            Self::Flow => "flow",
+            Self::Channel => "channel",
+            Self::Alert => "alert",
+            Self::Task => "task",
+        }
+    }
+
+    fn key(self) -> &'static str {
+        if self == Self::Task { "id" } else { "name" }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Body {
+    Calendar(CalendarDefinition),
+    Flow(FlowLimits),
+    Channel(ChannelDefinition),
+    Alert(AlertDefinition),
+    Task(Box<NewTask>),
+}
+
+#[derive(Debug)]
+pub(super) struct Item {
+    pub(super) kind: Kind,
+    pub(super) name: String,
+    pub(super) body: Body,
+    place: Place,
+    /// The fields whose values come from variables, each with its text as it was written.
+    pub(super) hidden: BTreeMap<String, String>,
+}
+
+#[derive(Debug)]
+struct Place {
+    file: String,
+    node: Node,
+    /// Such as `task clearing`.
+    subject: String,
+}
+
+impl Place {
+    fn error(&self, field: Option<&str>, message: impl Display) -> String {
+        format!(
+            "{}, line {}: {}: {message}",
+            self.file,
+            self.node.line_of(field.unwrap_or_default()),
+            self.subject
+        )
+    }
+}
+
+impl Item {
+    /// A message about this field, or about the whole item.
+    pub(super) fn error(&self, field: Option<&str>, message: impl Display) -> String {
+        self.place.error(field, message)
+    }
+}
+
+/// One error for all of these.
+pub(super) fn refusal(errors: &[String]) -> anyhow::Error {
+    let mut lines: Vec<String> = errors.iter().take(ERRORS_SHOWN).cloned().collect();
+    lines.extend((errors.len() > ERRORS_SHOWN).then(|| format!("and {} more", errors.len() - ERRORS_SHOWN)));
+    usage(format!("nothing was changed:\n  {}", lines.join("\n  ")))
+}
+
+pub(super) fn read_files(paths: &[PathBuf], variables: Variables<'_>) -> anyhow::Result<Vec<Item>> {
+    let mut files = Vec::new();
+    for path in paths {
+        let text = if path == Path::new("-") {
+            text_file::bytes_of(io::stdin()).and_then(|bytes| Ok(text_file::decode(&bytes, Comments::Trailing)?))
+        } else {
+            text_file::read(path, Comments::Trailing)
+        };
+        let name = path.display().to_string();
+        files.push((
+            text.map_err(|error| usage(format!("cannot read {name}: {error}")))?,
+            name,
+        ));
+    }
+    read(&files, variables).map_err(|errors| refusal(&errors))
+}
+
+/// Reads texts, each with its file's name. The items are sorted by kind and name.
+pub(super) fn read(files: &[(String, String)], variables: Variables<'_>) -> Result<Vec<Item>, Vec<String>> {
+    let (mut items, mut errors) = (BTreeMap::<_, Item>::new(), Vec::new());
+    for (text, file) in files {
+        let entries = entries(text, file).unwrap_or_else(|(line, why)| {
+            errors.push(format!("{file}, line {line}: {why}"));
+            Vec::new()
+        });
+        for (kind, node) in entries {
+            match item(kind, node, file, variables) {
+                Ok(item) => match items.get(&(kind, item.name.clone())) {
+                    Some(Item { place, .. }) => {
+                        errors
+                            .push(item.error(None, format!("it is also in {}, line {}", place.file, place.node.line)));
+                    }
+                    None => drop(items.insert((kind, item.name.clone()), item)),
+                },
+                Err(error) => errors.push(error),
+            }
+        }
+    }
+    if errors.is_empty() {
+        Ok(items.into_values().collect())
+    } else {
+        Err(errors)
+    }
+}
+
+fn entries(text: &str, file: &str) -> Result<Vec<(Kind, Node)>, Mistake> {
+    let documents = match file.to_ascii_lowercase().rsplit('.').next() {
+        Some("json") => vec![document::of_json(text)?],
+        Some("toml") => vec![document::of_toml(text)?],
+        _ => document::of_yaml(text)?,
+    };
+    let (mut entries, mut has_list) = (Vec::new(), false);
+    let lists = "tasks, calendars, flows, channels and alerts";
+    for Node { line, value } in documents
+        .into_iter()
+        .filter(|node| node.value != Value::Literal("null".to_owned()))
+    {
+        let Value::Map(members) = value else {
+            return Err((line, format!("the file must be a map with the lists {lists}")));
+        };
+        // As in Compose files, `x-` holds anchors.
+        for (name, list) in members
+            .into_iter()
+            .filter(|(name, _)| name != "$schema" && !name.starts_with("x-"))
+        {
+            let kind = Kind::ALL
+                .into_iter()
+                .find(|kind| name.strip_suffix('s') == Some(kind.word()));
+            let kind = kind.ok_or_else(|| (list.line, format!("`{name}` is unknown: the lists are {lists}")))?;
+            let Value::List(nodes) = list.value else {
+                return Err((list.line, format!("`{name}` must be a list; an empty one is []")));
+            };
+            entries.extend(nodes.into_iter().map(|node| (kind, node)));
+            has_list = true;
+        }
+    }
+    // A failed command before a pipe must not prune everything.
+    if has_list {
+        Ok(entries)
+    } else {
+        Err((1, "the file is empty; for no tasks, write `tasks: []`".to_owned()))
+    }
+}
+
+fn item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) -> Result<Item, String> {
+    let (mut hidden, key) = (BTreeMap::new(), kind.key());
+    let substituted = substitute(&mut node, "", variables, &mut hidden);
+    substituted.map_err(|(line, why)| format!("{file}, line {line}: {why}"))?;
+    let name = match node.get(key).map(|name| &name.value) {
+        Some(Value::Text(name)) => name.clone(),
+        Some(Value::Literal(name)) if name.bytes().all(|byte| byte.is_ascii_digit()) => name.clone(),
+        _ => {
+            return Err(format!(
+                "{file}, line {}: each {} needs `{key}`, a string",
+                node.line_of(key),
+                kind.word()
+            ));
+        }
+    };
+    if let Value::Map(members) = &mut node.value {
+        members.retain(|(name, _)| name != key);
+    }
+    let (json, place) = (
+        node.json(),
+        Place {
+            file: file.to_owned(),
+            node,
+            subject: format!("{} {name}", kind.word()),
+        },
+    );
+    let body = body(kind, json.as_bytes()).map_err(|invalid| place.error(invalid.field(), &invalid))?;
+    if let Body::Task(task) = &body {
+        let refused = [
+            (
+                "schedule.after",
+                task.schedule.after.is_some(),
+                "would run again at each deploy: use `at`, or create this task from code",
+            ),
+            ("owner", task.owner.is_some(), "comes from --owner"),
+        ];
+        if let Some((field, _, why)) = refused.into_iter().find(|(_, is_set, _)| *is_set) {
+            return Err(place.error(Some(field), format!("`{field}` {why}")));
+        }
+    }
+    Ok(Item {
+        kind,
+        name,
+        body,
+        place,
+        hidden,
+    })
+}
+
+fn body(kind: Kind, json: &[u8]) -> Result<Body, Invalid> {
+    Ok(match kind {
+        Kind::Calendar => Body::Calendar(parse(json)?),
+        Kind::Flow => Body::Flow(parse(json)?),
+        Kind::Channel => Body::Channel(parse(json)?),
+        Kind::Alert => Body::Alert(parse(json)?),
+        Kind::Task => Body::Task(parse(json)?),
+    })
+}
+
+/// Replaces `${NAME}` in every string, and `$${` with `${`. A value never changes the structure of the file.
+fn substitute(
+    node: &mut Node,
+    field: &str,
+    variables: Variables<'_>,
+    hidden: &mut BTreeMap<String, String>,
+) -> Result<(), Mistake> {
+    let inner = |name: &str| {
+        if field.is_empty() {
+            name.to_owned()
+        } else {
+            format!("{field}.{name}")
+        }
+    };
+    match &mut node.value {
+        Value::Map(members) => members
+            .iter_mut()
+            .try_for_each(|(name, node)| substitute(node, &inner(name), variables, hidden)),
+        Value::List(items) => items
+            .iter_mut()
+            .try_for_each(|node| substitute(node, field, variables, hidden)),
+        Value::Text(text) if text.contains("${") => {
+            let (mut new, mut rest) = (String::new(), text.as_str());
+            while let Some((before, after)) = rest.split_once("${") {
+                if let Some(before) = before.strip_suffix('$') {
+                    (new, rest) = (new + before + "${", after);
+                    continue;
+                }
+                let is_name = |name: &str| {
+                    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+                };
+                let malformed = || {
+                    (
+                        node.line,
+                        format!("`{field}`: write ${{NAME}} for a variable, or $${{ for these two characters"),
+                    )
+                };
+                let (name, after) = after
+                    .split_once('}')
+                    .filter(|(name, _)| is_name(name))
+                    .ok_or_else(malformed)?;
+                // CI systems set a missing secret to the empty string.
+                let value = variables(name).filter(|value| !value.is_empty());
+                let value = value.ok_or_else(|| {
+                    (
+                        node.line,
+                        format!("`{field}`: the variable {name} is not set, or empty"),
+                    )
+                })?;
+                (new, rest) = (new + before + &value, after);
+                hidden.insert(field.to_lowercase(), text.clone());
+            }
+            *text = new + rest;
+            Ok(())
+        }
+        Value::Text(_) | Value::Literal(_) => Ok(()),
+    }
+}
+
+/// The JSON Schema of a file.
+pub(super) fn schema() -> serde_json::Value {
+    #[derive(JsonSchema)]
+    #[expect(dead_code, reason = "only its schema is used")]
+    struct File {
+        tasks: Vec<NewTask>,
+        calendars: Vec<CalendarDefinition>,
+        flows: Vec<FlowLimits>,
+        channels: Vec<ChannelDefinition>,
+        alerts: Vec<AlertDefinition>,
+    }
+    let mut schema = SchemaSettings::draft07()
+        .into_generator()
+        .into_root_schema_for::<File>()
+        .to_value();
+    let named = [
+        "CalendarDefinition",
+        "FlowLimits",
+        "ChannelDefinition",
+        "AlertDefinition",
+        "NewTask",
+    ];
+    for (kind, name) in Kind::ALL.into_iter().zip(named) {
+        let item = &mut schema["definitions"][name];
+        item["properties"][kind.key()] = json!({"type": "string", "description": "Identifies it in its namespace."});
+        let required = item["required"].as_array().into_iter().flatten().cloned();
+        item["required"] = required.chain([json!(kind.key())]).collect();
+    }
+    for (object, field) in [("NewTask", "owner"), ("NewTask", "progress"), ("Schedule", "after")] {
+        schema["definitions"][object]["properties"]
+            .as_object_mut()
+            .and_then(|fields| fields.remove(field));
+    }
+    for object in schema["definitions"]
+        .as_object_mut()
+        .into_iter()
+        .flat_map(|all| all.values_mut())
+    {
+        if object["properties"].is_object() {
+            object["additionalProperties"] = json!(false);
+        }
+    }
+    loosen(&mut schema);
+    json!({
+        "$schema": schema["$schema"],
+        "title": "A file for xcron plan and xcron apply",
+        "type": "object",
+        "properties": schema["properties"],
+        "patternProperties": {"^(x-|\\$schema$)": {}},
+        "additionalProperties": false,
+        "definitions": schema["definitions"],
+    })
+}
+
+/// Local times and variables would fail the API's formats and patterns.
+fn loosen(schema: &mut serde_json::Value) {
+    if let Some(object) = schema.as_object_mut() {
+        object.retain(|key, value| !(["format", "pattern"].contains(&key.as_str()) && value.is_string()));
+        object.values_mut().for_each(loosen);
+    }
+    schema.as_array_mut().into_iter().flatten().for_each(loosen);
+}

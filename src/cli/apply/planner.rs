@@ -1,0 +1,462 @@
+//! Finds out what would change. The node judges and compares each item in a dry run, so that no rule of the API exists twice.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::OptionFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::Serialize;
+
+use crate::cli::apply::manifest::{Body, Item, Kind, refusal};
+use crate::cli::apply::runs::{self, Runs};
+use xcron_client::{Client, Error, Request};
+use xcron_core::flow::Rate;
+use xcron_core::form::rule;
+use xcron_core::task::HIDDEN;
+use xcron_types::alerts::AlertDefinition;
+use xcron_types::explain::{Explanation, TaskDiff};
+use xcron_types::flows::FlowLimits;
+use xcron_types::json::diff::{FieldChange, changes};
+use xcron_types::json::{Invalid, Patch, RawJson, ScheduleTime, Timestamp, must_be};
+use xcron_types::problem::Code;
+use xcron_types::task::{Definition, NewTask};
+use xcron_types::tasks::{Filter, TaskRevision};
+
+/// Requests in flight.
+pub(super) const AT_ONCE: usize = 32;
+/// Tasks whose runs are listed.
+const RUNS_OF_MAX: usize = 200;
+
+#[derive(Clone, Copy)]
+pub(super) struct Options<'a> {
+    pub(super) owner: Option<&'a str>,
+    pub(super) prunes: bool,
+    pub(super) takes_over: bool,
+    pub(super) now: Timestamp,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    /// In the order of their writes.
+    pub(super) steps: Vec<Step>,
+    pub(super) unchanged: usize,
+    pub(super) notes: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Step {
+    pub(super) action: Action,
+    pub(super) kind: Kind,
+    pub(super) name: String,
+    pub(super) changes: Vec<FieldChange>,
+    pub(super) runs: Runs,
+    /// `None` for a delete.
+    #[serde(skip)]
+    pub(super) body: Option<Body>,
+    /// That of the stored task.
+    #[serde(skip)]
+    pub(super) revision: Option<u32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Action {
+    Create,
+    Update,
+    Delete,
+}
+
+enum Failure {
+    /// The item is wrong: a field, and why.
+    Wrong(Option<String>, String),
+    Other(anyhow::Error),
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error
+            .problem()
+            .filter(|problem| [400, 404, 409, 413, 422].contains(&problem.status))
+        {
+            Some(problem) => Self::Wrong(
+                problem.errors.first().map(|field| field.pointer.clone()),
+                problem.detail.clone(),
+            ),
+            None => Self::Other(error.into()),
+        }
+    }
+}
+
+impl From<Invalid> for Failure {
+    fn from(invalid: Invalid) -> Self {
+        Self::Wrong(invalid.field().map(str::to_owned), invalid.message)
+    }
+}
+
+impl From<serde_json::Error> for Failure {
+    fn from(error: serde_json::Error) -> Self {
+        Self::Other(error.into())
+    }
+}
+
+/// How an item compares with the cluster.
+#[derive(Default)]
+struct Comparison {
+    /// `None` if it does not exist.
+    changes: Option<Vec<FieldChange>>,
+    revision: Option<u32>,
+    runs: Runs,
+    notes: Vec<String>,
+}
+
+struct Planner<'a> {
+    client: &'a Client,
+    items: &'a [Item],
+    options: Options<'a>,
+}
+
+pub(super) async fn plan(client: &Client, items: &[Item], options: Options<'_>) -> anyhow::Result<Plan> {
+    let (planner, mut plan, mut errors) = (Planner { client, items, options }, Plan::default(), Vec::new());
+    let compared = stream::iter(items).map(async |item| {
+        let body = planner.body_of(item);
+        (item, planner.compare(&item.name, &body).await, body)
+    });
+    let mut compared = compared.buffered(AT_ONCE);
+    while let Some((item, comparison, body)) = compared.next().await {
+        let Comparison {
+            changes,
+            revision,
+            runs,
+            notes,
+        } = match comparison {
+            Ok(comparison) => comparison,
+            Err(Failure::Other(error)) => return Err(error.context(item.error(None, "cannot compare it"))),
+            Err(Failure::Wrong(field, why)) => {
+                errors.push(item.error(field.as_deref(), why));
+                continue;
+            }
+        };
+        plan.notes.extend(notes.iter().map(|note| item.error(None, note)));
+        if changes.as_ref().is_some_and(Vec::is_empty) {
+            plan.unchanged += 1;
+            continue;
+        }
+        let action = changes.as_ref().map_or(Action::Create, |_| Action::Update);
+        let changes = changes
+            .into_iter()
+            .flatten()
+            .map(|change| without_variables(change, item))
+            .collect();
+        plan.steps.push(Step {
+            action,
+            kind: item.kind,
+            name: item.name.clone(),
+            changes,
+            runs,
+            body: Some(body),
+            revision,
+        });
+    }
+    if !errors.is_empty() {
+        return Err(refusal(&errors));
+    }
+    planner.add_deletes(&mut plan).await?;
+    planner.add_runs(&mut plan).await?;
+    Ok(plan)
+}
+
+/// A value from a variable may be a secret, and so may the one that it replaces.
+fn without_variables(mut change: FieldChange, item: &Item) -> FieldChange {
+    let field = change.field.to_lowercase();
+    let is_within = |inner: &str, outer: &str| {
+        inner
+            .strip_prefix(outer)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+    };
+    if let Some((_, written)) = item
+        .hidden
+        .iter()
+        .find(|(other, _)| is_within(other, &field) || is_within(&field, other))
+    {
+        change.from = change.from.and(RawJson::of(&HIDDEN).ok());
+        change.to = change.to.and(RawJson::of(written).ok());
+    }
+    change
+}
+
+pub(super) fn put(
+    client: &Client,
+    id: &str,
+    task: &NewTask,
+    is_new: bool,
+) -> serde_json::Result<Request<TaskRevision>> {
+    let paused = if is_new { task.paused.clone() } else { Patch::Keep };
+    let json = serde_json::to_string(&NewTask { paused, ..task.clone() })?;
+    Ok(client.replace_task(id, &Definition::default()).json(json))
+}
+
+/// `None` for what does not exist.
+fn found<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if error.problem().is_some_and(|problem| problem.status == 404) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+impl Planner<'_> {
+    fn has(&self, kind: Kind, name: &str) -> bool {
+        self.items
+            .binary_search_by(|item| (item.kind, item.name.as_str()).cmp(&(kind, name)))
+            .is_ok()
+    }
+
+    fn body_of(&self, item: &Item) -> Body {
+        let mut body = item.body.clone();
+        if let Body::Task(task) = &mut body {
+            task.owner = self.options.owner.map(str::to_owned);
+        }
+        body
+    }
+
+    async fn compare(&self, name: &str, body: &Body) -> Result<Comparison, Failure> {
+        let (client, mut comparison) = (self.client, Comparison::default());
+        comparison.changes = match body {
+            Body::Task(task) => return self.compare_task(name, task).await,
+            Body::Calendar(definition) => {
+                let new = client.preview_calendar(name, definition).await?;
+                comparison.runs = new.effect.map(runs::of_calendar).unwrap_or_default();
+                comparison.notes.extend(new.warning);
+                found(client.get_calendar(name).await)?
+                    .map(|old| changes(&old.definition, &new.definition))
+                    .transpose()?
+            }
+            Body::Flow(new) => {
+                new.rate
+                    .as_deref()
+                    .map(str::parse::<Rate>)
+                    .transpose()
+                    .map_err(|why| must_be("rate", why))?;
+                let old = client.get_flow(name).await?;
+                let old = FlowLimits {
+                    rate: old.rate,
+                    concurrency: old.concurrency.map(|most| u64::from(most).into()),
+                };
+                (old != FlowLimits::default() || old == *new)
+                    .then(|| changes(&old, new))
+                    .transpose()?
+            }
+            Body::Channel(definition) => {
+                let new = client.preview_channel(name, definition).await?;
+                let mut listed = found(client.get_channel(name).await)?
+                    .map(|old| changes(&old.definition, &new.definition))
+                    .transpose()?;
+                if let Some(listed) = listed
+                    .as_mut()
+                    .filter(|listed| listed.is_empty() && new.changed == Some(true))
+                {
+                    let [from, to] = [HIDDEN; 2].map(|hidden| RawJson::of(&hidden).ok());
+                    listed.push(FieldChange {
+                        field: "url or secret".to_owned(),
+                        from,
+                        to,
+                    });
+                }
+                listed
+            }
+            Body::Alert(definition) => self.compare_alert(name, definition).await?,
+        };
+        Ok(comparison)
+    }
+
+    async fn compare_alert(
+        &self,
+        name: &str,
+        definition: &AlertDefinition,
+    ) -> Result<Option<Vec<FieldChange>>, Failure> {
+        let new = rule::show(&rule::read(definition.clone(), 0)?);
+        for channel in new.channels.iter().filter(|channel| !self.has(Kind::Channel, channel)) {
+            if found(self.client.get_channel(channel).await)?.is_none() {
+                return Err(Failure::Wrong(
+                    Some("channels".to_owned()),
+                    format!("`channels`: no channel is named {channel:?}"),
+                ));
+            }
+        }
+        Ok(found(self.client.get_alert(name).await)?
+            .map(|old| changes(&old.definition, &new))
+            .transpose()?)
+    }
+
+    async fn compare_task(&self, id: &str, task: &NewTask) -> Result<Comparison, Failure> {
+        let is_in_file = task
+            .schedule
+            .calendar
+            .iter()
+            .any(|rule| self.has(Kind::Calendar, rule.name.as_deref().unwrap_or_default()));
+        let (diff, mut notes) = match self.dry_run(id, task).await? {
+            Ok(explanation) => (explanation.diff, explanation.notes),
+            Err(error) => match error.problem().map(|problem| (&problem.code, &problem.detail)) {
+                Some((Code::UnknownCalendar, _)) if is_in_file => {
+                    (self.diff_before_calendar(id, task).await?, Vec::new())
+                }
+                Some((code, detail))
+                    if [Code::Past, Code::Finished].contains(code) || has_ended(task, self.options.now, detail) =>
+                {
+                    let notes = vec!["it is skipped, because its time has passed".to_owned()];
+                    return Ok(Comparison {
+                        changes: Some(Vec::new()),
+                        notes,
+                        ..Comparison::default()
+                    });
+                }
+                _ => return Err(error.into()),
+            },
+        };
+        let (revision, changes) = diff.map(|diff| (diff.revision, diff.changes)).unzip();
+        let other = changes
+            .iter()
+            .flatten()
+            .find(|change| change.field == "owner")
+            .and_then(|change| change.from.as_ref());
+        if let Some(other) = other.filter(|_| !self.options.takes_over) {
+            return Err(Failure::Wrong(
+                None,
+                format!(
+                    "it belongs to the owner {}: pass that as --owner, or add --take-over",
+                    other.as_str()
+                ),
+            ));
+        }
+        if changes.as_ref().is_some_and(Vec::is_empty) {
+            notes.clear();
+        }
+        if task.schedule.max_runs.is_some() {
+            notes.push(
+                "with `max_runs`, it starts again once its retention has ended; `end_at` ends it for good".to_owned(),
+            );
+        }
+        Ok(Comparison {
+            changes,
+            revision,
+            notes,
+            ..Comparison::default()
+        })
+    }
+
+    /// `paused` counts only if the task is new.
+    async fn dry_run(&self, id: &str, task: &NewTask) -> serde_json::Result<Result<Explanation, Error>> {
+        let first = put(self.client, id, task, false)?.revive().dry_run().await;
+        if task.paused.is_keep() || !first.as_ref().is_ok_and(|explanation| explanation.diff.is_none()) {
+            return Ok(first);
+        }
+        Ok(put(self.client, id, task, true)?.revive().dry_run().await)
+    }
+
+    /// The node cannot compare a task whose calendar comes with this apply. Apart from that, it has found the task valid.
+    async fn diff_before_calendar(&self, id: &str, task: &NewTask) -> Result<Option<TaskDiff>, Failure> {
+        let Some(old) = found(self.client.get_task(id).await)? else {
+            return Ok(None);
+        };
+        let mut new = task.clone();
+        // Without it, `{{due-1bd}}` is refused, and then only the schedule and the owner can be compared.
+        new.schedule.calendar.clone_from(&old.definition.schedule.calendar);
+        let put = put(self.client, id, &new, false)?;
+        let [stored, wanted] = [
+            (&old.definition.schedule, &old.definition.owner),
+            (&task.schedule, &task.owner),
+        ]
+        .map(|(schedule, owner)| Definition {
+            schedule: schedule.clone(),
+            owner: owner.clone(),
+            ..Definition::default()
+        });
+        let mut listed = changes(&stored, &wanted)?;
+        if let Some(diff) = put.dry_run().await.ok().and_then(|explanation| explanation.diff) {
+            listed.retain(|change| change.field.starts_with("schedule.calendar"));
+            listed.extend(diff.changes);
+        }
+        Ok(Some(TaskDiff {
+            revision: old.revision,
+            changes: listed,
+        }))
+    }
+
+    async fn add_deletes(&self, plan: &mut Plan) -> anyhow::Result<()> {
+        let Some(owner) = self.options.owner else { return Ok(()) };
+        let filter = Filter {
+            owner: Some(owner.to_owned()),
+            ..Filter::default()
+        };
+        let (mut pages, mut others) = (
+            self.client.list_tasks(&filter).page_size(1_000).pages(),
+            BTreeSet::new(),
+        );
+        while let Some(page) = pages.try_next().await? {
+            anyhow::ensure!(
+                page.value.incomplete.is_empty(),
+                "cannot list all tasks of {owner}: some groups have no leader"
+            );
+            let tasks = page
+                .value
+                .tasks
+                .into_iter()
+                .filter(|task| !self.has(Kind::Task, &task.id));
+            others.extend(tasks.map(|task| (task.id, task.revision)));
+        }
+        if let Some((first, _)) = others.first().filter(|_| !self.options.prunes) {
+            plan.notes.push(format!(
+                "tasks of {owner} that are not in the files: {}, such as {first}; --prune deletes them",
+                others.len()
+            ));
+            return Ok(());
+        }
+        plan.steps.extend(others.into_iter().map(|(name, revision)| Step {
+            action: Action::Delete,
+            kind: Kind::Task,
+            name,
+            changes: Vec::new(),
+            runs: Runs::default(),
+            body: None,
+            revision: Some(revision),
+        }));
+        Ok(())
+    }
+
+    async fn add_runs(&self, plan: &mut Plan) -> anyhow::Result<()> {
+        let moves_runs = |step: &&mut Step| {
+            step.kind == Kind::Task
+                && (step.action != Action::Update
+                    || step.changes.iter().any(|change| change.field.starts_with("schedule")))
+        };
+        let mut steps = plan.steps.iter_mut().filter(moves_runs);
+        let listed = stream::iter(steps.by_ref().take(RUNS_OF_MAX)).map(async |step| {
+            let old = OptionFuture::from(step.revision.map(|_| self.client.get_task(&step.name).into_future()))
+                .await
+                .transpose()?;
+            let new = if let Some(Body::Task(task)) = &step.body {
+                Some(&task.schedule)
+            } else {
+                None
+            };
+            step.runs = runs::of_task(self.client, &step.name, old.as_ref(), new, self.options.now).await?;
+            anyhow::Ok(())
+        });
+        listed.buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+        plan.notes.extend(
+            steps
+                .next()
+                .map(|_| format!("runs are listed for the first {RUNS_OF_MAX} tasks only")),
+        );
+        Ok(())
+    }
+}
+
+/// Whether the node has refused a recurring task only because it is over.
+fn has_ended(task: &NewTask, now: Timestamp, detail: &str) -> bool {
+    let has_end = task.schedule.end_at.is_some() || task.schedule.any.iter().flatten().any(|entry| entry.at.is_some());
+    let has_begun = task
+        .schedule
+        .start_at
+        .and_then(ScheduleTime::timestamp)
+        .is_none_or(|start| start <= now);
+    has_end && has_begun && detail.contains("no future run")
+}

@@ -1,0 +1,117 @@
+//! A plan as text. No I/O.
+
+use crate::cli::apply::planner::{Action, Plan, Step};
+use crate::cli::apply::runs::{RunChange, Runs};
+use xcron_types::json::RawJson;
+use xcron_types::json::diff::FieldChange;
+use xcron_types::text::escaped;
+
+/// Runs that are shown of each kind, and characters of a value.
+const RUNS_SHOWN: usize = 3;
+const VALUE_CHARS_MAX: usize = 200;
+
+pub(super) fn text(plan: &Plan) -> String {
+    let mut lines = Vec::new();
+    for Step {
+        action,
+        kind,
+        name,
+        changes,
+        runs,
+        ..
+    } in &plan.steps
+    {
+        let sign = match action {
+            Action::Create => '+',
+            Action::Update => '~',
+            Action::Delete => '-',
+        };
+        lines.push(format!("{sign} {} {name}", kind.word()));
+        lines.extend(
+            changes
+                .iter()
+                .map(change)
+                .chain(of_runs(runs))
+                .map(|line| format!("    {line}")),
+        );
+    }
+    lines.push(if plan.steps.is_empty() {
+        format!("no changes; unchanged: {}", plan.unchanged)
+    } else {
+        format!(
+            "plan: {}, {} unchanged",
+            counts(&plan.steps, ["to create", "to update", "to delete"]),
+            plan.unchanged
+        )
+    });
+    lines.iter().map(|line| escaped(line).into_owned() + "\n").collect()
+}
+
+pub(super) fn counts(steps: &[Step], words: [&str; 3]) -> String {
+    let count = |(action, word)| format!("{} {word}", steps.iter().filter(|step| step.action == action).count());
+    [Action::Create, Action::Update, Action::Delete]
+        .into_iter()
+        .zip(words)
+        .map(count)
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+fn change(FieldChange { field, from, to }: &FieldChange) -> String {
+    let strings = |value: &Option<RawJson>| serde_json::from_str::<Vec<String>>(value.as_ref()?.as_str()).ok();
+    // Of a long list, such as one of holidays, only the difference is of interest.
+    if let Some((old, new)) = strings(from).zip(strings(to)) {
+        let only_in = |sign, list: &[String], other: &[String]| {
+            list.iter()
+                .filter(|item| !other.contains(item))
+                .map(|item| format!("{sign}{item}"))
+                .collect::<Vec<_>>()
+        };
+        let difference = [only_in('-', &old, &new), only_in('+', &new, &old)].concat();
+        if !difference.is_empty() {
+            return format!("{field}: {}", difference.join(" "));
+        }
+    }
+    let [from, to] = [from, to].map(|value| {
+        let text = value.as_ref().map_or("(none)", RawJson::as_str);
+        text.char_indices()
+            .nth(VALUE_CHARS_MAX)
+            .map_or(text.to_owned(), |(end, _)| format!("{}...", &text[..end]))
+    });
+    format!("{field}: {from} -> {to}")
+}
+
+fn of_runs(runs: &Runs) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (verb, ends) in [
+        ("move", (true, true)),
+        ("appear", (false, true)),
+        ("vanish", (true, false)),
+    ] {
+        let such: Vec<&RunChange> = runs
+            .changes
+            .iter()
+            .filter(|run| (run.from.is_some(), run.to.is_some()) == ends)
+            .collect();
+        if !such.is_empty() {
+            lines.push(format!(
+                "runs that {verb}: {}{}",
+                if runs.truncated { "at least " } else { "" },
+                such.len()
+            ));
+        }
+        lines.extend(such.iter().take(RUNS_SHOWN).map(|RunChange { task, from, to }| {
+            let times: Vec<&str> = [from, to].into_iter().flatten().map(String::as_str).collect();
+            format!(
+                "  {}{}",
+                task.as_ref().map_or(String::new(), |task| format!("{task}: ")),
+                times.join(" -> ")
+            )
+        }));
+    }
+    lines.extend(
+        runs.unknown
+            .then(|| "its runs can be listed once its calendar exists".to_owned()),
+    );
+    lines
+}

@@ -1,0 +1,132 @@
+//! Which runs of the next 30 days a change moves, adds or removes.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+
+use xcron_client::{Client, Error};
+use xcron_types::calendars::{CalendarEffect, RunChangeKind};
+use xcron_types::explain::{PreviewRequest, ScheduledRun};
+use xcron_types::json::Timestamp;
+use xcron_types::task::Schedule;
+use xcron_types::tasks::Task;
+
+const DAY_MS: u64 = 86_400_000;
+const HORIZON_MS: u64 = 30 * DAY_MS;
+/// Runs that are compared for one task.
+const COUNT: usize = 1_000;
+
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+pub(super) struct Runs {
+    pub(super) changes: Vec<RunChange>,
+    /// There are more than were compared.
+    pub(super) truncated: bool,
+    /// They depend on a calendar that the cluster does not have yet.
+    pub(super) unknown: bool,
+}
+
+/// Without `from` it appears, and without `to` it vanishes.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub(super) struct RunChange {
+    /// Only for a calendar.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) task: Option<String>,
+    pub(super) from: Option<String>,
+    pub(super) to: Option<String>,
+}
+
+/// All that the calendar's dry run lists, also beyond 30 days.
+pub(super) fn of_calendar(effect: CalendarEffect) -> Runs {
+    let changed = effect
+        .changes
+        .into_iter()
+        .filter(|run| run.change != RunChangeKind::Kept);
+    let text = |at: Option<Timestamp>| at.map(|at| at.to_string());
+    Runs {
+        changes: changed
+            .map(|run| RunChange {
+                task: Some(run.task),
+                from: text(run.from),
+                to: text(run.to),
+            })
+            .collect(),
+        truncated: effect.truncated,
+        unknown: false,
+    }
+}
+
+pub(super) async fn of_task(
+    client: &Client,
+    id: &str,
+    old: Option<&Task>,
+    new: Option<&Schedule>,
+    now: Timestamp,
+) -> Result<Runs, Error> {
+    let preview = async |schedule: Option<&Schedule>| {
+        let Some(mut schedule) = schedule.cloned() else {
+            return Ok(Some(Vec::new()));
+        };
+        // An interval counts from the task's creation, also after an update.
+        if let (Some(_), Some(old)) = (schedule.every, old) {
+            schedule.anchor.get_or_insert(old.created_at.into());
+        }
+        let request = PreviewRequest {
+            schedule,
+            count: Some((COUNT as u64).into()),
+            id: Some(id.to_owned()),
+        };
+        match client.preview_schedule(&request).await {
+            Ok(preview) => Ok(Some(preview.next)),
+            Err(error) if error.problem().is_some_and(|problem| problem.status == 422) => Ok(None),
+            Err(error) => Err(error),
+        }
+    };
+    let pending = old
+        .filter(|old| old.next_due_at.is_some())
+        .map(|old| &old.definition.schedule);
+    Ok(match (preview(pending).await?, preview(new).await?) {
+        (Some(old), Some(new)) => compare(&old, &new, now.as_millis()),
+        _ => Runs {
+            unknown: true,
+            ..Runs::default()
+        },
+    })
+}
+
+/// A run that vanishes and one that appears on the same local date are one that moves. So are the only runs of two one-shots.
+pub(super) fn compare(old: &[ScheduledRun], new: &[ScheduledRun], now_ms: u64) -> Runs {
+    let known_ms = [old, new]
+        .into_iter()
+        .filter_map(|runs| runs.get(COUNT - 1))
+        .map(|last| last.at.as_millis())
+        .min();
+    let is_one_shot = old.len() <= 1 && new.len() <= 1;
+    let end_ms = known_ms
+        .unwrap_or(u64::MAX)
+        .min(if is_one_shot { u64::MAX } else { now_ms + HORIZON_MS });
+    let only_in = |runs: &[ScheduledRun], others: &[ScheduledRun]| {
+        let others: BTreeSet<Timestamp> = others.iter().map(|run| run.at).collect();
+        let runs = runs
+            .iter()
+            .filter(|run| run.at.as_millis() <= end_ms && !others.contains(&run.at));
+        runs.map(|run| run.local.clone().unwrap_or_else(|| run.at.to_string()))
+            .collect::<Vec<_>>()
+            .into_iter()
+            .peekable()
+    };
+    let (mut vanishing, mut appearing) = (only_in(old, new), only_in(new, old));
+    let date = |time: &String| time.get(..if is_one_shot { 0 } else { 10 }).map(str::to_owned);
+    let changes = std::iter::from_fn(|| {
+        let first = vanishing.peek().into_iter().chain(appearing.peek()).map(date).min()?;
+        let (from, to) = (
+            vanishing.next_if(|time| date(time) == first),
+            appearing.next_if(|time| date(time) == first),
+        );
+        Some(RunChange { task: None, from, to })
+    });
+    Runs {
+        changes: changes.collect(),
+        truncated: end_ms < now_ms + HORIZON_MS,
+        unknown: false,
+    }
+}

@@ -1,0 +1,87 @@
+//! A node on the test clock, for the tests of programs that use xcron.
+
+use std::io::{self, BufRead, BufReader};
+use std::process::{Child, Command, Stdio};
+
+use futures_util::TryStreamExt;
+
+use crate::client::Client;
+use crate::error::Result;
+use xcron_types::clock::{AdvanceEvent, AdvanceRequest, ClockAttempt};
+use xcron_types::json::{Duration, Timestamp};
+
+/// A process of `xcron dev --clock`. Dropping it stops the node and removes its data.
+#[derive(Debug)]
+pub struct TestNode {
+    process: Child,
+    url: String,
+    client: Client,
+}
+
+impl TestNode {
+    /// Starts the program in `XCRON_BIN`, or else `xcron`, with its clock at `now`. Blocks until the node is ready.
+    pub fn start(now: Timestamp) -> io::Result<Self> {
+        Self::start_with(
+            Command::new(std::env::var_os("XCRON_BIN").unwrap_or("xcron".into())),
+            now,
+        )
+    }
+
+    /// The same with this program.
+    pub fn start_with(mut xcron: Command, now: Timestamp) -> io::Result<Self> {
+        xcron.args(["dev", "--port", "0", "--until-stdin-ends", "--clock", &now.to_string()]);
+        let mut process = xcron.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let greeting = process
+            .stdout
+            .as_mut()
+            .and_then(|output| BufReader::new(output).lines().next())
+            .transpose()?;
+        let url = greeting
+            .iter()
+            .flat_map(|line| line.split_whitespace())
+            .find(|word| word.starts_with("http://"));
+        let Some(url) = url.map(str::to_owned) else {
+            return Err(io::Error::other(format!("xcron did not start: {}", process.wait()?)));
+        };
+        let client = Client::builder().endpoint(&url).build().map_err(io::Error::other)?;
+        Ok(Self { process, url, client })
+    }
+
+    /// Its origin, such as `http://127.0.0.1:40123`.
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Moves the clock by this long. Returns the attempts on the way.
+    pub async fn advance(&self, by: impl Into<Duration>) -> Result<Vec<ClockAttempt>> {
+        self.advance_with(&AdvanceRequest {
+            by: Some(by.into()),
+            ..AdvanceRequest::default()
+        })
+        .await
+    }
+
+    /// The same for any advance.
+    pub async fn advance_with(&self, advance: &AdvanceRequest) -> Result<Vec<ClockAttempt>> {
+        let attempts = self
+            .client
+            .advance_clock(advance)
+            .await?
+            .try_filter_map(async |event| match event {
+                AdvanceEvent::Attempt(attempt) => Ok(Some(attempt)),
+                AdvanceEvent::Done { .. } => Ok(None),
+            });
+        attempts.try_collect().await
+    }
+}
+
+impl Drop for TestNode {
+    fn drop(&mut self) {
+        // This closes its standard input first.
+        drop(self.process.wait());
+    }
+}

@@ -1,0 +1,20 @@
+//! The id by which tasks and operations name a calendar.
+
+use serde::{Deserialize, Serialize};
+
+use xcron_types::id::TaskKey;
+
+/// Identifies a calendar in a group. Stored, as is all that is derived from it: frozen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CalendarId(pub(super) [u8; 8]);
+
+impl CalendarId {
+    pub fn of(namespace: &str, name: &str) -> Self {
+        Self::of_key(&format!("{namespace}/{name}"))
+    }
+
+    /// By its key in the directory.
+    pub fn of_key(key: &str) -> Self {
+        Self(*TaskKey::of(key.as_bytes()).0.first_chunk().expect("a key has 16 bytes"))
+    }
+}

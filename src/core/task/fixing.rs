@@ -1,0 +1,60 @@
+//! Fixes the values of a run's placeholders at its first attempt.
+
+use crate::task::templated::{Fixed, RunKey};
+use crate::task::{FireKey, Outcome, Phase, TaskState, Trigger, Verdict};
+
+impl Outcome {
+    /// Its due time, if everything up to that is delivered. A backfill covers only its own period.
+    pub(crate) fn success_ms(&self) -> Option<u64> {
+        let counts = self.fire.trigger != Trigger::Result && !self.fire.is_backfill();
+        (counts && self.verdict == Verdict::Delivered).then_some(self.fire.due_ms)
+    }
+}
+
+impl TaskState {
+    /// The due time of the latest delivered run. The outcomes have it if the task has only just got its placeholders.
+    pub fn last_success_ms(&self) -> Option<u64> {
+        let known_ms = self.templated.0.as_ref().and_then(|known| known.last_success_ms);
+        known_ms.max(self.outcomes.iter().filter_map(Outcome::success_ms).max())
+    }
+
+    /// The values of a run: those of its first attempt, which may be the one that begins now.
+    pub fn fixed(&self, fire: FireKey) -> Fixed {
+        let mut known = self.templated.0.iter().flat_map(|known| &known.runs);
+        let queued_ms = self.live.iter().find_map(|live| match live.phase {
+            Phase::Queued { at_ms } if live.fire == fire && fire.trigger == Trigger::Backfill => Some(at_ms),
+            _ => None,
+        });
+        let new = Fixed {
+            revision: fire.origin(self.revision).revision,
+            last_success_ms: self.last_success_ms(),
+            calendar_ms: queued_ms.unwrap_or(fire.due_ms),
+        };
+        known
+            .find(|(key, _)| *key == run_key(fire))
+            .map_or(new, |(_, fixed)| *fixed)
+    }
+
+    /// Keeps the values of a run that this revision has attempted, and forgets those of runs that are over.
+    pub(crate) fn fix(&mut self, fire: FireKey, revision: u32) {
+        if !self.extract.is_template || fire.trigger == Trigger::Result {
+            return;
+        }
+        self.templated.note_success(self.last_success_ms());
+        let mut fixed = self.fixed(fire);
+        fixed.revision = fixed.revision.min(revision);
+        let open = self
+            .live
+            .iter()
+            .map(|live| live.fire)
+            .chain(self.failed.iter().map(|failed| failed.fire));
+        let open: Vec<RunKey> = open.map(run_key).filter(|key| *key != run_key(fire)).collect();
+        let runs = &mut self.templated.0.get_or_insert_default().runs;
+        runs.retain(|(key, _)| open.contains(key));
+        runs.push((run_key(fire), fixed));
+    }
+}
+
+fn run_key(fire: FireKey) -> RunKey {
+    (fire.due_ms, fire.origin(0).beside)
+}

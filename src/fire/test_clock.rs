@@ -1,0 +1,179 @@
+//! Advances the test clock from one due time to the next, and waits at each until the node has done what is due.
+//!
+//! It only moves the clock and watches. The firing is that of every node.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::sync::{Mutex, mpsc};
+
+use crate::dispatch::Dispatcher;
+use crate::windows::Windows;
+use xcron_cluster::raft::{Group, Groups};
+use xcron_core::apply::TimerKind;
+use xcron_core::secondary_index::Facet;
+use xcron_runtime::clock::Clock;
+use xcron_storage::store::StoreError;
+use xcron_types::clock::AdvanceEvent;
+use xcron_types::id::TaskKey;
+use xcron_types::json::Timestamp;
+
+mod observed;
+
+pub use observed::Observed;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// What stays due for this long on an idle node waits for something else, such as a paused flow. Some loops look only once a second.
+const STUCK_AFTER: Duration = Duration::from_millis(1_500);
+/// Rows that are read at once.
+const PAGE: usize = 1_024;
+
+type Timer = (u64, TaskKey);
+
+pub struct TestClock {
+    pub clock: Arc<dyn Clock>,
+    pub groups: Groups,
+    pub windows: Windows,
+    pub dispatcher: Dispatcher,
+    pub observed: Arc<Observed>,
+    /// The timers that no advance waits for again. Its lock lets one advance run at a time.
+    pub stuck: Mutex<BTreeSet<Timer>>,
+}
+
+/// Where an advance ends.
+#[derive(Clone, Copy, Debug)]
+pub enum Goal {
+    By(u64),
+    To(u64),
+}
+
+/// What the groups have at one instant.
+#[derive(Default)]
+struct Outlook {
+    due: BTreeSet<Timer>,
+    jobs: BTreeSet<TaskKey>,
+    next_ms: Option<u64>,
+    /// A window has yet to queue what is due.
+    is_taking: bool,
+}
+
+impl TestClock {
+    /// Sends each attempt to `events`, and last the end. It stops where it is if nobody listens any more.
+    pub async fn advance(
+        &self,
+        goal: Goal,
+        wait: Duration,
+        events: mpsc::Sender<AdvanceEvent>,
+    ) -> Result<(), StoreError> {
+        let (mut stuck, _recording) = (self.stuck.lock().await, self.observed.record());
+        let end_ms = match goal {
+            Goal::By(ms) => self.clock.wall_ms().saturating_add(ms),
+            Goal::To(ms) => ms,
+        };
+        let mut silent = BTreeSet::new();
+        loop {
+            let is_last = self.clock.wall_ms() >= end_ms;
+            let next_ms = self.settle((&mut stuck, &mut silent), wait, is_last, &events).await?;
+            let Some(frozen) = self.clock.frozen().filter(|_| !is_last && !events.is_closed()) else {
+                let at = Timestamp::from_millis(self.clock.wall_ms());
+                drop(events.send(AdvanceEvent::Done { at }).await);
+                return Ok(());
+            };
+            frozen.advance_to(next_ms.unwrap_or(end_ms).min(end_ms));
+        }
+    }
+
+    /// Waits until nothing more happens at this instant, and returns the next at which something does. `silent` has the tasks whose
+    /// jobs have used up `wait`. Only the last instant waits for expired tasks to be removed.
+    async fn settle(
+        &self,
+        (stuck, silent): (&mut BTreeSet<Timer>, &mut BTreeSet<TaskKey>),
+        wait: Duration,
+        is_last: bool,
+        events: &mpsc::Sender<AdvanceEvent>,
+    ) -> Result<Option<u64>, StoreError> {
+        let (mut changed_at, mut before) = (self.clock.monotonic(), Outlook::default());
+        loop {
+            let mut outlook = Outlook::default();
+            for group in self.groups.with_tasks() {
+                self.windows.of(group.id()).wake();
+                self.look_at(&group, is_last, &mut outlook)?;
+            }
+            // After the index: a run leaves it only while it is active.
+            let is_active = self.dispatcher.idle().now_or_never().is_none();
+            let attempts = self.observed.take();
+            if is_active || !attempts.is_empty() || (&outlook.due, &outlook.jobs) != (&before.due, &before.jobs) {
+                changed_at = self.clock.monotonic();
+            }
+            let is_quiet = !is_active && attempts.is_empty();
+            for attempt in attempts {
+                drop(events.send(AdvanceEvent::Attempt(attempt)).await);
+            }
+            let unchanged = self.clock.monotonic().saturating_sub(changed_at);
+            if unchanged > STUCK_AFTER {
+                stuck.clone_from(&outlook.due);
+            }
+            if unchanged > wait {
+                silent.clone_from(&outlook.jobs);
+            }
+            silent.retain(|key| outlook.jobs.contains(key));
+            // A second look finds what was committed during the first.
+            let is_stable = outlook.next_ms == before.next_ms && (!outlook.is_taking || unchanged > STUCK_AFTER);
+            if events.is_closed()
+                || is_quiet && is_stable && outlook.due.is_subset(stuck) && outlook.jobs.is_subset(silent)
+            {
+                return Ok(outlook.next_ms);
+            }
+            before = outlook;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn look_at(&self, group: &Group, has_expiry: bool, outlook: &mut Outlook) -> Result<(), StoreError> {
+        let (store, now_ms) = (group.store(), self.clock.wall_ms());
+        // A window also knows the runs that it has put off.
+        let mut next_ms = self
+            .windows
+            .of(group.id())
+            .with(|window| window.next_due_ms())
+            .flatten();
+        outlook.is_taking |= next_ms.take_if(|at_ms| *at_ms <= now_ms).is_some();
+        let mut from = Some((store.low_water_ms(), TaskKey([0; 16])));
+        while let Some(position) = from {
+            let page = store.dues_bounded(position, u64::MAX, PAGE + 1)?;
+            from = page
+                .found
+                .get(PAGE)
+                .map(|(at_ms, key, _)| (*at_ms, *key))
+                .or(page.stopped_at);
+            for (at_ms, key, entry) in page.found {
+                match entry.kind {
+                    TimerKind::Expire if at_ms > now_ms || !has_expiry => {}
+                    _ if at_ms <= now_ms => drop(outlook.due.insert((at_ms, key))),
+                    _ => {
+                        (next_ms, from) = (next_ms.into_iter().chain([at_ms]).min(), None);
+                        break;
+                    }
+                }
+            }
+        }
+        outlook.next_ms = outlook.next_ms.into_iter().chain(next_ms).min();
+        let mut from = Some(Vec::new());
+        while let Some(page) = from
+            .take()
+            .map(|from| store.with_facet_bounded(Facet::Running, &from, PAGE + 1))
+            .transpose()?
+            .flatten()
+        {
+            outlook.jobs.extend(page.found.iter().map(|(_, key)| *key));
+            from = page
+                .found
+                .get(PAGE)
+                .map(|(position, _)| position.clone())
+                .or(page.stopped_at);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,96 @@
+//! Sends the callbacks of a node on the test clock: with the real time in their signatures, and with a record for the advance.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::deliver::{Attempt, Deliver, Delivered, Delivering, Exchanging, Extras, MaySend, Ready};
+use xcron_core::retry::TargetAnswer;
+use xcron_runtime::clock::Clock;
+use xcron_types::clock::ClockAttempt;
+use xcron_types::id::TaskId;
+use xcron_types::json::Timestamp;
+
+/// `None` while no advance runs. It holds no more than the attempts of one instant.
+type Record = Arc<Mutex<Option<Vec<ClockAttempt>>>>;
+
+/// It opens no connection in advance, because a due time may stay a second away for ever.
+#[derive(Debug)]
+pub struct Observed {
+    deliver: Arc<dyn Deliver>,
+    clock: Arc<dyn Clock>,
+    record: Record,
+}
+
+pub(super) struct Recording(Record);
+
+impl Drop for Recording {
+    fn drop(&mut self) {
+        *self.0.lock() = None;
+    }
+}
+
+impl Observed {
+    pub fn new(deliver: Arc<dyn Deliver>, clock: Arc<dyn Clock>) -> Self {
+        Self {
+            deliver,
+            clock,
+            record: Record::default(),
+        }
+    }
+
+    pub(super) fn record(&self) -> Recording {
+        *self.record.lock() = Some(Vec::new());
+        Recording(self.record.clone())
+    }
+
+    pub(super) fn take(&self) -> Vec<ClockAttempt> {
+        self.record.lock().as_mut().map(std::mem::take).unwrap_or_default()
+    }
+}
+
+impl Deliver for Observed {
+    fn is_ready(&self, url: &Arc<str>) -> Ready {
+        self.deliver.is_ready(url)
+    }
+
+    fn is_ready_for(&self, task: &TaskId, url: &Arc<str>) -> Ready {
+        self.deliver.is_ready_for(task, url)
+    }
+
+    fn credentials_for(&self, task: &TaskId, url: &str) -> Vec<(String, String)> {
+        self.deliver.credentials_for(task, url)
+    }
+
+    fn deliver(&self, attempt: Attempt, may_send: MaySend) -> Delivering {
+        let exchanging = self.exchange(attempt, Extras::default(), may_send);
+        Box::pin(async move { exchanging.await.0 })
+    }
+
+    fn exchange(&self, attempt: Attempt, extras: Extras, may_send: MaySend) -> Exchanging {
+        let mut seen = ClockAttempt {
+            at: Timestamp::from_millis(attempt.now_ms),
+            namespace: attempt.task_id.namespace().to_owned(),
+            task: attempt.task_id.id().to_owned(),
+            fire_id: attempt.fire_id.to_string(),
+            due_at: Timestamp::from_millis(attempt.due_ms),
+            attempt: attempt.attempt,
+            status: None,
+        };
+        let attempt = Attempt {
+            now_ms: self.clock.real_ms(),
+            ..attempt
+        };
+        let (exchanging, record) = (self.deliver.exchange(attempt, extras, may_send), self.record.clone());
+        Box::pin(async move {
+            let exchanged = exchanging.await;
+            if let (Delivered::Ended { answer, .. }, Some(record)) = (exchanged.0, &mut *record.lock()) {
+                if let TargetAnswer::Status { code, .. } | TargetAnswer::Rejected { code, .. } = answer {
+                    seen.status = Some(code);
+                }
+                record.push(seen);
+            }
+            exchanged
+        })
+    }
+}

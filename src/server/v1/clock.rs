@@ -1,0 +1,92 @@
+//! `/v1/clock`: a node's time, and the advance of the test clock.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::State;
+use futures_util::{FutureExt, StreamExt, stream};
+use tokio::sync::mpsc;
+
+use crate::Shared;
+use crate::http::{ApiError, Context, Json, Ndjson, NoStore, Operation, Routes};
+use xcron_fire::test_clock::Goal;
+use xcron_types::clock::{AdvanceRequest, ClockReading};
+use xcron_types::json::Timestamp;
+use xcron_types::limits::INSTANT_MS_MAX;
+use xcron_types::problem::Code;
+use xcron_types::tokens::Scope;
+
+const WAIT: Duration = Duration::from_secs(10);
+/// Lines that wait for the client. Beyond them, the clock does.
+const LINES_MAX: usize = 256;
+
+pub(super) fn routes() -> Routes {
+    Routes::default().route(&READ, read).route(&ADVANCE, advance)
+}
+
+static READ: Operation = Operation {
+    id: "clock",
+    summary: "Read this node's clock",
+    ..Operation::get("/v1/clock")
+};
+
+async fn read(State(api): Shared) -> Result<Json<ClockReading>, ApiError> {
+    Ok(Json(ClockReading {
+        now: Timestamp::from_millis(api.clock.wall_ms()),
+        frozen: api.test_clock.is_some(),
+    }))
+}
+
+static ADVANCE: Operation = Operation {
+    id: "advanceClock",
+    summary: "Advance the test clock",
+    description: "Only on a node of `xcron dev --clock`. Makes every callback on the way, in the order of time, and streams a line for \
+                  each attempt: `event` is `attempt`, with `at`, `namespace`, `task`, `fire_id`, `due_at`, `attempt` and, if there was a \
+                  response, `status`. The last line has the `event` `done`, and `at`. Closing the connection stops the clock where it is.",
+    scope: Some(Scope::Operate),
+    problems: &[&[Code::ClockNotFrozen, Code::Past]],
+    examples: &[r#"{"by":"30m"}"#],
+    ..Operation::post("/v1/clock/advance")
+};
+
+async fn advance(
+    State(api): Shared,
+    context: Context,
+    Json(request): Json<AdvanceRequest>,
+) -> Result<NoStore<Ndjson>, ApiError> {
+    let not_frozen = || {
+        ApiError::new(
+            Code::ClockNotFrozen,
+            "this node has the real clock; 'xcron dev --clock' starts one with a test clock",
+        )
+    };
+    let (clock, now) = (
+        api.test_clock.clone().ok_or_else(not_frozen)?,
+        Timestamp::from_millis(api.clock.wall_ms()),
+    );
+    let goal = match (request.by, request.to) {
+        (Some(by), None) if now.as_millis() + by.as_millis() <= INSTANT_MS_MAX => Goal::By(by.as_millis()),
+        (Some(_), None) => return Err(ApiError::malformed("`by` must not lead beyond the year 9999")),
+        (None, Some(to)) if to >= now => Goal::To(to.as_millis()),
+        (None, Some(_)) => {
+            return Err(ApiError::new(
+                Code::Past,
+                format!("`to` is in the past: the clock shows {now}, and never goes back"),
+            ));
+        }
+        _ => return Err(ApiError::malformed("set exactly one of `by` and `to`")),
+    };
+    let (sender, mut events) = mpsc::channel(LINES_MAX);
+    let advancing = async move {
+        if let Err(error) = clock.advance(goal, request.wait.map_or(WAIT, Into::into), sender).await {
+            tracing::error!(%error, "cannot advance the test clock");
+        }
+    };
+    let lines = stream::poll_fn(move |task| events.poll_recv(task));
+    let lines = lines.map(|event| serde_json::to_string(&event).expect("plain structs always encode") + "\n");
+    // The response drives the advance, so both end together.
+    let lines = stream::select(lines, advancing.into_stream().filter_map(async |()| None));
+    let lines = lines.take_until(async move { context.stopped().await });
+    Ok(NoStore(Ndjson(Body::from_stream(lines.map(Ok::<_, Infallible>)))))
+}

@@ -1,0 +1,301 @@
+//! `xcron plan`, `xcron apply` and `xcron export --as yaml`, against a node on the test clock.
+
+use std::fs;
+
+use rand::RngExt;
+use rand::rngs::StdRng;
+use serde_json::{Value, json};
+use xcron_client::TestNode;
+use xcron_types::task::Definition;
+
+use crate::harness::command::{ends, xcron};
+use crate::harness::node::Place;
+use crate::harness::random;
+use crate::test_clock::start;
+
+const CLEARING: &str = "
+calendars:
+  - {name: cn, holidays: [2027-01-04]}
+flows:
+  - {name: bank, rate: 5/s}
+channels:
+  - {name: chat, kind: webhook, url: 'http://127.0.0.1:9/${KEY}'}
+alerts:
+  - {name: all, channels: [chat]}
+tasks:
+  - id: clearing
+    flow: bank
+    schedule: {cron: 0 1 * * MON, timezone: Asia/Shanghai, calendar: {name: cn, on_holiday: next}}
+    callback:
+      url: http://127.0.0.1:9/{{due-1bd:%F}}
+      template: true
+      headers: {authorization: 'Bearer ${KEY}'}
+      body: {note: '$${kept}', price: 19.90}
+";
+
+struct Setup {
+    node: TestNode,
+    place: Place,
+}
+
+impl Setup {
+    fn new() -> Self {
+        Self {
+            node: start(),
+            place: Place::new(),
+        }
+    }
+
+    /// The exit code, and all that it has printed.
+    fn with_key(&self, command: &str, text: &str, key: &str) -> (i32, String) {
+        let file = self.place.path("xcron.yaml");
+        fs::write(&file, text).expect("writable");
+        let (code, output, errors) = xcron(
+            &format!("{command} -f {} --api {}", file.display(), self.node.url()),
+            &[("KEY", key)],
+        );
+        (code, output + &errors)
+    }
+
+    #[track_caller]
+    fn ends(&self, command: &str, text: &str, code: i32, part: &str) -> String {
+        let result = self.with_key(command, text, "first-secret");
+        assert!(result.0 == code && result.1.contains(part), "{command}: {result:?}");
+        result.1
+    }
+
+    #[track_caller]
+    fn types(&self, line: &str, code: i32, part: &str) -> String {
+        ends(&format!("{line} --api {}", self.node.url()), code, part)
+    }
+}
+
+fn task(id: &str, schedule: &str) -> String {
+    format!("\n  - {{id: {id}, schedule: {schedule}, callback: {{url: 'http://127.0.0.1:9/'}}}}")
+}
+
+#[test]
+fn a_plan_shows_the_fields_and_runs_that_change_and_changes_nothing() {
+    let setup = Setup::new();
+    setup.ends("apply", CLEARING, 1, "pass --yes");
+    setup.ends("apply --yes", CLEARING, 0, "5 created");
+    let later = CLEARING.replace("0 1 *", "0 2 *");
+    let plan = setup.ends(
+        "plan --exit-code",
+        &later,
+        8,
+        r#"schedule.cron: "0 1 * * MON" -> "0 2 * * MON""#,
+    );
+    assert!(
+        plan.contains("runs that move: 4\n      2027-01-05 01:00:00 +08:00 Tue -> 2027-01-05 02:00:00"),
+        "{plan}"
+    );
+    setup.ends("plan --exit-code", CLEARING, 0, "no changes; unchanged: 5");
+}
+
+#[test]
+fn a_changed_secret_is_a_change_and_is_never_shown() {
+    let setup = Setup::new();
+    setup.ends("apply --yes", CLEARING, 0, "");
+    let (_, plan) = setup.with_key("plan", CLEARING, "second-secret");
+    assert!(
+        plan.contains("~ channel chat") && plan.contains("callback.headers.authorization") && !plan.contains("-secret"),
+        "{plan}"
+    );
+}
+
+#[test]
+fn nothing_is_applied_from_a_file_with_an_error() {
+    let setup = Setup::new();
+    let text = CLEARING.to_owned() + &task("bad", "\n      {cron: 61 * * * *}");
+    setup.ends(
+        "apply --yes",
+        &text,
+        2,
+        "xcron.yaml, line 21: task bad: `schedule.cron`",
+    );
+    setup.types("calendar show cn", 3, "");
+}
+
+#[test]
+fn a_pruned_task_comes_back_with_a_revert_and_those_of_others_stay() {
+    let (setup, prune) = (Setup::new(), "apply --yes --prune --owner shop");
+    let [a, b, c] = ["a", "b", "c"].map(|id| task(id, "{every: 1h}"));
+    setup.ends("apply --yes --owner bank", &format!("tasks:{c}"), 0, "1 created");
+    setup.ends(prune, &format!("tasks:{c}"), 2, r#"belongs to the owner "bank""#);
+    setup.ends(prune, &format!("tasks:{a}{b}"), 0, "2 created");
+    setup.ends(prune, &format!("tasks:{a}"), 0, "- task b");
+    assert_eq!(setup.types("task list --owner shop -o id", 0, ""), "a\n");
+    setup.ends(prune, &format!("tasks:{a}{b}"), 0, "1 created, 0 updated, 0 deleted");
+    assert_eq!(setup.types("task list -o id", 0, "").lines().count(), 3);
+}
+
+#[test]
+fn an_apply_leaves_a_pause_alone() {
+    let setup = Setup::new();
+    setup.ends("apply --yes", &format!("tasks:{}", task("a", "{every: 1h}")), 0, "");
+    setup.types("task pause a --note audit", 0, "");
+    setup.ends(
+        "apply --yes",
+        &format!("tasks:{}", task("a", "{every: 2h}")),
+        0,
+        "1 updated",
+    );
+    setup.types("task show a", 0, "audit");
+}
+
+#[test]
+fn a_task_that_is_over_never_runs_again() {
+    let setup = Setup::new();
+    let text = format!(
+        "tasks:{}{}",
+        task("once", "{at: 2027-01-01T01:00:00Z}"),
+        task("ends", "{every: 1h, end_at: 2027-01-01T02:00:00Z}")
+    );
+    setup.ends("apply --yes", &text, 0, "2 created");
+    // First they are finished, and then they are gone.
+    for by in ["3h", "400d"] {
+        setup.types(&format!("clock advance --by {by}"), 0, "");
+        setup.ends("plan --exit-code", &text, 0, "no changes");
+    }
+}
+
+#[test]
+fn the_next_apply_finishes_one_that_has_broken_off() {
+    let setup = Setup::new();
+    let text = (0..50).fold("tasks:".to_owned(), |text, id| {
+        text + &task(&format!("t{id}"), "{every: 1h}")
+    });
+    setup.types("namespace set default --pending 1", 0, "");
+    let (code, printed) = setup.with_key("apply --yes", &text, "");
+    assert!(code != 0 && printed.contains("run it again"), "{printed}");
+    setup.types("namespace set default --pending 100", 0, "");
+    setup.ends("apply --yes", &text, 0, "applied");
+    setup.ends("plan --exit-code", &text, 0, "unchanged: 50");
+}
+
+/// Each row has the spellings of one value.
+fn spellings() -> Vec<(&'static str, Vec<Vec<Value>>)> {
+    let rows = |rows: Value| serde_json::from_value(rows).expect("rows");
+    vec![
+        (
+            "/schedule",
+            rows(json!([
+                [{"cron": "0 1 * * *"}, {"cron": "0 1 * * *", "timezone": "UTC", "dialect": "linux", "manual": false}],
+                [{"every": "90m"}, {"every": "1h30m"}, {"every": "PT1H30M"}],
+                [{"at": "2030-01-01 08:00", "timezone": "Asia/Shanghai"}, {"at": "2030-01-01T00:00:00Z", "timezone": "Asia/Shanghai"}],
+                [{"at": 1_893_456_000}, {"at": "2030-01-01t08:00+0800"}],
+                [{"cron": "0 0 9 ? * 2", "dialect": "quartz", "jitter": "60s", "max_runs": 5}, {"cron": "0 0 9 ? * 2", "dialect": "quartz", "jitter": "1m", "max_runs": 5}],
+                [{"any": [{"cron": "@daily"}, {"every": "7h", "anchor": "2027-01-01"}], "timezone": "Asia/Tokyo", "start_at": "2027-02-01", "end_at": "2028-01-01",
+                  "exclude": [{"cron": "* * 25 12 *"}, {"from": "2027-03-01", "to": "2027-03-02"}]}],
+                [{"cron": "CRON_TZ=Asia/Tokyo 0 1 1 * *", "calendar": {"name": "cn"}}, {"cron": "CRON_TZ=Asia/Tokyo 0 1 1 * *", "calendar": {"name": "cn", "on_holiday": "skip"}}],
+                [{"manual": true}],
+            ])),
+        ),
+        ("/name", rows(json!([[null, ""], ["夜间 清算"]]))),
+        ("/labels", rows(json!([[null, {}], [{"team": "a b", "tier": ""}]]))),
+        (
+            "/misfire",
+            rows(json!([[null, {}], [{"grace": "1w"}, {"grace": "7d"}]])),
+        ),
+        ("/overlap", rows(json!([[null], ["skip"]]))),
+        (
+            "/retry",
+            rows(
+                json!([[null], ["none"], ["patient"], [{"max_attempts": 2}, {"max_attempts": 2, "factor": 3, "initial_delay": "5000ms"}]]),
+            ),
+        ),
+        ("/delivery", rows(json!([[null, "at_least_once"]]))),
+        ("/flow", rows(json!([[null], ["bank"]]))),
+        ("/retention", rows(json!([[null], ["48h", "P2D"]]))),
+        ("/history", rows(json!([[null, {"for": "7d"}], [{"max_fires": 5}]]))),
+        ("/paused", rows(json!([[null, true, {"note": "x"}]]))),
+        ("/callback/method", rows(json!([[null, "POST"], ["PUT"]]))),
+        (
+            "/callback/body",
+            rows(json!([[null, {}], [{"a": [1, null], "b": "{{due}}\n"}], ["text"]])),
+        ),
+        (
+            "/callback/content_type",
+            rows(json!([[null], ["application/vnd.shop+json"]])),
+        ),
+        (
+            "/callback/headers",
+            rows(json!([[null, {}], [{"X-A": "1", "Authorization": "k"}, {"x-a": "1", "authorization": "k"}]])),
+        ),
+        ("/callback/timeout", rows(json!([[null], ["2m", "120s"]]))),
+        (
+            "/callback/success",
+            rows(json!([[null, ["2xx"]], [[409, "2xx"], ["2xx", 409]]])),
+        ),
+        (
+            "/callback/success_if",
+            rows(json!([[null], [{"pointer": "/code", "in": [0, "ok"]}]])),
+        ),
+        ("/callback/capture", rows(json!([[null], ["always"]]))),
+        (
+            "/callback/completion",
+            rows(json!([[null], [{"timeout": "2h"}, {"timeout": "120m", "rerun": false}]])),
+        ),
+        (
+            "/callback/on_result",
+            rows(
+                json!([[null], [{"url": "http://127.0.0.1:9/r?token=k"}, {"url": "http://127.0.0.1:9/r?token=k", "when": ["skipped", "failed", "delivered"]}]]),
+            ),
+        ),
+        ("/callback/sign_with", rows(json!([[null], ["shop"]]))),
+        ("/callback/template", rows(json!([[null, false], [true]]))),
+    ]
+}
+
+/// Two files with the same tasks in spellings of their own.
+fn twins(random: &mut StdRng) -> [String; 2] {
+    let fields = spellings();
+    let mut files = [Vec::new(), Vec::new()];
+    for id in 0..200 {
+        let mut tasks =
+            [(); 2].map(|()| json!({"id": format!("t{id}"), "callback": {"url": "http://127.0.0.1:9/?key=a%20b"}}));
+        for (path, rows) in &fields {
+            let row = &rows[random.random_range(0..rows.len())];
+            for task in &mut tasks {
+                let value = &row[random.random_range(0..row.len())];
+                if !value.is_null() {
+                    *path.split('/').skip(1).fold(task, |object, key| &mut object[key]) = value.clone();
+                }
+            }
+        }
+        files.iter_mut().zip(tasks).for_each(|(file, task)| file.push(task));
+    }
+    files.map(|tasks| json!({"calendars": [{"name": "cn"}], "tasks": tasks}).to_string())
+}
+
+#[test]
+fn a_second_apply_plans_nothing_in_any_spelling_and_neither_does_an_export() {
+    let (setup, mut random) = (Setup::new(), random(40));
+    for [first, second] in [twins(&mut random), twins(&mut random)] {
+        setup.ends("apply --yes --owner shop", &first, 0, "applied");
+        for text in [first, second, setup.types("export --as yaml", 0, "")] {
+            setup.ends("plan --exit-code --prune --owner shop", &text, 0, "unchanged: 201");
+        }
+    }
+}
+
+#[test]
+fn an_export_of_every_kind_plans_nothing() {
+    let setup = Setup::new();
+    setup.ends("apply --yes", CLEARING, 0, "");
+    let text = setup.types("export --as yaml", 0, "price: 19.90");
+    assert!(!text.contains("first-secret"), "{text}");
+    setup.ends("plan --exit-code", &text, 0, "unchanged: 5");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_get_returns_can_be_sent_back_by_put() {
+    let setup = Setup::new();
+    setup.ends("apply --yes --owner shop", CLEARING, 0, "");
+    setup.types("task pause clearing", 0, "");
+    let client = setup.node.client();
+    let body = client.get_task("clearing").raw().await.expect("it exists").body;
+    let written = client.replace_task("clearing", &Definition::default()).json(body).await;
+    assert_eq!(written.expect("it is accepted").revision, 1);
+}
