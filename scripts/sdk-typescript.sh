@@ -1,0 +1,65 @@
+#!/usr/bin/env bash
+# Checks the TypeScript SDK: its generated types, eslint, tsc, and the tests against its tarball, installed outside the checkout.
+# Usage: scripts/sdk-typescript.sh [--renew] PROGRAM. With --renew, it only writes the generated types into the checkout.
+# The tools are installed from npm into the target folder, and the tarball is left there.
+set -euo pipefail
+renew=false arguments=()
+for argument; do
+    if [ "$argument" = --renew ]; then renew=true; else arguments+=("$argument"); fi
+done
+program=$(realpath -e "${arguments[0]:?usage: scripts/sdk-typescript.sh [--renew] PROGRAM}")
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+sdk=$PWD/src/sdk/typescript
+tools=$(realpath -m "${CARGO_TARGET_DIR:-$PWD/target}/sdk-typescript")
+
+if ! command -v npm >/dev/null || ! node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'; then
+    echo 'NOT RUN: the TypeScript SDK needs Node.js 20 or newer, and npm' && exit
+fi
+mkdir -p "$tools"
+cd "$tools"
+if ! cmp -s "$sdk/package.json" node_modules/.installed; then
+    cp "$sdk/package.json" .
+    if ! timeout 240 npm install --loglevel error --no-audit --no-fund --no-package-lock --ignore-scripts; then
+        # With a registry that responds, the fault is in package.json.
+        timeout 30 npm view --prefer-online --fetch-retries 0 --cache "$tools/probe" typescript version &>/dev/null && exit 1
+        echo 'NOT RUN: the TypeScript SDK needs the npm registry' && exit
+    fi
+    cp package.json node_modules/.installed
+fi
+PATH=$tools/node_modules/.bin:$PATH
+
+# Both the copy and the app find the tools in the folder above them.
+work=$(mktemp -d)
+trap 'wait; rm -rf "$work"' EXIT
+ln -s "$tools/node_modules" "$work/node_modules"
+mkdir "$work/package" "$work/app"
+tar -C "$sdk" --exclude node_modules --exclude dist -c . | tar -C "$work/package" -x
+cp "$sdk/../../../LICENSE" "$work/package"
+cd "$work/package"
+
+if $renew; then
+    node scripts/generate.js "$program" "$sdk/src/generated"
+    exit
+fi
+node scripts/generate.js "$program" "$work/generated"
+if ! diff -ru src/generated "$work/generated" >"$work/diff"; then
+    head -40 "$work/diff"
+    echo "The generated types are stale. Run: scripts/sdk-typescript.sh --renew $program" >&2 && exit 1
+fi
+
+node scripts/examples.js README.md tests/readme
+eslint --max-warnings 0 . &
+lint=$!
+# This runs tsc.
+npm pack --loglevel warn --pack-destination "$work" >"$work/pack" || { cat "$work/pack" && exit 1; }
+cp "$work"/xcron-*.tgz "$tools"
+
+cd "$work/app"
+cp -r ../package/tests/. .
+echo '{"private": true, "type": "module"}' >package.json
+npm install --loglevel error --offline --no-audit --no-fund "$work"/xcron-*.tgz
+wait $lint
+tsc &
+types=$!
+XCRON_BIN=$program vitest run
+wait $types

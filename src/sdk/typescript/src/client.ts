@@ -1,0 +1,36 @@
+import { type Alerts, Calendars, Channels, Collection, Flows } from "./resources.js";
+import { type ClientOptions, type Method, type RequestOptions, Sender } from "./sender.js";
+import { Runs, Tasks } from "./tasks.js";
+import { env } from "./util.js";
+
+/** A client for the `/v1` API. It holds no connection of its own, so there is nothing to close. */
+export class Xcron {
+  readonly tasks: Tasks;
+  readonly runs: Runs;
+  readonly calendars: Calendars;
+  readonly flows: Flows;
+  readonly channels: Channels;
+  readonly alerts: Alerts;
+  readonly #sender: Sender;
+
+  constructor(options: ClientOptions = {}) {
+    const sender = new Sender({
+      ...options,
+      endpoints: options.endpoints ?? env("XCRON_API") ?? "http://127.0.0.1:8000",
+      token: options.token ?? env("XCRON_TOKEN"),
+      namespace: options.namespace ?? env("XCRON_NAMESPACE"),
+    });
+    this.#sender = sender;
+    this.tasks = new Tasks(sender);
+    this.runs = new Runs(sender);
+    this.calendars = new Calendars(sender, "calendars");
+    this.flows = new Flows(sender, "flows");
+    this.channels = new Channels(sender, "channels");
+    this.alerts = new Collection(sender, "alerts");
+  }
+
+  /** Calls any route. It adds the client's namespace if the route takes one. */
+  request<T = unknown>(method: Method, path: string, options?: RequestOptions): Promise<T> {
+    return this.#sender.send(method, path, options);
+  }
+}

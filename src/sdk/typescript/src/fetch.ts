@@ -1,0 +1,21 @@
+import { BODY_BYTES_MAX, type Endpoint, TOO_LARGE } from "./receiver.js";
+import { readBody } from "./util.js";
+
+export interface FetchHandlerOptions {
+  /** Keeps a serverless function alive for a long job: pass the platform's `waitUntil`, or `after` of Next.js. */
+  waitUntil?: ((job: Promise<void>) => void) | undefined;
+}
+
+/** Serves an endpoint wherever a `Request` gets a `Response`, as in Next.js and Hono. */
+export function fetchHandler(
+  endpoint: Endpoint,
+  { waitUntil }: FetchHandlerOptions = {},
+): (request: Request) => Promise<Response> {
+  return async (request) => {
+    if (request.bodyUsed) throw new Error("a middleware has consumed the bytes that xcron signed");
+    const body = await readBody(request.body, BODY_BYTES_MAX);
+    const reply = body ? await endpoint(request.headers, body) : TOO_LARGE;
+    if (reply.background) waitUntil?.(reply.background);
+    return new Response(reply.body, { status: reply.status, headers: { "content-type": "application/json" } });
+  };
+}

@@ -1,0 +1,10097 @@
+// Generated from the OpenAPI document by `scripts/sdk-typescript.sh --renew`. Do not edit.
+
+export interface paths {
+    "/docs": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Show the API reference */
+        get: operations["docs"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/healthz": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Check that the process is alive */
+        get: operations["healthz"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/metrics": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get the node's metrics
+         * @description In the OpenMetrics text format, or in the Prometheus text format 0.0.4 if `Accept` prefers `text/plain`.
+         */
+        get: operations["metrics"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/openapi.json": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get this OpenAPI document */
+        get: operations["openapi"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/problems": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List the problem codes */
+        get: operations["problems"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/problems/{code}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Explain a problem code
+         * @description The `type` of a problem document links here.
+         */
+        get: operations["problem"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/readyz": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Check that the node can serve requests
+         * @description The status is 503 while the node starts, stops or cannot serve. `reason` then says why.
+         */
+        get: operations["readyz"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/activity": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get the cluster's recent activity
+         * @description Returns the runs of the last two minutes and their lateness, the tasks due soon, and recent elections. The response is at most about a second old, and its cost does not grow with the number of clients.
+         */
+        get: operations["activity"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/alerts": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List alert rules */
+        get: operations["alerts"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/alerts/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get an alert rule */
+        get: operations["getAlert"];
+        /**
+         * Create or replace an alert rule
+         * @description The rule applies to every outcome after the response, except in its `unconfirmed_groups`.
+         */
+        put: operations["putAlert"];
+        post?: never;
+        /** Delete an alert rule */
+        delete: operations["deleteAlert"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/audit": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List this node's audit log
+         * @description Returns the last 1,000 changes and the last 1,000 denied requests, newest first. The caller with the most entries loses them first. `audit.log` and `refused.log` in the data directory hold more. Task writes are recorded only if `audit_writes` is set.
+         */
+        get: operations["audit"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/backup": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Read a group for a backup
+         * @description Used by `xcron backup create`. The `Link` header points to the group's next part; it works once, within a minute.
+         */
+        get: operations["backup"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/backup/complete": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Record a finished backup
+         * @description The last step of `xcron backup create`. Sets the metric `xcron_last_backup_timestamp_seconds`.
+         */
+        post: operations["completeBackup"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/calendars": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List calendars */
+        get: operations["calendars"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/calendars/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get a calendar */
+        get: operations["getCalendar"];
+        /**
+         * Create or replace a calendar
+         * @description Every run that is due after the response follows the new calendar, except in its `unconfirmed_groups`. No run is repeated, or moved into the past.
+         */
+        put: operations["putCalendar"];
+        post?: never;
+        /** Delete a calendar */
+        delete: operations["deleteCalendar"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/channels": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List channels */
+        get: operations["channels"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/channels/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get a channel */
+        get: operations["getChannel"];
+        /**
+         * Create or replace a channel
+         * @description `***` keeps a stored secret, but only for the same `kind`, scheme, host and port. Nothing is sent until the channel is tested or a rule names it.
+         */
+        put: operations["putChannel"];
+        post?: never;
+        /** Delete a channel */
+        delete: operations["deleteChannel"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/channels/{name}/test": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Send a test message
+         * @description This node sends one message, without a retry. The status is 200 even if the service refuses it: check `sent`.
+         */
+        post: operations["testChannel"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/clock/accept": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Accept a clock jump
+         * @description Trusts the wall clock again after a large jump. Affects only this node.
+         */
+        post: operations["acceptClock"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get the cluster's status
+         * @description Returns the nodes, groups and problems as this node sees them.
+         */
+        get: operations["cluster"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/init": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Create the cluster
+         * @description Send it to one node that is waiting for a cluster. It also succeeds on a node that has created its cluster by itself since it started.
+         */
+        post: operations["init"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/nodes/{id}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        post?: never;
+        /**
+         * Remove a dead node
+         * @description Its replicas are replaced immediately. If it starts again, it drains itself.
+         */
+        delete: operations["removeNode"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/nodes/{id}:drain": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Drain a node
+         * @description The node moves its replicas to the other nodes, and then exits.
+         */
+        post: operations["drain"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/replicas": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        /**
+         * Set the number of replicas
+         * @description Applies to every group. Null leaves it to the nodes' settings.
+         */
+        put: operations["replicas"];
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/resume-firing": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Resume runs after a restore or recovery
+         * @description Overdue tasks then follow their `misfire` policy. Has no effect unless runs are on hold.
+         */
+        post: operations["resumeFiring"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/verify": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Verify and repair all replicas
+         * @description Checks the rows of every replica, compares the replicas of each group, and repairs damaged ones. Returns immediately: poll with the response's `run` until `pending` is 0.
+         */
+        post: operations["verifyCluster"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/default-quota": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get the default quota */
+        get: operations["getDefaultQuota"];
+        /**
+         * Set the default quota
+         * @description Each limit applies to every namespace that does not set it, including `default`. An omitted limit is removed.
+         */
+        put: operations["putDefaultQuota"];
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/events": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Stream the events of this node
+         * @description Server-sent events, until either side closes the connection. `fire`: a run ended in a group that this node leads; it has the fields of an outcome. To see every run, subscribe to every node. `leader`: the node gained or lost the leadership of a group. `node`: another node came or went. `lost`: the client read too slowly, and `count` events were dropped. On request, every second: `tick` with the node's time, and `activity`, which is `GET /v1/activity` with only the latest `seconds` and the newest of `changes`. A token that is restricted to one namespace gets only `fire`, `lost` and `tick`.
+         */
+        get: operations["events"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/export": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Export tasks
+         * @description Returns one JSON object per line, about a megabyte at a time. The `Link` header points to the rest.
+         */
+        get: operations["export"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/export/limits": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Export flows, quotas, calendars, channels and alert rules
+         * @description Returns one JSON object per line, including the secrets of channels. `xcron export --all` writes them before the tasks.
+         */
+        get: operations["exportLimits"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/fires": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List failed runs
+         * @description The failed runs of all tasks, in the order in which they failed.
+         */
+        get: operations["listFailed"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/fires:redrive": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Redrive failed runs
+         * @description Sends failed runs again with their original `webhook-id`. Each run succeeds or is refused on its own.
+         */
+        post: operations["redrive"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/flows": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List flows with limits */
+        get: operations["flows"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/flows/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get a flow's limits
+         * @description Also works for a flow without limits. To list the tasks that wait for it, use `GET /v1/tasks` with `due_before` and `flow` or `target`.
+         */
+        get: operations["getFlow"];
+        /**
+         * Set a flow's limits
+         * @description They apply across the cluster within a second. An omitted limit is removed.
+         */
+        put: operations["putFlow"];
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/flows/{name}/pause": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Pause a flow
+         * @description No new callbacks start. Nothing is skipped: due runs wait until the flow is resumed.
+         */
+        post: operations["pauseFlow"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/flows/{name}/resume": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Resume a flow */
+        post: operations["resumeFlow"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/forecast": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Forecast the next 24 hours
+         * @description Counts the runs of each minute, in total and for the busiest targets, and says when their bursts will end.
+         */
+        get: operations["forecast"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/limits": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get this node's request limits
+         * @description A request that exceeds a limit gets an error that names it. For quotas, see `/v1/namespaces/{name}`; for limits on callbacks, `/v1/flows`.
+         */
+        get: operations["limits"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/namespaces": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List namespaces with quotas
+         * @description Also lists namespaces with a failing alert channel. With `namespace`, lists only that one, even if it has no quota of its own.
+         */
+        get: operations["namespaces"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/namespaces/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get a namespace's quota and usage
+         * @description Also works for a namespace without a quota.
+         */
+        get: operations["getNamespace"];
+        /**
+         * Set a namespace's quota
+         * @description The quota applies across the cluster, and may be exceeded by what is accepted in two seconds. An omitted limit is removed, so that the default quota applies.
+         */
+        put: operations["putNamespace"];
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/operations": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List bulk operations
+         * @description Only those that this node accepted, newest first.
+         */
+        get: operations["listOperations"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/operations/{id}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get the progress of a bulk operation */
+        get: operations["getOperation"];
+        put?: never;
+        post?: never;
+        /**
+         * Cancel a bulk operation
+         * @description Changes that it has already made are not undone.
+         */
+        delete: operations["cancelOperation"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/reports/{token}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Report on a long job
+         * @description The receiver of a callback with `completion` posts heartbeats and the outcome to the callback's `xcron-report-url`. No token is needed. Retry after 408, 429 and 5xx, also at the other origins in `xcron-report-origins`, and give up after any other error.
+         */
+        post: operations["reportJob"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/runs": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List runs
+         * @description The finished runs of the last 7 days, newest first: those of recurring tasks, long jobs, and every run that was not delivered, except for one-shots that were cancelled before any attempt. With `status`, the runs in progress. A page may be short or empty before the last one.
+         */
+        get: operations["listRuns"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/schedules:preview": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Preview a schedule
+         * @description Describes a schedule and lists its next runs, without creating a task.
+         */
+        post: operations["preview"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/secrets/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get a signing secret
+         * @description Every name has a secret. It is derived from the cluster secret, the namespace and the name.
+         */
+        get: operations["getSecret"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/stats": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Count runs over time
+         * @description The runs that have ended in the last 7 days, by verdict. It includes those that the list of runs omits.
+         */
+        get: operations["getStats"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List tasks
+         * @description A page may be short or empty before the last one: the list ends when `next_page_token` is null. A list may miss very recent writes.
+         */
+        get: operations["listTasks"];
+        put?: never;
+        /**
+         * Create a task
+         * @description With an `id` or an `Idempotency-Key`, the request is safe to retry: if the same task already exists, the response is 200 and no second task is created.
+         */
+        post: operations["postTask"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks/{id}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get a task
+         * @description Returns the definition, the state and the latest outcomes. Unknown query parameters are ignored, and listed in the `xcron-ignored-parameters` header.
+         */
+        get: operations["getTask"];
+        /**
+         * Create or replace a task
+         * @description After the response, no attempt starts with the old definition. A request that changes nothing succeeds and keeps the revision. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer.
+         */
+        put: operations["putTask"];
+        post?: never;
+        /**
+         * Delete a task
+         * @description After the response, no attempt starts. `fired` says whether the delete came before the callback. Repeating the request gives the same response until the task's retention ends.
+         */
+        delete: operations["dropTask"];
+        options?: never;
+        head?: never;
+        /**
+         * Update a task
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are kept, and `null` resets a field to its default. `schedule` is replaced as a whole.
+         */
+        patch: operations["patchTask"];
+        trace?: never;
+    };
+    "/v1/tasks/{id}/backfill": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Backfill past runs
+         * @description Queues one more run for each scheduled time in the range. If the range has more than one request can queue, continue from `next_from`.
+         */
+        post: operations["backfill"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks/{id}/cancel-run": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Cancel a run
+         * @description The run ends as `cancelled`, and the schedule continues. The next report of a long job is answered with `{"cancel": true}`.
+         */
+        post: operations["cancelRun"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks/{id}/explain": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Explain a task
+         * @description Says in plain language when the task runs, what it is waiting for, and how its latest runs ended.
+         */
+        get: operations["explain"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks/{id}/fires": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List a task's past runs
+         * @description Newest first, with their attempts, and on the first page the runs in progress. The bodies of responses, the messages of errors and jobs, and the output of jobs require the scope `write`.
+         */
+        get: operations["listFires"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks/{id}/pause": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Pause a task
+         * @description A recurring task skips the runs that are due during the pause. A one-shot and pending retries wait until it ends.
+         */
+        post: operations["pauseTask"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks/{id}/resume": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Resume a task */
+        post: operations["resumeTask"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks/{id}/run": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Run a task now
+         * @description The run is in addition to the schedule, and works for paused and finished tasks too. Send an `Idempotency-Key` to make the request safe to retry.
+         */
+        post: operations["runTask"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks/{id}/skip-next": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Skip the next run */
+        post: operations["skipNext"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks/{id}/touch": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Reschedule the next run
+         * @description Use it to extend a timeout each time a client is active.
+         */
+        post: operations["touchTask"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks:batch": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Create and delete many tasks
+         * @description Each item has its own result, in the order of the items. The response is streamed, and has the format of the request: JSON or NDJSON.
+         */
+        post: operations["batch"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks:bulk": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Pause, resume, delete or run all matching tasks
+         * @description Send the request with `dry_run` first: the response (200) counts the matching tasks. Then send it again with that response's `confirm`, which starts an operation (202).
+         */
+        post: operations["bulk"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tokens": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List tokens
+         * @description A token's secret is returned only once, when it is created.
+         */
+        get: operations["tokens"];
+        put?: never;
+        /**
+         * Create a token
+         * @description The response contains the token, which cannot be retrieved again. Other nodes accept it within a second. If the caller is restricted to a namespace, so is the new token: it is named `namespace:name`, and expires no later than the caller's.
+         */
+        post: operations["postToken"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tokens/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        post?: never;
+        /**
+         * Revoke a token
+         * @description Other nodes reject it within a second. A node that is cut off from the cluster rejects all tokens after five minutes.
+         */
+        delete: operations["revokeToken"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/whoami": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get the caller's name and scope */
+        get: operations["whoami"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/xcron/createTask": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Create a task
+         * @description Unknown fields are ignored. So is an invalid value in a field that the original API lacks. The `xcron-ignored-fields` header names them.
+         */
+        post: operations["createTask"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/xcron/deleteTask": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Delete a task */
+        post: operations["deleteTask"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/xcron/queryTask": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get a task */
+        get: operations["queryTask"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+}
+export interface webhooks {
+    alert: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * An alert rule has a message
+         * @description Sent to the `url` of a channel of the kind `webhook`, at least once.
+         */
+        post: operations["alert"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    batch: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Several tasks are due
+         * @description Sent to `callback.url` instead of `callback` if the tasks have `callback.batch`.
+         */
+        post: operations["callbackBatch"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    callback: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * A task is due
+         * @description Sent to `callback.url`. The task chooses the method, the body and further headers. By default it is a `POST` of JSON, delivered at least once.
+         */
+        post: operations["callback"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    result: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * A run has an outcome
+         * @description Sent to `callback.on_result.url`, with a `webhook-id` of its own and up to 3 attempts.
+         */
+        post: operations["result"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+}
+export interface components {
+    schemas: {
+        /** @description A namespace with recent callbacks or flow limits. */
+        ActiveNamespace: {
+            /** @description Whether the latest attempt of any of its flows failed. */
+            failing: boolean;
+            /** @description The namespace's name. */
+            name: string;
+        };
+        /** @description The recent activity of the whole cluster. */
+        Activity: {
+            /**
+             * Format: date-time
+             * @description When it was collected.
+             */
+            at: string;
+            /** @description Recent elections and replica moves, newest first. A node records them only while its activity is being polled. */
+            changes: components["schemas"]["ClusterChange"][];
+            /** @description The tasks that are due within 1, 10 and 60 seconds. */
+            due: components["schemas"]["DueSoon"][];
+            /** @description The number of groups without a leader. Their tasks do not run, and are not counted here. */
+            groups_without_leader: number;
+            /** @description The number of callbacks in flight. */
+            in_flight: number;
+            /** @description Totals for the last minute. */
+            minute: components["schemas"]["Period"];
+            /** @description Up to 50 namespaces with recent callbacks or flow limits, failing ones first. */
+            namespaces: components["schemas"]["ActiveNamespace"][];
+            /** @description The disks of the nodes that responded. */
+            nodes: components["schemas"]["NodeDisk"][];
+            /** @description The number of tasks with a run or a retry ahead. */
+            pending: number;
+            /** @description The number of `problems` in `GET /v1/cluster`. */
+            problems: number;
+            /** @description The attempts of the last minute, by reason. */
+            reasons: {
+                [key: string]: number;
+            };
+            /** @description Each of the last 120 whole seconds, oldest first. */
+            seconds: components["schemas"]["Period"][];
+            /** @description The number of runs that are due and waiting to start. Counts only those in memory. */
+            waiting: number;
+        };
+        /** @description An alert rule. */
+        Alert: {
+            /** @description The names of 1 to 8 channels of the namespace. */
+            channels: string[];
+            /**
+             * Format: date-time
+             * @description When it was created.
+             */
+            created_at: string;
+            /**
+             * @description The shortest time between two of its messages, from `1s` to `24h`. The events in between go into one digest. Default: `1m`.
+             * @example 90s
+             * @example 1h30m
+             */
+            digest?: string | null;
+            /** @description The tasks that it watches. Default: all tasks of the namespace. */
+            match?: components["schemas"]["AlertMatch"];
+            /** @description Unique in its namespace. */
+            name: string;
+            /** @description Groups that have not confirmed the change of a rule, and use the old rules until they have a leader. Omitted if there are none. */
+            unconfirmed_groups?: number[];
+            /** @description The events that it reports. Default: `{"failed":{}}`. */
+            when?: components["schemas"]["AlertWhen"] | null;
+        };
+        /** @description Which events of which tasks are sent to which channels. */
+        AlertDefinition: {
+            /** @description The names of 1 to 8 channels of the namespace. */
+            channels: string[];
+            /**
+             * @description The shortest time between two of its messages, from `1s` to `24h`. The events in between go into one digest. Default: `1m`.
+             * @example 90s
+             * @example 1h30m
+             */
+            digest?: string | null;
+            /** @description The tasks that it watches. Default: all tasks of the namespace. */
+            match?: components["schemas"]["AlertMatch"];
+            /** @description The events that it reports. Default: `{"failed":{}}`. */
+            when?: components["schemas"]["AlertWhen"] | null;
+        };
+        /** @description The alert rules of a namespace. */
+        AlertList: {
+            /** @description Sorted by name. */
+            alerts: components["schemas"]["Alert"][];
+        };
+        /** @description Selects tasks, either by labels or by ids. */
+        AlertMatch: {
+            /** @description A task must have all of these labels. */
+            labels?: {
+                [key: string]: string;
+            };
+            /** @description The ids of 1 to 100 tasks, instead of `labels`. They need not exist yet. */
+            tasks?: string[] | null;
+        };
+        /** @description One message of an alert rule: a few events in full, and counts of all. */
+        AlertNotification: {
+            /** @description The name of the rule. Null in a test message, which has no events. */
+            alert: string | null;
+            /** @description The events by kind, target and reason: up to 20 combinations. */
+            counts: components["schemas"]["NotifiedCount"][];
+            /**
+             * Format: date-time
+             * @description When the message was composed.
+             */
+            created_at: string;
+            /** @description Up to 10 of the events. */
+            events: components["schemas"]["NotifiedEvent"][];
+            /** @description The same as the `webhook-id` header. */
+            id: string;
+            /** @description The namespace of the rule and its tasks. */
+            namespace: string;
+            /** @description The message as plain text, with mentions and markup disarmed. */
+            text: string;
+            /** @description The exact number of events of each kind. */
+            totals: {
+                [key: string]: number;
+            };
+        };
+        /** @description The events that an alert rule reports: at least one. It also reports the recovery of each task that it has alerted for. */
+        AlertWhen: {
+            /** @description A run has failed. */
+            failed?: components["schemas"]["WhenFailed"] | null;
+            /**
+             * @description A run starts more than this after its due time, from `1s` to `365d`.
+             * @example 90s
+             * @example 1h30m
+             */
+            late?: string | null;
+            /**
+             * @description A recurring task has had no delivered run for this long, from `1s` to `365d`.
+             * @example 90s
+             * @example 1h30m
+             */
+            no_success_for?: string | null;
+            /**
+             * @description A job or a request has been running for this long, from `1s` to `365d`.
+             * @example 90s
+             * @example 1h30m
+             */
+            running_longer_than?: string | null;
+            /** @description A run was skipped. */
+            skipped?: boolean;
+        };
+        /** @description One attempt to deliver a callback. */
+        Attempt: {
+            /** @description The attempt's number within its run, starting at 1. */
+            attempt: number;
+            /** @description The details of a TLS, proxy or OAuth failure, such as `certificate_expired`, or of a rejected response, such as `not_json`. */
+            cause?: string | null;
+            /** @description Why there was no response, if `callback.capture` kept it. */
+            error?: components["schemas"]["AttemptError"] | null;
+            /** @description The value of its `xcron-generation` header. */
+            generation: number;
+            /** @description A final report that arrived after the run had its outcome. It did not change the verdict. */
+            late_report?: components["schemas"]["AttemptReport"] | null;
+            /** @description The position of its result in the log of the task's group. */
+            log_index: number;
+            /** @description The id of the node that made it. */
+            node: string;
+            /** @description How it ended, such as `http_200` or `timeout`. `unknown`: only the reports of its long job are known. Then `started_at` is the time of a report, and the node and the numbers are zero. */
+            reason: string;
+            /** @description The report that ended the long job, or else its latest heartbeat. */
+            report?: components["schemas"]["AttemptReport"] | null;
+            /** @description The target's response, if `callback.capture` kept it. A task keeps those of its newest 20 attempts. */
+            response?: components["schemas"]["AttemptResponse"] | null;
+            /** @description Whether any part of the request may have left the node. */
+            sent: boolean;
+            /**
+             * Format: date-time
+             * @description When it started.
+             */
+            started_at: string;
+            /** @description How long it took, in milliseconds. */
+            took_ms: number;
+        };
+        /** @description Why an attempt got no response. */
+        AttemptError: {
+            /** @description The address that was tried, such as `192.0.2.1:443`. Several are separated by commas. Absent if the host name had none. */
+            address?: string | null;
+            /** @description The cause, in words. It requires the scope `write`. */
+            message?: string | null;
+        };
+        /** @description What a long job has reported. The message and the output require the scope `write`. */
+        AttemptReport: {
+            /**
+             * Format: date-time
+             * @description When the report arrived.
+             */
+            at: string;
+            /** @description The job's message. */
+            message?: string | null;
+            /** @description The job's output. */
+            output?: string | null;
+            /**
+             * Format: double
+             * @description How much of the job was done, from 0 to 1.
+             */
+            progress?: number | null;
+            /** @description The state that the job reported. */
+            status: components["schemas"]["ReportedStatus"];
+        };
+        /** @description A target's response, with secrets replaced by `***`. The body requires the scope `write`. */
+        AttemptResponse: {
+            /** @description The first 1 KiB of the body, if it is UTF-8. */
+            body?: string | null;
+            /** @description The first 1 KiB of any other body, in base64. */
+            body_base64?: string | null;
+            /** @description The `content-type` header, if there was one. */
+            content_type?: string | null;
+            /** @description The HTTP status. */
+            status: number;
+            /** @description Whether the body was longer than what is kept. Nothing is kept of a compressed body. */
+            truncated: boolean;
+        };
+        /** @description One change, or one denied request. */
+        AuditEntry: {
+            /** @description For tasks, `create`, `put`, `patch`, `delete`, `pause` and so on. Otherwise the operation id. */
+            action: string;
+            /**
+             * Format: date-time
+             * @description When it was recorded.
+             */
+            at: string;
+            /** @description The filter of a bulk request, as the query string of a list. Empty means all tasks. */
+            filter?: string | null;
+            /** @description The client's address and port. Behind a trusted proxy, the forwarded address, usually without a port. */
+            from: string | null;
+            /** @description The request's method. */
+            method: string;
+            /** @description The request's namespace. */
+            namespace?: string | null;
+            /** @description The id of the operation that a bulk request started. */
+            operation?: string | null;
+            /** @description The request's path and known query parameters. */
+            path: string;
+            /** @description The response's `xcron-request-id`, which all entries of one request share. */
+            request: string;
+            /** @description `done`, `dry_run`, `nothing_done`, or a problem code such as `unknown`. `begun` means that more entries follow. An operation ends as `done`, `cancelled` or `failed`. */
+            result: string;
+            /** @description The share of the log that the entry counts against. When the log is full, the largest share loses its oldest entries. */
+            share: string;
+            /** @description The HTTP status of the response, or of the batch item. 499 means that the request ended without a response. */
+            status: number;
+            /** @description The task's id. */
+            task?: string | null;
+            /** @description At the end of an operation, the number of tasks that it changed. */
+            tasks_done?: number | null;
+            /** @description At the end of an operation, the number of tasks that it could not change. */
+            tasks_refused?: number | null;
+            /** @description What was created or set, if the path does not say. */
+            what?: string | null;
+            /** @description The token's name: `anybody` without a token, and null for an invalid one. */
+            who: string | null;
+        };
+        /** @description The most recent entries of a node's audit log. */
+        AuditLog: {
+            /** @description Newest first. */
+            entries: components["schemas"]["AuditEntry"][];
+            /** @description The number of entries since the node started that are no longer listed. */
+            omitted: number;
+        };
+        /** @description Repeats the scheduled runs of a time range in the past. */
+        BackfillRequest: {
+            /**
+             * Format: date-time
+             * @description The start of the range, inclusive.
+             */
+            from: string;
+            /**
+             * Format: date-time
+             * @description The end of the range, exclusive.
+             */
+            to: string;
+        };
+        /** @description The runs that a backfill queued. */
+        BackfillResponse: {
+            /** @description The number of runs queued. */
+            fires: number;
+            /** @description The task's id. */
+            id: string;
+            /**
+             * Format: date-time
+             * @description The `from` of the next request; null if the whole range was queued.
+             */
+            next_from: string | null;
+            /** @description The task's revision. */
+            revision: number;
+        };
+        /** @description A finished backup was recorded. */
+        BackupCompleted: {
+            /**
+             * Format: date-time
+             * @description The recorded time.
+             */
+            completed_at: string;
+        };
+        /** @description An item of a batch: a task to create, or one to delete. */
+        BatchItem: components["schemas"]["NewTask"] | components["schemas"]["DeleteTask"];
+        /** @description The optional body of a successful response to a batch request. */
+        BatchReceipt: {
+            /** @description The `id`s of the runs to retry. All others are delivered. If an `id` is not in the request, all runs are retried. */
+            failed: string[];
+        };
+        /** @description The response to a batch that was sent as a JSON array. An NDJSON batch gets one result on each line instead. */
+        BatchResponse: {
+            /** @description One result for each item, in the order of the items. */
+            results: components["schemas"]["BatchResult"][];
+        };
+        /** @description The result of one item of a batch. */
+        BatchResult: {
+            /** @description `true` after a successful delete. */
+            deleted?: boolean | null;
+            /** @description After a successful delete: whether it came before the callback. */
+            fired?: components["schemas"]["Fired"] | null;
+            /** @description The task's id. Absent if the item was invalid. */
+            id?: string | null;
+            /** @description The item's position, starting at 0. */
+            index: number;
+            /** @description When the burst that the task has joined will end, if that takes a second or more. Only some items of a burst have it. */
+            notes?: string[];
+            /** @description Why the item failed. */
+            problem?: components["schemas"]["Problem"] | null;
+            /** @description The task's revision, after a successful create. */
+            revision?: number | null;
+            /** @description The HTTP status that the item would have had as a request of its own. */
+            status: number;
+        };
+        /** @description One run in the body of a batch request, which is an array of them. */
+        BatchedRun: {
+            /** @description The number of the attempt, from 1. */
+            attempt: number;
+            /** @description The task's `callback.body`. */
+            body: unknown;
+            /**
+             * Format: date-time
+             * @description The time the run was due.
+             */
+            due: string;
+            /** @description A fencing token, which increases when another node takes over the task. */
+            generation: number;
+            /** @description Identifies the run, and is the same on every attempt. Deduplicate on it. */
+            id: string;
+            /** @description The id of the task. */
+            task: string;
+        };
+        /** @description The limits of batch delivery. */
+        Batching: {
+            /** @description The most runs in one request, from 1 to 1,000. Default: 1,000. */
+            max?: number | null;
+        };
+        /** @description A merge patch of `callback.batch`. */
+        BatchingPatch: {
+            /** @description The most runs in one request, from 1 to 1,000. Default: 1,000. */
+            max?: number | null;
+        };
+        /**
+         * @description What a bulk operation does with each task.
+         * @enum {string}
+         */
+        BulkAction: "pause" | "resume" | "delete" | "run";
+        /** @description The tasks that a bulk operation would act on. */
+        BulkPreview: {
+            /** @description The requested action. */
+            action: components["schemas"]["BulkAction"];
+            /** @description The token that starts the operation. It is valid for an hour. */
+            confirm: string;
+            /** @description The number of matching tasks. A lower bound if `more` is `true`. */
+            count: number;
+            /** @description Whether counting stopped early. */
+            more: boolean;
+            /** @description The ids of the first matching tasks. */
+            samples: string[];
+        };
+        /** @description Applies an action to every task that matches a filter. Send it with `dry_run` first, then with that response's `confirm`. */
+        BulkRequest: {
+            /** @description What to do with each task. */
+            action: components["schemas"]["BulkAction"];
+            /** @description The `confirm` of a dry run with the same filter and action. Required unless `dry_run` is `true`. */
+            confirm?: string | null;
+            /** @description Only count the tasks. Defaults to `false`. */
+            dry_run?: boolean | null;
+            /** @description The tasks to act on. Empty strings and empty arrays are rejected, so that a forgotten value cannot select every task. */
+            filter: components["schemas"]["Filter"];
+            /** @description For `pause`: the reason. */
+            note?: string | null;
+            /**
+             * Format: date-time
+             * @description For `pause`: when the tasks resume automatically. By default they stay paused until they are resumed.
+             */
+            until?: string | null;
+        };
+        /** @description Runs of one flow that are due faster than they can be sent. */
+        Burst: {
+            /**
+             * Format: date-time
+             * @description The second in which its first runs are due.
+             */
+            at: string;
+            /**
+             * Format: date-time
+             * @description When the last run is expected to start, if none fails. Absent if the flow is paused, or has no rate and its target's speed has not been measured.
+             */
+            ends_at?: string | null;
+            /** @description Whether that number is an estimate. */
+            estimated: boolean;
+            /** @description The number of runs. */
+            fires: number;
+            /** @description What decides how long it takes. Absent if that is unknown. */
+            limited_by?: components["schemas"]["BurstLimit"] | null;
+            /** @description The namespace of its tasks. */
+            namespace: string;
+            /** @description Their scheme, host and port, or their `flow`. */
+            target: string;
+            /** @description All of this in a sentence. */
+            text: string;
+        };
+        /**
+         * @description What decides how long a burst takes. `rate`, `concurrency` and `pause` are those of its flow, `quota` is that of its namespace, and `target` is the measured speed of the receiver.
+         * @enum {string}
+         */
+        BurstLimit: "rate" | "concurrency" | "pause" | "quota" | "target";
+        /** @description A minute with many runs. */
+        BusyMinute: {
+            /**
+             * Format: date-time
+             * @description The start of the minute.
+             */
+            at: string;
+            /** @description The number of runs. */
+            fires: number;
+        };
+        /** @description A calendar of business days. */
+        Calendar: {
+            /** @description In a dry run: what the write would change. */
+            effect?: components["schemas"]["CalendarEffect"] | null;
+            /** @description Dates that are not business days. */
+            holidays: string[];
+            /** @description The calendar's name, unique in its namespace. */
+            name: string;
+            /** @description After a write: the groups that have not confirmed it. Their tasks follow the old calendar until they have a leader. */
+            unconfirmed_groups?: number[];
+            /**
+             * Format: date-time
+             * @description When the calendar was last changed. Absent in a dry run.
+             */
+            updated_at?: string | null;
+            /**
+             * Format: date
+             * @description The last date for which the lists are complete. After it, only the weekend counts. xcron warns 30 days before.
+             */
+            valid_until?: string | null;
+            /** @description Present from 30 days before `valid_until`. */
+            warning?: string | null;
+            /** @description The days of the week that are not business days, such as `["FRI","SAT"]`. Default: `["SAT","SUN"]`. */
+            weekend?: string[] | null;
+            /** @description Dates that are business days, although they are on the weekend. */
+            workdays: string[];
+        };
+        /** @description Which days are business days. */
+        CalendarDefinition: {
+            /** @description Dates that are not business days. */
+            holidays?: string[];
+            /**
+             * Format: date
+             * @description The last date for which the lists are complete. After it, only the weekend counts. xcron warns 30 days before.
+             */
+            valid_until?: string | null;
+            /** @description The days of the week that are not business days, such as `["FRI","SAT"]`. Default: `["SAT","SUN"]`. */
+            weekend?: string[] | null;
+            /** @description Dates that are business days, although they are on the weekend. */
+            workdays?: string[];
+        };
+        /** @description What a change of a calendar does to the runs of its tasks. */
+        CalendarEffect: {
+            /** @description One entry for each task and date, the earliest first. */
+            changes: components["schemas"]["RunChange"][];
+            /** @description How many of the calendar's pending tasks were examined. */
+            tasks: number;
+            /** @description There are more tasks or changes than a dry run covers. */
+            truncated: boolean;
+        };
+        /** @description The calendars of a namespace. */
+        CalendarList: {
+            /** @description Sorted by name. */
+            calendars: components["schemas"]["Calendar"][];
+        };
+        /** @description Which business days a schedule runs on. */
+        CalendarRule: {
+            /**
+             * Format: int32
+             * @description Run on this business day of each month: 1 is the first, and -1 the last. Both day fields of `cron` must be `*`.
+             */
+            business_day?: number | null;
+            /** @description A calendar of the task's namespace. */
+            name: string | null;
+            /** @description What happens to a run on a holiday or weekend: `skip` (default), or it moves to the `next` or `previous` business day. */
+            on_holiday?: components["schemas"]["OnHoliday"] | null;
+        };
+        /** @description The HTTP request that each run sends. */
+        Callback: {
+            /** @description Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined with `at_most_once`, `completion` or `success_if`. */
+            batch?: components["schemas"]["Batching"] | null;
+            /** @description Any JSON value up to 64 KiB, sent byte for byte. Default: `{}` for `POST`, `PUT` and `PATCH`, otherwise no body. A patch merges an object into the stored one. */
+            body?: unknown;
+            /** @description A binary body in base64, instead of `body`. */
+            body_base64?: string | null;
+            /** @description A text body, instead of `body`. */
+            body_text?: string | null;
+            /** @description Which attempts keep their response or error in the history. Default: the setting `fire.capture`. */
+            capture?: components["schemas"]["Capture"] | null;
+            /** @description Makes each run a long job: the receiver responds with 202, and reports the result later. Cannot be combined with `at_most_once`. */
+            completion?: components["schemas"]["Completion"] | null;
+            /** @description The `content-type` header, up to 1,024 bytes. Default: `application/json` for `body`, `text/plain; charset=utf-8` for `body_text`, `application/octet-stream` for `body_base64`. */
+            content_type?: string | null;
+            /** @description Up to 32 extra headers, 8 KiB in total. Responses show secret values as `***`; send `***` back to keep a stored value. */
+            headers?: {
+                [key: string]: string;
+            };
+            /** @description The HTTP method. Default: `POST`. */
+            method?: components["schemas"]["Method"] | null;
+            /** @description A second request that notifies you of each run's outcome. */
+            on_result?: components["schemas"]["OnResult"] | null;
+            /** @description Names in `headers` whose values are secret, in addition to those that are recognized by name, such as `authorization`. */
+            secret_headers?: string[];
+            /** @description The name of the secret that signs each request, following Standard Webhooks. `xcron secret` prints it. Default: unsigned. */
+            sign_with?: string | null;
+            /** @description The response statuses that count as delivered, such as `["2xx", 409]`. Default: `["2xx"]`. */
+            success?: (number | string)[] | null;
+            /** @description A condition on the response's JSON body, checked after the status has passed. If it is not met, the attempt fails with the reason `rejected`, and is retried like a 500. */
+            success_if?: components["schemas"]["SuccessIf"] | null;
+            /** @description Replace placeholders such as `{{due:%Y-%m-%d}}` in the body, the header values, and the URL's path and query. */
+            template?: boolean | null;
+            /**
+             * @description The timeout of one attempt, up to `10m`. Default: the setting `fire.timeout_ms`.
+             * @example 90s
+             * @example 1h30m
+             */
+            timeout?: string | null;
+            /** @description An `http://` or `https://` URL without a user name or password. A token with the scope `read` sees secrets in its query as `***`. */
+            url: string;
+        };
+        /** @description A merge patch of `callback`. Setting one kind of body removes the others. */
+        CallbackPatch: {
+            /** @description Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined with `at_most_once`, `completion` or `success_if`. */
+            batch?: components["schemas"]["BatchingPatch"] | null;
+            /** @description Any JSON value up to 64 KiB, sent byte for byte. Default: `{}` for `POST`, `PUT` and `PATCH`, otherwise no body. A patch merges an object into the stored one. */
+            body?: unknown;
+            /** @description A binary body in base64, instead of `body`. */
+            body_base64?: string | null;
+            /** @description A text body, instead of `body`. */
+            body_text?: string | null;
+            /** @description Which attempts keep their response or error in the history. Default: the setting `fire.capture`. */
+            capture?: components["schemas"]["Capture"] | null;
+            /** @description Makes each run a long job: the receiver responds with 202, and reports the result later. Cannot be combined with `at_most_once`. */
+            completion?: components["schemas"]["CompletionPatch"] | null;
+            /** @description The `content-type` header, up to 1,024 bytes. Default: `application/json` for `body`, `text/plain; charset=utf-8` for `body_text`, `application/octet-stream` for `body_base64`. */
+            content_type?: string | null;
+            /** @description Up to 32 extra headers, 8 KiB in total. Responses show secret values as `***`; send `***` back to keep a stored value. */
+            headers?: {
+                [key: string]: string | null;
+            } | null;
+            /** @description The HTTP method. Default: `POST`. */
+            method?: components["schemas"]["Method"] | null;
+            /** @description A second request that notifies you of each run's outcome. */
+            on_result?: components["schemas"]["OnResultPatch"] | null;
+            /** @description Names in `headers` whose values are secret, in addition to those that are recognized by name, such as `authorization`. */
+            secret_headers?: string[] | null;
+            /** @description The name of the secret that signs each request, following Standard Webhooks. `xcron secret` prints it. Default: unsigned. */
+            sign_with?: string | null;
+            /** @description The response statuses that count as delivered, such as `["2xx", 409]`. Default: `["2xx"]`. */
+            success?: (number | string)[] | null;
+            /** @description A condition on the response's JSON body, checked after the status has passed. If it is not met, the attempt fails with the reason `rejected`, and is retried like a 500. */
+            success_if?: components["schemas"]["SuccessIfPatch"] | null;
+            /** @description Replace placeholders such as `{{due:%Y-%m-%d}}` in the body, the header values, and the URL's path and query. */
+            template?: boolean | null;
+            /**
+             * @description The timeout of one attempt, up to `10m`. Default: the setting `fire.timeout_ms`.
+             * @example 90s
+             * @example 1h30m
+             */
+            timeout?: string | null;
+            /** @description An `http://` or `https://` URL without a user name or password. A token with the scope `read` sees secrets in its query as `***`. */
+            url?: string | null;
+        };
+        /** @description Cancels runs of a task. */
+        CancelRunRequest: {
+            /** @description The `webhook-id` of the run. By default, every run that is running or waiting for a retry is cancelled. */
+            fire_id?: string | null;
+        };
+        /**
+         * @description Which attempts keep their response or error: those that failed, all, or none.
+         * @enum {string}
+         */
+        Capture: "failures" | "always" | "never";
+        /**
+         * @description Whether a failed request may have had an effect.
+         *
+         *     - `not_done`: It had no effect.
+         *     - `unknown`: It may have had an effect.
+         * @enum {string}
+         */
+        Certainty: "not_done" | "unknown";
+        /** @description A channel, without its secrets. */
+        Channel: {
+            /** @description Null unless the latest attempt to send an alert to it failed. */
+            failing: components["schemas"]["ChannelFailure"] | null;
+            /** @description Required for `email`: the sender's address. */
+            from?: string | null;
+            /** @description The service. */
+            kind: components["schemas"]["ChannelKind"];
+            /**
+             * Format: date-time
+             * @description When it last received an alert of one of these rules.
+             */
+            last_sent_at: string | null;
+            /** @description Unique in its namespace. */
+            name: string;
+            /** @description For `email`: the password of `username`. */
+            password?: string | null;
+            /** @description For `dingtalk` and `feishu`: the robot's signing secret. Default: unsigned. */
+            secret?: string | null;
+            /** @description For `webhook`: the name of the secret that signs each request, as for a callback. Default: unsigned. */
+            sign_with?: string | null;
+            /** @description For `email` with `smtp://`: `false` sends without encryption. By default, nothing is sent to a server that lacks STARTTLS. */
+            starttls?: boolean | null;
+            /** @description The scheme, host and port of `url`. */
+            target: string;
+            /** @description Required for `email`: up to 20 recipients' addresses. */
+            to?: string[];
+            /** @description The webhook URL that the service gave you. For `email`, the server: `smtp://host:587` with STARTTLS, or `smtps://host:465` with implicit TLS. */
+            url: string;
+            /** @description The alert rules that send to it. */
+            used_by: string[];
+            /** @description For `email`: the user to log in as. Default: no login. */
+            username?: string | null;
+            /** @description The number of events that it has not received yet. Null if that cannot be read right now; `failing` is then unknown too. */
+            waiting: number | null;
+        };
+        /** @description Where alerts are sent. Responses show `url`, `secret` and `password` as `***`; send `***` back to keep a stored value. */
+        ChannelDefinition: {
+            /** @description Required for `email`: the sender's address. */
+            from?: string | null;
+            /** @description The service. */
+            kind: components["schemas"]["ChannelKind"];
+            /** @description For `email`: the password of `username`. */
+            password?: string | null;
+            /** @description For `dingtalk` and `feishu`: the robot's signing secret. Default: unsigned. */
+            secret?: string | null;
+            /** @description For `webhook`: the name of the secret that signs each request, as for a callback. Default: unsigned. */
+            sign_with?: string | null;
+            /** @description For `email` with `smtp://`: `false` sends without encryption. By default, nothing is sent to a server that lacks STARTTLS. */
+            starttls?: boolean | null;
+            /** @description Required for `email`: up to 20 recipients' addresses. */
+            to?: string[];
+            /** @description The webhook URL that the service gave you. For `email`, the server: `smtp://host:587` with STARTTLS, or `smtps://host:465` with implicit TLS. */
+            url: string;
+            /** @description For `email`: the user to log in as. Default: no login. */
+            username?: string | null;
+        };
+        /** @description Why a channel takes no messages. */
+        ChannelFailure: {
+            /** @description The cause of the latest one. */
+            error: string;
+            /**
+             * Format: date-time
+             * @description When the first of the consecutive failures happened.
+             */
+            since: string;
+        };
+        /**
+         * @description The service that a channel sends to.
+         * @enum {string}
+         */
+        ChannelKind: "slack" | "dingtalk" | "feishu" | "wecom" | "webhook" | "email";
+        /** @description The channels of a namespace. */
+        ChannelList: {
+            /** @description Sorted by name. */
+            channels: components["schemas"]["Channel"][];
+        };
+        /** @description The result of sending a test message. */
+        ChannelTest: {
+            /** @description Otherwise the cause, with the service's reply if there was one. */
+            error: string | null;
+            /** @description The start of the service's reply, if it accepted the message. */
+            reply: string | null;
+            /** @description Whether the service accepted the message. */
+            sent: boolean;
+        };
+        /** @description An at-most-once run that is in progress. */
+        ClaimedRun: {
+            /** @description The number of attempts so far. */
+            attempts: number;
+            /**
+             * Format: date-time
+             * @description When the run was due.
+             */
+            due_at: string;
+            /** @description The run's number, as in its `xcron-run` header. */
+            run: number;
+        };
+        /** @description A node trusts its wall clock again. */
+        ClockAccepted: {
+            /**
+             * Format: int64
+             * @description How far the clock jumped, in milliseconds.
+             */
+            moved_ms: number;
+        };
+        /** @description A change in a node's liveness, leaderships or replicas. */
+        ClusterChange: {
+            /**
+             * Format: date-time
+             * @description When the change was noticed.
+             */
+            at: string;
+            /** @description The node is `alive`, is `lost`, or has `left`. It now `leads` the groups, or led them and they have `no_leader`. It was `added` to them, or `removed`. */
+            change: string;
+            /** @description The affected groups. */
+            groups: number[];
+            /** @description The node's id. */
+            node: string;
+        };
+        /** @description A newly initialized cluster. */
+        ClusterFounded: {
+            /** @description The cluster's id, in hexadecimal. */
+            cluster: string;
+            /** @description The id of its first node. */
+            node: string;
+            /** @description The `join` addresses that did not respond. Another cluster may exist there. */
+            silent: string[];
+        };
+        /** @description The status of a cluster, as one node sees it. */
+        ClusterStatus: {
+            /** @description The cluster's id, in hexadecimal. */
+            cluster: string;
+            /** @description The number of replicas that every group should have. */
+            copies_wanted: number;
+            /** @description The group that holds tokens, flows and quotas. */
+            directory?: components["schemas"]["GroupStatus"] | null;
+            /** @description The groups that hold tasks. */
+            groups: components["schemas"]["GroupStatus"][];
+            /** @description The nodes that gossip knows. */
+            nodes: components["schemas"]["NodeStatus"][];
+            /** @description What is wrong, most severe first. Empty if the cluster is healthy. */
+            problems: string[];
+        };
+        /** @description The limits of a long job. */
+        Completion: {
+            /**
+             * @description How long the job may go without a report before it fails with `heartbeat_lost`: from `1s` to `timeout`. Default: no limit.
+             * @example 90s
+             * @example 1h30m
+             */
+            heartbeat?: string | null;
+            /** @description Whether a job that was accepted and has failed is tried again, according to the task's `retry`. Default: `false`. */
+            rerun?: boolean | null;
+            /**
+             * @description How long the job may run before it fails with `job_timeout`: from `1s` to `7d`.
+             * @example 90s
+             * @example 1h30m
+             */
+            timeout: string | null;
+        };
+        /** @description A merge patch of `callback.completion`. */
+        CompletionPatch: {
+            /**
+             * @description How long the job may go without a report before it fails with `heartbeat_lost`: from `1s` to `timeout`. Default: no limit.
+             * @example 90s
+             * @example 1h30m
+             */
+            heartbeat?: string | null;
+            /** @description Whether a job that was accepted and has failed is tried again, according to the task's `retry`. Default: `false`. */
+            rerun?: boolean | null;
+            /**
+             * @description How long the job may run before it fails with `job_timeout`: from `1s` to `7d`.
+             * @example 90s
+             * @example 1h30m
+             */
+            timeout?: string | null;
+        };
+        /**
+         * @description How fresh a read must be. `linearizable` sees every acknowledged write. With `stale`, any replica may respond.
+         * @enum {string}
+         */
+        Consistency: "linearizable" | "stale";
+        CreateTask: {
+            callback: components["schemas"]["CreateTaskCallback"];
+            /** @description `at_least_once` (default) sends a callback again if its result is unknown. `at_most_once` never sends it again once a byte may have been sent, so a run can be lost. */
+            delivery?: components["schemas"]["Delivery"] | null;
+            /** @description The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the callback's target. */
+            flow?: string | null;
+            /** @description For type 1, a cron expression. For type 2, Unix seconds with exactly 10 digits. */
+            format: string | number;
+            /** @description How much run history the task keeps. */
+            history?: components["schemas"]["History"] | null;
+            /** @description Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no `=`. */
+            labels?: {
+                [key: string]: string;
+            };
+            /** @description A display name of up to 128 characters. It need not be unique. */
+            name?: string | null;
+            /** @description How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
+            retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
+            /** @description Your id for the task. Default: a generated UUID. */
+            task_id?: string;
+            /** @description For type 1, the IANA time zone of `format`. Default: `UTC`. */
+            timezone?: string;
+            /** @description 1 for a recurring task, 2 for a one-shot. */
+            type: number;
+        };
+        /** @description The HTTP request that each run sends. */
+        CreateTaskCallback: {
+            /** @description A JSON object, sent byte for byte. Default: `{}`. */
+            body?: {
+                [key: string]: unknown;
+            };
+            /** @description The `content-type` header, up to 1,024 bytes. Default: `application/json` for `body`, `text/plain; charset=utf-8` for `body_text`, `application/octet-stream` for `body_base64`. */
+            content_type?: string | null;
+            /** @description Up to 32 extra headers, 8 KiB in total. Responses show secret values as `***`; send `***` back to keep a stored value. */
+            headers?: {
+                [key: string]: string;
+            };
+            /** @description The HTTP method. Default: `POST`. */
+            method?: components["schemas"]["Method"] | null;
+            /** @description A second request that notifies you of each run's outcome. */
+            on_result?: components["schemas"]["OnResult"] | null;
+            /** @description Names in `headers` whose values are secret, in addition to those that are recognized by name, such as `authorization`. */
+            secret_headers?: string[];
+            /** @description The name of the secret that signs each request, following Standard Webhooks. `xcron secret` prints it. Default: unsigned. */
+            sign_with?: string | null;
+            /** @description The response statuses that count as delivered, such as `["2xx", 409]`. Default: `["2xx"]`. */
+            success?: (number | string)[] | null;
+            /**
+             * @description The timeout of one attempt, up to `10m`. Default: the setting `fire.timeout_ms`.
+             * @example 90s
+             * @example 1h30m
+             */
+            timeout?: string | null;
+            /** @description An `http://` or `https://` URL without a user name or password. A token with the scope `read` sees secrets in its query as `***`. */
+            url: string;
+        };
+        /** @description A new token, with its secret. */
+        CreatedToken: {
+            /**
+             * Format: date-time
+             * @description When it was created.
+             */
+            created_at: string;
+            /**
+             * Format: date-time
+             * @description When it expires. Null means never.
+             */
+            expires_at: string | null;
+            /** @description The token's name. */
+            name: string;
+            /** @description The namespace that it is restricted to. Null means all. */
+            namespace: string | null;
+            /** @description `read`, `write`, `operate` or `admin`. */
+            scope: string;
+            /** @description The bearer token. It cannot be retrieved again. */
+            token: string;
+        };
+        DataFields: components["schemas"]["OriginalTask"] | components["schemas"]["OriginalTaskId"] | components["schemas"]["OriginalDeletion"];
+        /** @description The default quota. */
+        DefaultQuota: {
+            /** @description Each limit applies to every namespace that does not set it. */
+            quota: components["schemas"]["Quota"];
+        };
+        /** @description When a task runs, which request it sends, and what happens if that fails. Responses omit most fields that have their defaults. */
+        Definition: {
+            /** @description The HTTP request that each run sends. */
+            callback: components["schemas"]["Callback"];
+            /** @description `at_least_once` (default) sends a callback again if its result is unknown. `at_most_once` never sends it again once a byte may have been sent, so a run can be lost. */
+            delivery?: components["schemas"]["Delivery"] | null;
+            /** @description The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the callback's target. */
+            flow?: string | null;
+            /** @description How much run history the task keeps. */
+            history?: components["schemas"]["History"] | null;
+            /** @description Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no `=`. */
+            labels?: {
+                [key: string]: string;
+            };
+            /** @description What happens to runs that were missed, for example while the cluster was down. */
+            misfire?: components["schemas"]["Misfire"] | null;
+            /** @description A display name of up to 128 characters. It need not be unique. */
+            name?: string | null;
+            /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
+            overlap?: components["schemas"]["Overlap"] | null;
+            /**
+             * @description How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`.
+             * @example 90s
+             * @example 1h30m
+             */
+            retention?: string | null;
+            /** @description How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
+            retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
+            /** @description When the task runs. A patch replaces the schedule as a whole. */
+            schedule: components["schemas"]["Schedule"];
+        };
+        /** @description A JSON merge patch (RFC 7396) of a definition. An absent field keeps its value, and `null` resets it to its default. */
+        DefinitionPatch: {
+            /** @description The HTTP request that each run sends. */
+            callback?: components["schemas"]["CallbackPatch"] | null;
+            /** @description `at_least_once` (default) sends a callback again if its result is unknown. `at_most_once` never sends it again once a byte may have been sent, so a run can be lost. */
+            delivery?: components["schemas"]["Delivery"] | null;
+            /** @description The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the callback's target. */
+            flow?: string | null;
+            /** @description How much run history the task keeps. */
+            history?: components["schemas"]["HistoryPatch"] | null;
+            /** @description Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no `=`. */
+            labels?: {
+                [key: string]: string | null;
+            } | null;
+            /** @description What happens to runs that were missed, for example while the cluster was down. */
+            misfire?: components["schemas"]["MisfirePatch"] | null;
+            /** @description A display name of up to 128 characters. It need not be unique. */
+            name?: string | null;
+            /** @description If given, it must match the `namespace` query parameter. */
+            namespace?: string | null;
+            /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
+            overlap?: components["schemas"]["Overlap"] | null;
+            /**
+             * @description How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`.
+             * @example 90s
+             * @example 1h30m
+             */
+            retention?: string | null;
+            /** @description How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
+            retry?: components["schemas"]["RetryPreset"] | components["schemas"]["RetryPatch"] | null;
+            /** @description When the task runs. A patch replaces the schedule as a whole. */
+            schedule?: components["schemas"]["Schedule"] | null;
+        };
+        /** @description An item of a batch that deletes a task. */
+        DeleteTask: {
+            /** @description The id of the task. */
+            delete: string;
+        };
+        /**
+         * @description How often one run may reach its target.
+         * @enum {string}
+         */
+        Delivery: "at_least_once" | "at_most_once";
+        /**
+         * @description Whose rules a cron expression follows.
+         * @enum {string}
+         */
+        Dialect: "linux" | "quartz" | "spring" | "aws";
+        /** @description The tasks that are due within some time. */
+        DueSoon: {
+            /** @description Whether `tasks` is only a lower bound. A node counts a few thousand at most, and none in a group without a leader. */
+            more: boolean;
+            /** @description The number of tasks. */
+            tasks: number;
+            /** @description The time, in seconds from now. */
+            within_secs: number;
+        };
+        /** @description The optional body of an action that has no fields. */
+        EmptyRequest: Record<string, never>;
+        /** @description Every response of the original API. `code` says whether the request succeeded. */
+        Envelope: {
+            /** @description 0 for success. Any other code is an error. */
+            code: number;
+            /** @description The id of a created task, the task that was queried, or the verdict of a delete. */
+            data?: components["schemas"]["DataFields"] | null;
+            /** @description What went wrong. Only in an error. */
+            message?: string | null;
+            /** @description The id of the request. */
+            uuid: string;
+        };
+        /**
+         * @description A kind of event that a client can subscribe to.
+         * @enum {string}
+         */
+        EventType: "fire" | "leader" | "node" | "tick" | "activity";
+        /** @description Times at which a task does not run. Set either `cron`, or both `from` and `to`. */
+        Exclusion: {
+            /** @description A cron expression. It excludes the whole minutes that it matches, or the seconds if it has six fields. */
+            cron?: string | null;
+            /**
+             * Format: date-time
+             * @description The start of an excluded period, inclusive.
+             */
+            from?: string | null;
+            /** @description The IANA time zone of this entry. Default: that of the schedule or of its first cron expression, or `UTC`. */
+            timezone?: string | null;
+            /**
+             * Format: date-time
+             * @description The end of that period, exclusive.
+             */
+            to?: string | null;
+        };
+        /** @description When a task runs, what it is waiting for, and how its latest runs ended. */
+        Explanation: {
+            /** @description The task's id. Null only in a dry run of a task without one. */
+            id: string | null;
+            /** @description The next runs. */
+            next: components["schemas"]["ScheduledRun"][];
+            /** @description Clock changes that affect the schedule, and what people often mean otherwise. */
+            notes?: string[];
+            /** @description In a dry run of a task with placeholders: the request of its next run. */
+            request?: components["schemas"]["RenderedRequest"] | null;
+            /** @description The explanation, sentence by sentence. The wording may change. */
+            text: string[];
+        };
+        /** @description A failed run. */
+        FailedFire: {
+            /**
+             * Format: date-time
+             * @description When the outcome became final.
+             */
+            at: string;
+            /** @description The number of attempts. */
+            attempts: number;
+            /** @description What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`. */
+            cause?: string | null;
+            /**
+             * Format: date-time
+             * @description When the run was due.
+             */
+            due_at: string;
+            /** @description How many consecutive due times this outcome covers. More than 1 only for skipped runs. */
+            dues: number;
+            /** @description The `webhook-id` of its callbacks, or `null` if there was no attempt. */
+            fire_id: string | null;
+            /** @description The status of the last response, or `null` if there was none. */
+            http_status: number | null;
+            /** @description The task's namespace. */
+            namespace: string;
+            /** @description Why, such as `http_200`, `timeout` or `misfire`. */
+            reason: string;
+            /** @description The revision of the task that ran. */
+            revision: number;
+            /** @description Whether any byte of the last attempt may have left the node. */
+            sent: boolean;
+            /** @description The task's id. */
+            task: string;
+            /** @description What started the run. `result` is an `on_result` notification. */
+            trigger: components["schemas"]["Trigger"];
+            /** @description The final result. */
+            verdict: components["schemas"]["Verdict"];
+        };
+        /** @description A page of failed runs. */
+        FailedPage: {
+            /** @description The runs, in the order in which they failed. */
+            fires: components["schemas"]["FailedFire"][];
+            /** @description The groups whose runs are missing from this page. */
+            incomplete?: components["schemas"]["MissingGroup"][];
+            /** @description The `page_token` of the next page; null on the last one. */
+            next_page_token: string | null;
+        };
+        /**
+         * @description The only verdict that can be listed across tasks.
+         * @enum {string}
+         */
+        FailedVerdict: "failed";
+        /** @description An invalid field of a request. */
+        FieldError: {
+            /** @description What is wrong with it. */
+            detail: string;
+            /** @description The pointer of the field that was probably meant. */
+            hint?: string | null;
+            /** @description The field, as a JSON pointer such as `/callback/url`. */
+            pointer: string;
+        };
+        /** @description Selects tasks, for a list or a bulk operation. A task must match every field. An empty filter matches the whole namespace. */
+        Filter: {
+            /**
+             * Format: date-time
+             * @description Only tasks whose next run is at or after this time.
+             * @example 2027-01-01T08:00:00Z
+             */
+            due_after?: string | null;
+            /**
+             * Format: date-time
+             * @description Only tasks whose next run is before this time.
+             * @example 2027-01-01T08:00:00Z
+             */
+            due_before?: string | null;
+            /**
+             * @description Only tasks with failed runs that have not been redriven. Must be `true` if given.
+             * @example true
+             */
+            failed?: boolean | null;
+            /**
+             * @description Only tasks with this `flow`.
+             * @example billing-api
+             */
+            flow?: string | null;
+            /**
+             * @description Only tasks with this health.
+             * @example scheduled
+             */
+            health?: components["schemas"]["Health"] | null;
+            /**
+             * @description Only tasks whose id starts with this.
+             * @example order-
+             */
+            id_prefix?: string | null;
+            /**
+             * @description Only recurring tasks (`periodic`), or only the others (`one_shot`).
+             * @example periodic
+             */
+            kind?: components["schemas"]["KindFilter"] | null;
+            /**
+             * @description Only tasks that have all of these labels, each as `name=value`.
+             * @example team=billing
+             */
+            label?: string[] | string;
+            /**
+             * @description The order of the tasks. Defaults to `due` with `due_after` or `due_before`, and otherwise to `id`.
+             * @example due
+             */
+            order?: components["schemas"]["ListOrder"] | null;
+            /**
+             * @description Only tasks with this status. `pending` includes paused tasks.
+             * @example pending
+             */
+            status?: components["schemas"]["StatusFilter"] | null;
+            /**
+             * @description Only tasks whose callback URL has this scheme, host and port.
+             * @example http://127.0.0.1:9000
+             */
+            target?: string | null;
+        };
+        /** @description A past run with its attempts. */
+        Fire: {
+            /**
+             * Format: date-time
+             * @description When the outcome became final.
+             */
+            at: string;
+            /** @description The number of attempts. */
+            attempts: number;
+            /** @description What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`. */
+            cause?: string | null;
+            /**
+             * Format: date-time
+             * @description When the run was due.
+             */
+            due_at: string;
+            /** @description How many consecutive due times this outcome covers. More than 1 only for skipped runs. */
+            dues: number;
+            /** @description The `webhook-id` of its callbacks, or `null` if there was no attempt. */
+            fire_id: string | null;
+            /** @description The status of the last response, or `null` if there was none. */
+            http_status: number | null;
+            /** @description The latest attempts, oldest first. */
+            log: components["schemas"]["Attempt"][];
+            /** @description Why, such as `http_200`, `timeout` or `misfire`. */
+            reason: string;
+            /** @description The revision of the task that ran. */
+            revision: number;
+            /** @description Whether any byte of the last attempt may have left the node. */
+            sent: boolean;
+            /** @description What started the run. `result` is an `on_result` notification. */
+            trigger: components["schemas"]["Trigger"];
+            /** @description The final result. */
+            verdict: components["schemas"]["Verdict"];
+        };
+        /** @description A run that is being retried, or whose long job is running. */
+        FireInProgress: {
+            /** @description The number of attempts so far. */
+            attempts: number;
+            /**
+             * Format: date-time
+             * @description When the run was due.
+             */
+            due_at: string;
+            /** @description The `webhook-id` of its callbacks. */
+            fire_id: string;
+            /** @description The latest attempts, oldest first. */
+            log: components["schemas"]["Attempt"][];
+            /**
+             * Format: date-time
+             * @description When the next attempt is due.
+             */
+            retry_at?: string | null;
+            /** @description `running` or `retrying`. */
+            status: components["schemas"]["RunStatus"];
+            /** @description What started the run. */
+            trigger: components["schemas"]["Trigger"];
+        };
+        /** @description A page of a task's history. */
+        FirePage: {
+            /** @description The finished runs, newest first. A page with large responses or reports has fewer than `page_size`. */
+            fires: components["schemas"]["Fire"][];
+            /** @description The runs that have started and have no verdict yet, newest first. Only the first page has them. */
+            in_progress?: components["schemas"]["FireInProgress"][];
+            /** @description The `page_token` of the next page; null on the last one. */
+            next_page_token: string | null;
+        };
+        /** @description Identifies a run. */
+        FireRef: {
+            /** @description The run's id, which its callbacks carry as `webhook-id`. */
+            fire_id: string;
+            /** @description The task's id. */
+            task: string;
+        };
+        /**
+         * @description Whether the callback of a deleted task was sent: that of its latest run that was due, or of its next run if none was. `no`: no request has left, and none ever will. `yes`: a response was recorded, whatever its status. `maybe`: a request may have left, and may still arrive.
+         * @enum {string}
+         */
+        Fired: "no" | "yes" | "maybe";
+        /** @description Runs are no longer on hold. */
+        FiringResumed: {
+            /** @description Always false. */
+            firing_held: boolean;
+        };
+        /** @description A set of callbacks that share limits. */
+        Flow: {
+            /** @description Only in a list with `activity=true`. */
+            activity?: components["schemas"]["FlowActivity"] | null;
+            /** @description Its limit on concurrent callbacks. */
+            concurrency: number | null;
+            /** @description The `flow` of its tasks, or the target of tasks that have none. */
+            name: string;
+            /** @description Null unless the flow is paused. */
+            paused: components["schemas"]["FlowPause"] | null;
+            /** @description Its rate limit, such as `100/s`. */
+            rate: string | null;
+        };
+        /** @description The current activity of a flow, across the cluster. */
+        FlowActivity: {
+            /** @description `closed`: healthy. `slowed`: concurrency is reduced after a 429, a 503 or no response. `open`: the target does not respond, and gets only probes. */
+            breaker: string;
+            /** @description Whether the latest attempt on any node failed. */
+            failing: boolean;
+            /** @description The number of callbacks in flight. */
+            in_flight: number;
+            /**
+             * Format: double
+             * @description Attempts per second, averaged over the last ten seconds.
+             */
+            per_second: number;
+            /** @description The number of queued runs. From a few hundred on, this is a lower bound. */
+            waiting: number;
+        };
+        /** @description The limits of a flow. An omitted limit is removed. */
+        FlowLimits: {
+            /** @description The maximum number of concurrent callbacks. Defaults to the nodes' settings. */
+            concurrency?: number | null;
+            /** @description The maximum number of callbacks per second, minute, hour or day, such as `100/s`. They are evenly spaced. Unlimited by default. */
+            rate?: string | null;
+        };
+        /** @description The flows of a namespace. */
+        FlowList: {
+            /** @description Sorted by name. */
+            flows: components["schemas"]["Flow"][];
+        };
+        /** @description When and why a flow was paused. */
+        FlowPause: {
+            /**
+             * Format: date-time
+             * @description When it was paused.
+             */
+            at: string;
+            /** @description The reason. Empty if none was given. */
+            note: string;
+        };
+        /** @description The number of runs in each minute of the next 24 hours. */
+        Forecast: {
+            /** @description The largest bursts of these targets, earliest first, and when they will end. */
+            bursts?: components["schemas"]["Burst"][];
+            /** @description The minutes with the most runs, busiest first. */
+            busiest: components["schemas"]["BusyMinute"][];
+            /** @description Whether some of the counts are estimates. */
+            estimated: boolean;
+            /** @description The total number of runs. */
+            fires: number;
+            /**
+             * Format: date-time
+             * @description The start of the first minute. Runs that were due before the request are not counted.
+             */
+            from: string;
+            /** @description The groups whose runs are not counted. */
+            incomplete?: components["schemas"]["MissingGroup"][];
+            /** @description The number of runs in each minute. */
+            minutes: number[];
+            /** @description The targets with the most runs. */
+            targets: components["schemas"]["TargetForecast"][];
+        };
+        /** @description The status of one Raft group. */
+        GroupStatus: {
+            /** @description The number of caught-up replicas on live nodes. Null if no leader has responded; the members are then unknown too. */
+            copies: number | null;
+            /** @description Increases with every new leadership. */
+            generation: number;
+            /** @description Set instead of `leader` if a live node claims the leadership in gossip but has not responded. */
+            gossiped_leader?: string | null;
+            /** @description The group's number. */
+            group: number;
+            /** @description How many log entries the slowest replica is behind. */
+            lag: number;
+            /** @description The leader's id. Null during an election, or if the leader has not responded. */
+            leader: string | null;
+            /** @description The members that receive the log but do not vote. */
+            learners: string[];
+            /** @description The nodes that should hold the group, leader first. */
+            planned: string[];
+            /** @description The members that vote. */
+            voters: string[];
+        };
+        /**
+         * @description How a task is doing. A pending task has the first that applies of `running` (a long job), `paused`, `failing` (it is recurring and its last finished run failed), `retrying` and `scheduled`. A finished task is `succeeded`, `failed` or `skipped`, by its last run.
+         * @enum {string}
+         */
+        Health: "scheduled" | "running" | "retrying" | "failing" | "paused" | "succeeded" | "failed" | "skipped";
+        /** @description How much run history a task keeps. */
+        History: {
+            /**
+             * @description How far back it reaches, up to `365d`. Default: `7d`.
+             * @example 90s
+             * @example 1h30m
+             */
+            for?: string | null;
+            /** @description Roughly how many outcomes it keeps, up to 10,000. Default: 1,000. */
+            max_fires?: number | null;
+        };
+        /** @description A merge patch of `history`. */
+        HistoryPatch: {
+            /**
+             * @description How far back it reaches, up to `365d`. Default: `7d`.
+             * @example 90s
+             * @example 1h30m
+             */
+            for?: string | null;
+            /** @description Roughly how many outcomes it keeps, up to 10,000. Default: 1,000. */
+            max_fires?: number | null;
+        };
+        /** @description Who the caller is, and what it may do. */
+        Identity: {
+            /** @description The token's name, or `anybody` without a token. */
+            name: string;
+            /** @description The namespace that the caller is restricted to. Null means all. */
+            namespace: string | null;
+            /** @description `read`, `write`, `operate` or `admin`. */
+            scope: string;
+        };
+        /**
+         * @description The kind of schedule that a listed task must have.
+         * @enum {string}
+         */
+        KindFilter: "periodic" | "one_shot";
+        /**
+         * @description `id`: a stable but arbitrary order. `due`: by the next run, without paused and finished tasks. `created`: oldest first.
+         * @enum {string}
+         */
+        ListOrder: "id" | "due" | "created";
+        /**
+         * @description The HTTP method of a callback.
+         * @enum {string}
+         */
+        Method: "POST" | "PUT" | "PATCH" | "DELETE" | "GET" | "HEAD";
+        /** @description What happens to runs that could not start on time. */
+        Misfire: {
+            /**
+             * @description Skip a run that would start more than this after its due time, up to `365d`. Default: no limit.
+             * @example 90s
+             * @example 1h30m
+             */
+            grace?: string | null;
+            /** @description Which missed runs of a recurring task still start: `latest` (default), `skip` for none, or `all`. */
+            policy?: components["schemas"]["MisfirePolicy"] | null;
+        };
+        /** @description A merge patch of `misfire`. */
+        MisfirePatch: {
+            /**
+             * @description Skip a run that would start more than this after its due time, up to `365d`. Default: no limit.
+             * @example 90s
+             * @example 1h30m
+             */
+            grace?: string | null;
+            /** @description Which missed runs of a recurring task still start: `latest` (default), `skip` for none, or `all`. */
+            policy?: components["schemas"]["MisfirePolicy"] | null;
+        };
+        /**
+         * @description Which missed runs of a recurring task still start.
+         * @enum {string}
+         */
+        MisfirePolicy: "latest" | "skip" | "all";
+        /** @description A group that could not be read. Its entries are missing from the response. */
+        MissingGroup: {
+            /** @description The group's number. */
+            group: number;
+            /** @description Why it could not be read. */
+            reason: string;
+        };
+        /** @description The namespaces that have a quota or a problem. */
+        NamespaceList: {
+            /** @description Sorted by name. */
+            namespaces: components["schemas"]["NamespaceStatus"][];
+        };
+        /** @description A namespace's quota and usage. */
+        NamespaceStatus: {
+            /** @description The limits in effect: its own, and the default quota for the rest. Release 0.1.0 omits it. */
+            effective?: components["schemas"]["Quota"] | null;
+            /** @description The namespace's name. */
+            name: string;
+            /** @description The number of pending tasks, about a second ago. Null unless a quota limits them. */
+            pending: number | null;
+            /** @description Its alert channels that are failing, in words. The wording may change. */
+            problems?: string[];
+            /** @description Its own limits. */
+            quota: components["schemas"]["Quota"];
+        };
+        /** @description A task to create. */
+        NewTask: {
+            /** @description The HTTP request that each run sends. */
+            callback: components["schemas"]["Callback"];
+            /** @description `at_least_once` (default) sends a callback again if its result is unknown. `at_most_once` never sends it again once a byte may have been sent, so a run can be lost. */
+            delivery?: components["schemas"]["Delivery"] | null;
+            /** @description The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the callback's target. */
+            flow?: string | null;
+            /** @description How much run history the task keeps. */
+            history?: components["schemas"]["History"] | null;
+            /** @description Your id for the task, unique in its namespace: 1 to 64 letters, digits and `._:-`, but not `.` or `..`. Default: a generated UUID. */
+            id?: string | null;
+            /** @description Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no `=`. */
+            labels?: {
+                [key: string]: string;
+            };
+            /** @description What happens to runs that were missed, for example while the cluster was down. */
+            misfire?: components["schemas"]["Misfire"] | null;
+            /** @description A display name of up to 128 characters. It need not be unique. */
+            name?: string | null;
+            /** @description If given, it must match the `namespace` query parameter. */
+            namespace?: string | null;
+            /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
+            overlap?: components["schemas"]["Overlap"] | null;
+            /** @description Create the task paused. `true` is short for `{}`. */
+            paused?: components["schemas"]["PauseRequest"] | null;
+            /** @description How far the task had come in another cluster. `xcron import` sets it. */
+            progress?: components["schemas"]["Progress"] | null;
+            /**
+             * @description How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`.
+             * @example 90s
+             * @example 1h30m
+             */
+            retention?: string | null;
+            /** @description How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
+            retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
+            /** @description When the task runs. A patch replaces the schedule as a whole. */
+            schedule: components["schemas"]["Schedule"];
+        };
+        /** @description A request to create a token. */
+        NewToken: {
+            /**
+             * @description The token's lifetime, from 1 second to 10 years, such as `90d`. By default it never expires, unless a namespace's token creates it: then it expires with that token.
+             * @example 90s
+             * @example 1h30m
+             */
+            expires_in?: string | null;
+            /** @description A name that says who uses the token. */
+            name: string;
+            /**
+             * @description Restrict the token to this namespace. Defaults to the request's namespace; without one, the token covers all namespaces and the cluster.
+             * @example default
+             */
+            namespace?: string | null;
+            /** @description What the token may do. */
+            scope: components["schemas"]["Scope"];
+        };
+        /** @description The disk of one node. */
+        NodeDisk: {
+            /** @description Free space. */
+            disk_free_bytes: number;
+            /** @description Used space. */
+            disk_used_bytes: number;
+            /** @description The node's id. */
+            id: string;
+            /** @description The duration of the latest log sync, in microseconds. */
+            sync_us: number;
+        };
+        /** @description A node has started to drain. */
+        NodeDraining: {
+            /** @description Always true. */
+            draining: boolean;
+        };
+        /** @description The response of `/healthz` and `/readyz`. */
+        NodeHealth: {
+            /** @description Why the node is not ready. */
+            reason?: string | null;
+            /** @description `ok` from `/healthz`; `ready` or `not ready` from `/readyz`. */
+            status: string;
+        };
+        /** @description A dead node was removed, and its replicas are being replaced. */
+        NodeRemoved: {
+            /** @description Always true. */
+            removed: boolean;
+            /** @description The fault tolerance that remains, if too few nodes are left. */
+            warning?: string | null;
+        };
+        /** @description The status of one node. */
+        NodeStatus: {
+            /** @description Whether its gossip arrives. */
+            alive: boolean;
+            /** @description Its address for clients. */
+            api: string;
+            /**
+             * Format: int64
+             * @description The offset of its wall clock from its peers' median, in milliseconds, as it reports it.
+             */
+            clock_offset_ms: number;
+            /** @description The commit that it was built from, if known. */
+            commit: string | null;
+            /** @description Whether its disk is too full to accept new tasks. */
+            disk_reserve: boolean;
+            /** @description Whether it is moving its replicas to other nodes. */
+            draining: boolean;
+            /** @description How fit it is to lead groups: `healthy`, `busy`, `recovering`, `store_behind`, `disk_reserve` or `stalled`. */
+            health: string;
+            /** @description The node's id, in hexadecimal. */
+            id: string;
+            /** @description The number of groups that it leads. */
+            led: number;
+            /** @description Whether it has left the cluster cleanly. It is then not alive, which is no problem. */
+            left: boolean;
+            /** @description Its address for other nodes. */
+            peer: string;
+            /** @description The number of groups with a replica on it, as their leaders report. Null while any group has no leader. */
+            replicas: number | null;
+            /** @description Whether it has responded over TCP to the node that reports this status. */
+            responds: boolean;
+            /** @description How long the responding node has seen it alive or dead, in seconds. */
+            since_secs: number;
+            /** @description A live node that now has its address. This node cannot come back there. */
+            successor: string | null;
+            /** @description The release of its time zone database, such as `2026a`. */
+            tzdata: string | null;
+            /** @description The live nodes that it cannot reach over TCP. */
+            unreachable: string[];
+            /** @description Its xcron version. */
+            version: string;
+            /** @description Its failure domain, such as a rack. Empty if not set. */
+            zone: string;
+        };
+        /** @description The number of events that have the same kind, target and reason. */
+        NotifiedCount: {
+            /** @description The number of events. */
+            count: number;
+            /** @description As in an event. */
+            kind: string;
+            /** @description As in an event. */
+            reason: string | null;
+            /** @description The scheme, host and port of the callback. */
+            target: string;
+        };
+        /** @description Something that happened to a task. */
+        NotifiedEvent: {
+            /**
+             * Format: date-time
+             * @description When it happened.
+             */
+            at: string;
+            /** @description The number of its attempts. */
+            attempts: number | null;
+            /** @description The task's consecutive failed runs. */
+            consecutive_failures: number;
+            /**
+             * Format: date-time
+             * @description When the run was due.
+             */
+            due_at: string | null;
+            /** @description How late the run is, how long it has been running, or how long the task has had no success, in milliseconds. */
+            elapsed_ms: number | null;
+            /** @description The start of the response, the error, or a job's message and output. It comes from the receiver: escape it before you show it. */
+            excerpt: string;
+            /** @description The `webhook-id` of the run. Null for `no_success_for`, as are the next four fields. */
+            fire_id: string | null;
+            /** @description `failed`, `skipped`, `late`, `running_longer_than`, `no_success_for`, `recovered` or `calendar_expires`. */
+            kind: string;
+            /** @description The run in the dashboard. Null if the nodes have no `public_url`. */
+            link: string | null;
+            /** @description The reason for its outcome, such as `http_500`. Null while it has none. */
+            reason: string | null;
+            /** @description How many runs the event covers. More than 1 only for skipped runs. */
+            runs: number;
+            /** @description The scheme, host and port of its callback. */
+            target: string;
+            /** @description The id of the task. */
+            task: string;
+            /** @description The time zone of its schedule, if it has one. */
+            timezone: string | null;
+            /** @description What started the run. */
+            trigger: components["schemas"]["Trigger"] | null;
+        };
+        /**
+         * @description A verdict that `on_result` can be notified of. A cancelled run has no notification.
+         * @enum {string}
+         */
+        NotifyOn: "delivered" | "failed" | "skipped";
+        /**
+         * @description What happens to a run whose date is not a business day.
+         * @enum {string}
+         */
+        OnHoliday: "skip" | "next" | "previous";
+        /** @description Where to send the outcome of each run. */
+        OnResult: {
+            /** @description The URL that receives the outcome in a `POST`. */
+            url: string;
+            /** @description The verdicts to notify of. Default: `delivered`, `failed` and `skipped`. */
+            when?: components["schemas"]["NotifyOn"][] | null;
+        };
+        /** @description A merge patch of `callback.on_result`. */
+        OnResultPatch: {
+            /** @description The URL that receives the outcome in a `POST`. */
+            url?: string | null;
+            /** @description The verdicts to notify of. Default: `delivered`, `failed` and `skipped`. */
+            when?: components["schemas"]["NotifyOn"][] | null;
+        };
+        /** @description A bulk operation. It exists only on the node that accepted it, until that node stops. */
+        Operation: {
+            /** @description What it does with each task. */
+            action: components["schemas"]["BulkAction"];
+            /** @description The number of tasks for which the action succeeded. */
+            done: number;
+            /**
+             * Format: date-time
+             * @description When it ended; null while it is running.
+             */
+            ended_at: string | null;
+            /** @description The first 10 failures. */
+            errors: components["schemas"]["OperationError"][];
+            /** @description The filter, exactly as it was sent. */
+            filter: unknown;
+            /** @description The operation's id. */
+            id: string;
+            /** @description Why the operation gave up, if its status is `failed`. */
+            reason?: string | null;
+            /** @description The number of tasks for which it failed. */
+            refused: number;
+            /**
+             * Format: date-time
+             * @description When it started.
+             */
+            started_at: string;
+            /** @description Whether it is still running, or how it ended. */
+            status: components["schemas"]["OperationStatus"];
+        };
+        /** @description Why the action failed for one task. */
+        OperationError: {
+            /**
+             * @description The problem code.
+             * @example task_not_found
+             */
+            code: string;
+            /** @description What went wrong. */
+            detail: string;
+            /** @description The task's id. */
+            id: string;
+        };
+        /** @description The operations of one namespace on one node. */
+        OperationList: {
+            /** @description The operations, newest first. */
+            operations: components["schemas"]["Operation"][];
+        };
+        /**
+         * @description `done`: every matching task was reached. `failed`: the operation gave up before the end.
+         * @enum {string}
+         */
+        OperationStatus: "running" | "done" | "cancelled" | "failed";
+        OriginalCallback: {
+            body: unknown;
+            /** @description The body, if it is not a JSON object. `body` is then `{}`. */
+            body_base64?: string | null;
+            url: string;
+        };
+        OriginalDeletion: {
+            /** @description Whether the delete came before the callback. */
+            fired: components["schemas"]["Fired"];
+        };
+        OriginalTask: {
+            /**
+             * Format: date-time
+             * @description The exact time of a one-shot, if `format` does not show it.
+             */
+            at?: string | null;
+            callback: components["schemas"]["OriginalCallback"];
+            /** @description When the task was created, in Unix seconds. */
+            create_time: string;
+            /** @description Only for an at-most-once task. */
+            delivery?: components["schemas"]["Delivery"] | null;
+            /** @description The cron expression, or the time of a one-shot in Unix seconds. */
+            format: string;
+            /** @description The number of delivered runs. */
+            run_count: number;
+            /** @description Only if `format` does not show the whole schedule. */
+            schedule?: components["schemas"]["Schedule"] | null;
+            /** @description The number of skipped runs. Only for an at-most-once task. */
+            skipped_count?: number | null;
+            task_id: string;
+            /** @description 1 for a recurring task, 2 for a one-shot. */
+            type: number;
+        };
+        OriginalTaskId: {
+            task_id: string;
+        };
+        /** @description How a run ended. */
+        Outcome: {
+            /**
+             * Format: date-time
+             * @description When the outcome became final.
+             */
+            at: string;
+            /** @description The number of attempts. */
+            attempts: number;
+            /** @description What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`. */
+            cause?: string | null;
+            /**
+             * Format: date-time
+             * @description When the run was due.
+             */
+            due_at: string;
+            /** @description How many consecutive due times this outcome covers. More than 1 only for skipped runs. */
+            dues: number;
+            /** @description The `webhook-id` of its callbacks, or `null` if there was no attempt. */
+            fire_id: string | null;
+            /** @description The status of the last response, or `null` if there was none. */
+            http_status: number | null;
+            /** @description Why, such as `http_200`, `timeout` or `misfire`. */
+            reason: string;
+            /** @description The revision of the task that ran. */
+            revision: number;
+            /** @description Whether any byte of the last attempt may have left the node. */
+            sent: boolean;
+            /** @description What started the run. `result` is an `on_result` notification. */
+            trigger: components["schemas"]["Trigger"];
+            /** @description The final result. */
+            verdict: components["schemas"]["Verdict"];
+        };
+        /**
+         * @description What happens to a run while the previous one has no outcome.
+         * @enum {string}
+         */
+        Overlap: "allow" | "skip" | "queue_one";
+        /** @description The pause of a task. */
+        Pause: {
+            /**
+             * Format: date-time
+             * @description When the task was paused.
+             */
+            at: string;
+            /** @description The reason for the pause. May be empty. */
+            note: string;
+            /**
+             * Format: date-time
+             * @description When it resumes automatically; null if it does not.
+             */
+            until: string | null;
+        };
+        /** @description A request to pause a flow. */
+        PauseFlow: {
+            /** @description The reason for the pause. */
+            note?: string | null;
+        };
+        /** @description Pauses a task. */
+        PauseRequest: {
+            /** @description The reason for the pause. */
+            note?: string | null;
+            /**
+             * Format: date-time
+             * @description When the task resumes automatically. By default it stays paused until it is resumed.
+             */
+            until?: string | null;
+        };
+        /** @description The first attempts that ended in a period, and how late they started. */
+        Period: {
+            /** @description The number of runs. */
+            fires: number;
+            /** @description The start of the period, in seconds since the Unix epoch. */
+            from_secs: number;
+            /** @description The highest lateness. Null without runs. */
+            max_ms: number | null;
+            /** @description The median lateness, overestimated by up to an eighth. Null without runs. */
+            p50_ms: number | null;
+            /** @description The 99th percentile of lateness, overestimated by up to an eighth. Null without runs. */
+            p99_ms: number | null;
+        };
+        /** @description A schedule in plain language, with its next runs. */
+        Preview: {
+            /** @description The next runs. */
+            next: components["schemas"]["ScheduledRun"][];
+            /** @description Clock changes that affect the schedule, and what people often mean otherwise. */
+            notes?: string[];
+            /** @description The description. The wording may change. */
+            text: string;
+        };
+        /** @description A schedule to preview. */
+        PreviewRequest: {
+            /** @description The number of runs to show. Defaults to 5. */
+            count?: number | null;
+            /** @description The id that the task would have. It determines the jitter, and the value of `~` in a cron expression. */
+            id?: string | null;
+            /** @description The schedule. */
+            schedule: components["schemas"]["Schedule"];
+        };
+        /** @description Why a request failed. Branch on `code`, `certainty` and `retry`, not on the text. */
+        Problem: {
+            /** @description `not_done`: the request had no effect. `unknown`: it may have had one. */
+            certainty: components["schemas"]["Certainty"];
+            /**
+             * @description The kind of problem. Codes are stable, but a later release may add some.
+             * @example task_not_found
+             */
+            code: string;
+            /** @description What was wrong, and what to do. The wording may change. */
+            detail: string;
+            /** @description The invalid fields of the request. Only the first one is reported. */
+            errors?: components["schemas"]["FieldError"][];
+            /** @description `never`: only a changed request can succeed. `same_request`: retry now, with the same `Idempotency-Key`. `after`: retry later. */
+            retry: components["schemas"]["RetryAdvice"];
+            /** @description The HTTP status. */
+            status: number;
+            /** @description A short summary of the code. */
+            title: string;
+            /** @description The path of a page that explains this problem. */
+            type: string;
+        };
+        /** @description What an imported task continues from. */
+        Progress: {
+            /**
+             * Format: date-time
+             * @description When the original was created. An interval without `anchor` counts from then.
+             */
+            created_at?: string | null;
+            /**
+             * Format: date-time
+             * @description The value of the placeholder `last_success`.
+             */
+            last_success?: string | null;
+            /** @description How many of its `max_runs` it has had. */
+            runs?: number | null;
+        };
+        /** @description A run that is waiting for its first attempt. */
+        QueuedRun: {
+            /**
+             * Format: date-time
+             * @description When the run was due.
+             */
+            due_at: string;
+            /** @description What started the run. */
+            trigger: components["schemas"]["Trigger"];
+        };
+        /** @description The limits of a namespace, across the cluster. Null means that a limit is not set. */
+        Quota: {
+            /** @description The maximum number of attempts started per second. */
+            attempts_per_second: number | null;
+            /** @description The maximum number of concurrent callbacks. */
+            callbacks_in_flight: number | null;
+            /** @description The maximum number of tasks created per second. */
+            creates_per_second: number | null;
+            /** @description The maximum number of pending tasks. */
+            pending: number | null;
+            /** @description The maximum size of a task, including its URL, headers and body. */
+            task_bytes: number | null;
+        };
+        /** @description Sends failed runs again: either those in `fires`, or those that match `since` and the other filters. */
+        RedriveRequest: {
+            /** @description Only list the runs that would be redriven. Defaults to `false`. */
+            dry_run?: boolean | null;
+            /** @description The runs to redrive. Cannot be combined with a filter. */
+            fires?: components["schemas"]["FireRef"][] | null;
+            /**
+             * @description Only runs of tasks that have this label.
+             * @example team=billing
+             */
+            label?: string | null;
+            /** @description The maximum number of runs for this request. Defaults to 100. */
+            limit?: number | null;
+            /** @description The `next_page_token` of the previous response. */
+            page_token?: string | null;
+            /**
+             * Format: date-time
+             * @description Redrive the runs that failed at or after this time.
+             */
+            since?: string | null;
+            /** @description Only runs of tasks whose callback URL has this scheme, host and port. */
+            target?: string | null;
+        };
+        /** @description The result of a redrive. */
+        RedriveResponse: {
+            /** @description The runs that were redriven, or in a dry run would be. */
+            fires: components["schemas"]["FireRef"][];
+            /** @description The groups whose runs could not be read. */
+            incomplete?: components["schemas"]["MissingGroup"][];
+            /** @description The `page_token` of the next request; null if no runs are left. */
+            next_page_token: string | null;
+            /** @description The number of runs redriven; 0 in a dry run. */
+            redriven: number;
+            /** @description The runs that could not be redriven. */
+            refused: components["schemas"]["RefusedFire"][];
+        };
+        /** @description A run that could not be redriven. */
+        RefusedFire: {
+            /**
+             * @description The problem code.
+             * @example task_not_found
+             */
+            code: string;
+            /** @description What went wrong. */
+            detail: string;
+            /** @description The run's id, which its callbacks carry as `webhook-id`. */
+            fire_id: string;
+            /** @description The task's id. */
+            task: string;
+        };
+        /** @description The response to deleting a channel or an alert rule. */
+        Removed: {
+            /** @description Always `true`. */
+            deleted: boolean;
+            /** @description Its name. */
+            name: string;
+            /** @description Groups that have not confirmed the change of a rule, and use the old rules until they have a leader. Omitted if there are none. */
+            unconfirmed_groups?: number[];
+        };
+        /** @description A callback with its placeholders replaced. Secret values are hidden. */
+        RenderedRequest: {
+            /** @description The body as text; absent if the task has `body_base64`. */
+            body?: string | null;
+            /** @description The task's own headers. */
+            headers: {
+                [key: string]: string;
+            };
+            /** @description The URL. */
+            url: string;
+        };
+        /** @description A replica that is not known to be intact. */
+        ReplicaFinding: {
+            /** @description The details. */
+            cause: string;
+            /** @description The group's number. */
+            group: number;
+            /** @description The id of the node that holds the replica. */
+            node: string;
+            /** @description What the verification found. */
+            result: components["schemas"]["ReplicaResult"];
+        };
+        /**
+         * @description What a verification found. A `damaged` replica is out of service until the leader has repaired it. If it is `disputed`, no replica is known to be correct, and nothing is changed. `unknown` means that it could not be checked or compared.
+         * @enum {string}
+         */
+        ReplicaResult: "damaged" | "disputed" | "unknown";
+        /** @description The new number of replicas. */
+        Replicas: {
+            /** @description Null means the highest `replicas` setting of any node. */
+            replicas: number | null;
+            /** @description The fault tolerance that remains, if the number was lowered. */
+            warning?: string | null;
+        };
+        /** @description A heartbeat of a long job, or its outcome. */
+        ReportRequest: {
+            /** @description A line for people, of at most 1 KiB. If a heartbeat omits it, the last one stays. */
+            message?: string | null;
+            /** @description The job's output, at most 16 KiB. Not allowed in a heartbeat. */
+            output?: string | null;
+            /**
+             * Format: double
+             * @description How much of the job is done, from 0 to 1. If omitted, the last value stays.
+             */
+            progress?: number | null;
+            /** @description Whether the job is running, has succeeded or has failed. */
+            status: components["schemas"]["ReportStatus"];
+        };
+        /** @description The response to a report. */
+        ReportResponse: {
+            /** @description The job should stop: its run was cancelled, or has exceeded its timeout. */
+            cancel: boolean;
+            /** @description The job had already ended in another way, which this report does not change. Absent if false. */
+            late?: boolean;
+        };
+        /**
+         * @description `running`: a heartbeat. `succeeded` and `failed`: the outcome of the job.
+         * @enum {string}
+         */
+        ReportStatus: "running" | "succeeded" | "failed";
+        /**
+         * @description The state that a long job has reported.
+         * @enum {string}
+         */
+        ReportedStatus: "running" | "succeeded" | "failed";
+        /** @description The limits on requests to one node. */
+        RequestLimits: {
+            /** @description The maximum size of a batch sent as a JSON array. NDJSON batches have no size limit. */
+            batch_bytes: number;
+            /** @description The maximum size of one item in a batch. */
+            batch_item_bytes: number;
+            /** @description The maximum size of a callback's body. */
+            callback_body_bytes: number;
+            /** @description The maximum number of labels on a task. */
+            labels: number;
+            /** @description The maximum `page_size` of a list. */
+            page_size: number;
+            /** @description The maximum size of a request body. */
+            request_bytes: number;
+            /** @description The rate limit per token, or per address without a token. Null means unlimited. */
+            requests_per_second: number | null;
+        };
+        /** @description The body of the request to `callback.on_result.url`. */
+        ResultNotification: {
+            /**
+             * Format: date-time
+             * @description When the outcome became final.
+             */
+            at: string;
+            /** @description The number of attempts. */
+            attempts: number;
+            /** @description What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`. */
+            cause?: string | null;
+            /**
+             * Format: date-time
+             * @description When the run was due.
+             */
+            due_at: string;
+            /** @description How many consecutive due times this outcome covers. More than 1 only for skipped runs. */
+            dues: number;
+            /** @description The `webhook-id` of its callbacks, or `null` if there was no attempt. */
+            fire_id: string | null;
+            /** @description The status of the last response, or `null` if there was none. */
+            http_status: number | null;
+            /** @description The namespace of the task. */
+            namespace: string;
+            /** @description Why, such as `http_200`, `timeout` or `misfire`. */
+            reason: string;
+            /** @description The revision of the task that ran. */
+            revision: number;
+            /** @description Whether any byte of the last attempt may have left the node. */
+            sent: boolean;
+            /** @description The id of the task. */
+            task: string;
+            /** @description What started the run. `result` is an `on_result` notification. */
+            trigger: components["schemas"]["Trigger"];
+            /** @description The final result. */
+            verdict: components["schemas"]["Verdict"];
+        };
+        /** @description A retry policy with exponential backoff. */
+        Retry: {
+            /**
+             * Format: double
+             * @description Multiplies the delay after each attempt: 1 to 10, with at most two decimals. Default: 3.
+             */
+            factor?: number | null;
+            /**
+             * @description The delay before the second attempt, capped by `max_delay`. Default: `5s`.
+             * @example 90s
+             * @example 1h30m
+             */
+            initial_delay?: string | null;
+            /** @description The random share of each delay, from `0%` to `100%`. Default: `20%`. */
+            jitter?: string | null;
+            /**
+             * @description No attempt starts more than this after the due time, up to `30d`. Default: no limit.
+             * @example 90s
+             * @example 1h30m
+             */
+            max_age?: string | null;
+            /** @description The number of attempts, including the first, up to 1,000. Default: 6. */
+            max_attempts?: number | null;
+            /**
+             * @description The longest delay, up to `7d`. Default: `10m`.
+             * @example 90s
+             * @example 1h30m
+             */
+            max_delay?: string | null;
+        };
+        /**
+         * @description Whether the same request can succeed.
+         *
+         *     - `never`: Only a changed request can succeed.
+         *     - `same_request`: Retry now, with the same `Idempotency-Key`.
+         *     - `after`: Retry after `Retry-After`, or after a backoff.
+         * @enum {string}
+         */
+        RetryAdvice: "never" | "same_request" | "after";
+        /** @description A merge patch of `retry`. */
+        RetryPatch: {
+            /**
+             * Format: double
+             * @description Multiplies the delay after each attempt: 1 to 10, with at most two decimals. Default: 3.
+             */
+            factor?: number | null;
+            /**
+             * @description The delay before the second attempt, capped by `max_delay`. Default: `5s`.
+             * @example 90s
+             * @example 1h30m
+             */
+            initial_delay?: string | null;
+            /** @description The random share of each delay, from `0%` to `100%`. Default: `20%`. */
+            jitter?: string | null;
+            /**
+             * @description No attempt starts more than this after the due time, up to `30d`. Default: no limit.
+             * @example 90s
+             * @example 1h30m
+             */
+            max_age?: string | null;
+            /** @description The number of attempts, including the first, up to 1,000. Default: 6. */
+            max_attempts?: number | null;
+            /**
+             * @description The longest delay, up to `7d`. Default: `10m`.
+             * @example 90s
+             * @example 1h30m
+             */
+            max_delay?: string | null;
+        };
+        /**
+         * @description A built-in retry policy.
+         * @enum {string}
+         */
+        RetryPreset: "none" | "quick" | "patient";
+        /** @description A run that is waiting for its next attempt. */
+        RetryingRun: {
+            /** @description The number of attempts so far. */
+            attempts: number;
+            /** @description The details of a TLS, proxy or OAuth failure, such as `certificate_expired`. */
+            cause?: string | null;
+            /**
+             * Format: date-time
+             * @description When the run was due.
+             */
+            due_at: string;
+            /** @description How the last attempt ended, such as `http_503` or `timeout`. */
+            reason: string;
+            /**
+             * Format: date-time
+             * @description When the next attempt starts.
+             */
+            retry_at: string;
+            /** @description The run's number, as in its `xcron-run` header. */
+            run: number;
+            /** @description Whether any part of the last attempt may have left the node. */
+            sent: boolean;
+        };
+        /** @description A run of a task. */
+        Run: {
+            /** @description The number of attempts. */
+            attempts: number;
+            /** @description The details of a TLS, proxy or OAuth failure, such as `certificate_expired`. */
+            cause?: string | null;
+            /**
+             * Format: date-time
+             * @description When the run was due.
+             */
+            due_at: string;
+            /** @description How many consecutive due times this entry covers. More than 1 only for skipped runs. */
+            dues: number;
+            /** @description The time from `started_at` to `ended_at`, or until now, in milliseconds. */
+            duration_ms: number | null;
+            /**
+             * Format: date-time
+             * @description When it got its verdict; null while it is in progress.
+             */
+            ended_at: string | null;
+            /** @description The start of the job's message and output, or else of the last response or error, if it was captured. Requires scope `write`. */
+            excerpt?: string | null;
+            /** @description The `webhook-id` of its callbacks; null if there was no attempt. */
+            fire_id: string | null;
+            /** @description The task's namespace. */
+            namespace: string;
+            /**
+             * Format: double
+             * @description The progress that a running job has last reported, from 0 to 1.
+             */
+            progress?: number | null;
+            /** @description Why it has this verdict, or how its last attempt ended, such as `http_200`, `timeout` or `misfire`. Null for a running job. */
+            reason: string | null;
+            /**
+             * Format: date-time
+             * @description When the next attempt of a retrying run starts.
+             */
+            retry_at?: string | null;
+            /**
+             * Format: date-time
+             * @description When its first attempt started; null if none was recorded.
+             */
+            started_at: string | null;
+            /** @description Whether the run is in progress. */
+            status: components["schemas"]["RunStatus"];
+            /** @description The scheme, host and port of the callback. Null if the run ended because its task was deleted. */
+            target: string | null;
+            /** @description The task's id. The task may no longer exist. */
+            task: string;
+            /** @description What started the run. */
+            trigger: components["schemas"]["Trigger"];
+            /** @description The final result; null while the run is in progress. */
+            verdict: components["schemas"]["Verdict"] | null;
+        };
+        /** @description What happens to the runs of one task that belong to one date. */
+        RunChange: {
+            /** @description What happens to them. */
+            change: components["schemas"]["RunChangeKind"];
+            /**
+             * Format: date
+             * @description The date before any move, which identifies the runs. With `business_day`, the first of the month.
+             */
+            date: string;
+            /**
+             * Format: date-time
+             * @description When the first of them is due now; null if they are `added`.
+             */
+            from: string | null;
+            /** @description The task's id. */
+            task: string;
+            /**
+             * Format: date-time
+             * @description When it would be due; null if they are `removed`.
+             */
+            to: string | null;
+        };
+        /**
+         * @description `moved`, `added`, `removed`, or `kept`: the run would move into the past, so it keeps its time.
+         * @enum {string}
+         */
+        RunChangeKind: "moved" | "added" | "removed" | "kept";
+        /** @description The number of scheduled runs with each verdict. */
+        RunCounts: {
+            /** @description Runs that ended because the task was deleted, replaced or ended by its target. */
+            cancelled: number;
+            /** @description Runs whose callback succeeded. */
+            delivered: number;
+            /** @description Runs whose attempts all failed. */
+            failed: number;
+            /** @description Runs without an attempt, or with an unknown result. */
+            skipped: number;
+        };
+        /** @description A page of runs. */
+        RunPage: {
+            /** @description The groups whose runs are missing from this page. */
+            incomplete?: components["schemas"]["MissingGroup"][];
+            /** @description The `page_token` of the next page; null on the last one. */
+            next_page_token: string | null;
+            /** @description The runs. Finished runs are sorted by their end, newest first; the order of the others is stable but arbitrary. */
+            runs: components["schemas"]["Run"][];
+            /**
+             * Format: date-time
+             * @description Some runs that ended before this time have been removed, because of their age or the size of the list.
+             */
+            truncated_before?: string | null;
+        };
+        /**
+         * @description `running`: a long job that has not reported its result. `retrying`: waiting for its next attempt. `finished`: it has a verdict.
+         * @enum {string}
+         */
+        RunStatus: "running" | "retrying" | "finished";
+        /** @description Runs a task now. */
+        RunTaskRequest: {
+            /** @description Identify the new run in the response, at the cost of one more read. Defaults to `false`. */
+            identify?: boolean;
+        };
+        /** @description The response to running a task. */
+        RunTaskResponse: {
+            /** @description The task's id. */
+            id: string;
+            /** @description The version of its definition, starting at 1. */
+            revision: number;
+            /** @description With `identify`: the new run. Absent if later runs or writes have already displaced it from the task's latest ones. */
+            run?: components["schemas"]["StartedRun"] | null;
+        };
+        /** @description A run whose job a receiver has accepted, and that has no outcome yet. */
+        RunningJob: {
+            /**
+             * Format: date-time
+             * @description When the receiver accepted the job.
+             */
+            accepted_at: string;
+            /** @description The number of attempts so far. */
+            attempts: number;
+            /**
+             * Format: date-time
+             * @description When the job times out.
+             */
+            deadline: string;
+            /**
+             * Format: date-time
+             * @description When the run was due.
+             */
+            due_at: string;
+            /** @description The run's `webhook-id`. */
+            fire_id: string;
+            /**
+             * Format: date-time
+             * @description When the last stored heartbeat arrived; null if there was none.
+             */
+            heartbeat_at: string | null;
+            /** @description The start of the last reported message; null if there was none, or the token lacks the scope `write`. */
+            message: string | null;
+            /**
+             * Format: double
+             * @description The last reported progress, from 0 to 1; null if there was none.
+             */
+            progress: number | null;
+            /** @description The run's number, as in its `xcron-run` header. */
+            run: number;
+            /** @description What started the run. */
+            trigger: components["schemas"]["Trigger"];
+        };
+        /** @description When a task runs. Set exactly one of `cron`, `at`, `after`, `every`, `any` and `manual`. */
+        Schedule: {
+            /**
+             * @description Run once, this long after the task is accepted.
+             * @example 90s
+             * @example 1h30m
+             */
+            after?: string | null;
+            /**
+             * Format: date-time
+             * @description A time that the runs of `every` are aligned to. Default: when the task was created.
+             */
+            anchor?: string | null;
+            /** @description Run whenever one of these schedules is due, up to 8. Their times and intervals must be whole seconds. */
+            any?: components["schemas"]["ScheduleEntry"][] | null;
+            /**
+             * Format: date-time
+             * @description Run once, at this time.
+             */
+            at?: string | null;
+            /** @description Run on business days only. Needs `cron`, or `any` with cron expressions. */
+            calendar?: components["schemas"]["CalendarRule"] | null;
+            /** @description A cron expression, such as `30 1 * * MON-FRI`. */
+            cron?: string | null;
+            /** @description How the cron expressions of this schedule are read: `linux` (default), `quartz`, `spring` or `aws`. */
+            dialect?: components["schemas"]["Dialect"] | null;
+            /**
+             * Format: date-time
+             * @description No runs at or after this time. Recurring schedules only.
+             */
+            end_at?: string | null;
+            /**
+             * @description The interval between runs, at least `1s`.
+             * @example 90s
+             * @example 1h30m
+             */
+            every?: string | null;
+            /** @description Times at which the task does not run, up to 32 entries. Recurring schedules only. */
+            exclude?: components["schemas"]["Exclusion"][] | null;
+            /**
+             * @description Delay each run by up to this long, at most `1d` and less than the time between two runs. The task's id decides the delay.
+             * @example 90s
+             * @example 1h30m
+             */
+            jitter?: string | null;
+            /** @description Run only when a client asks for it. */
+            manual?: boolean;
+            /** @description Finish after this many runs. Only runs with an attempt count. Recurring schedules only. */
+            max_runs?: number | null;
+            /**
+             * Format: date-time
+             * @description No runs before this time. Recurring schedules only.
+             */
+            start_at?: string | null;
+            /** @description The IANA time zone of `cron`, of times without an offset, and of placeholders, such as `Europe/Berlin`. Default: `UTC`, and every time needs an offset. */
+            timezone?: string | null;
+        };
+        /** @description One of the schedules in `any`. Set exactly one of `cron`, `at` and `every`. */
+        ScheduleEntry: {
+            /**
+             * Format: date-time
+             * @description A time that the runs of `every` are aligned to. Default: when the task was created.
+             */
+            anchor?: string | null;
+            /**
+             * Format: date-time
+             * @description A single time.
+             */
+            at?: string | null;
+            /** @description A cron expression. */
+            cron?: string | null;
+            /**
+             * @description The interval between runs.
+             * @example 90s
+             * @example 1h30m
+             */
+            every?: string | null;
+            /** @description The IANA time zone of this entry. Default: that of the schedule, or `UTC`. */
+            timezone?: string | null;
+        };
+        /** @description An upcoming run. */
+        ScheduledRun: {
+            /**
+             * Format: date-time
+             * @description The scheduled time.
+             */
+            at: string;
+            /** @description The same time in the zone of the cron expression, such as `2026-03-31 09:00:00 +02:00 Tue`. */
+            local?: string | null;
+            /**
+             * Format: date-time
+             * @description When the run starts, if jitter delays it.
+             */
+            starts_at?: string | null;
+        };
+        /**
+         * @description `read` views tasks and the cluster, `write` also changes tasks, `operate` also the cluster, `admin` also tokens.
+         * @enum {string}
+         */
+        Scope: "read" | "write" | "operate" | "admin";
+        /** @description A request to replace a quota. An omitted limit is removed. */
+        SetQuota: {
+            /** @description The maximum number of attempts started per second. */
+            attempts_per_second?: number | null;
+            /** @description The maximum number of concurrent callbacks. */
+            callbacks_in_flight?: number | null;
+            /** @description The maximum number of tasks created per second. */
+            creates_per_second?: number | null;
+            /** @description The maximum number of pending tasks. */
+            pending?: number | null;
+            /** @description The maximum size of a task, including its URL, headers and body. */
+            task_bytes?: number | null;
+        };
+        /** @description A request to change the number of replicas of every group. */
+        SetReplicas: {
+            /** @description 1, 3, 5 or 7. Null means the highest `replicas` setting of any node. */
+            replicas: number | null;
+        };
+        /** @description The secrets with which receivers verify the signatures of callbacks. */
+        SigningSecrets: {
+            /** @description The name that tasks use in `callback.sign_with`. */
+            name: string;
+            /** @description The namespace of those tasks. */
+            namespace: string;
+            /** @description One secret, or two while the cluster secret is being rotated. Receivers should accept both. */
+            secrets: string[];
+        };
+        /** @description The run that a request has started. */
+        StartedRun: {
+            /**
+             * Format: date-time
+             * @description When it was due, which is when the request was applied.
+             */
+            due_at: string;
+            /** @description The `webhook-id` of its callbacks. */
+            fire_id: string;
+        };
+        /** @description How many runs have ended with each verdict. */
+        Stats: {
+            /** @description The counts of each step, oldest first. Buckets begin at multiples of `step` since 1970 in UTC, so the first and the last may be shorter. */
+            buckets: components["schemas"]["StatsBucket"][];
+            /** @description The groups whose runs are not counted. */
+            incomplete?: components["schemas"]["MissingGroup"][];
+            /**
+             * Format: date-time
+             * @description The start of the period that was counted.
+             */
+            since: string;
+            /**
+             * @description The length of a bucket.
+             * @example 90s
+             * @example 1h30m
+             */
+            step: string;
+            /** @description The counts of the whole period. */
+            total: components["schemas"]["VerdictCounts"];
+            /**
+             * Format: date-time
+             * @description Its end.
+             */
+            until: string;
+        };
+        /** @description The runs that ended in one step. */
+        StatsBucket: {
+            /**
+             * Format: date-time
+             * @description The start of the bucket.
+             */
+            at: string;
+            /** @description Runs that were cancelled, mostly because their task was deleted or replaced. */
+            cancelled: number;
+            /** @description Runs that succeeded. */
+            delivered: number;
+            /** @description Runs that failed. */
+            failed: number;
+            /** @description Runs without an attempt, or with an unknown result. */
+            skipped: number;
+        };
+        /**
+         * @description The status that a listed task must have.
+         * @enum {string}
+         */
+        StatusFilter: "pending" | "paused" | "finished";
+        /** @description A condition on the JSON body of a response. */
+        SuccessIf: {
+            /** @description The values that count as success: strings, numbers, booleans or `null`. `200` equals `200.0`, but not `"200"`. */
+            in: unknown[];
+            /** @description The JSON Pointer (RFC 6901) of a value in the body, such as `/code`. The empty pointer selects the whole body. */
+            pointer: string | null;
+        };
+        /** @description A merge patch of `callback.success_if`. */
+        SuccessIfPatch: {
+            /** @description The values that count as success: strings, numbers, booleans or `null`. `200` equals `200.0`, but not `"200"`. */
+            in?: unknown[] | null;
+            /** @description The JSON Pointer (RFC 6901) of a value in the body, such as `/code`. The empty pointer selects the whole body. */
+            pointer?: string | null;
+        };
+        /** @description The forecast for one target. */
+        TargetForecast: {
+            /** @description The total number of runs. */
+            fires: number;
+            /** @description The number of runs in each minute. */
+            minutes: number[];
+            /** @description The namespace of its tasks. */
+            namespace: string;
+            /** @description Its scheme, host and port, or the `flow` of tasks that have one. */
+            target: string;
+        };
+        /** @description A task with its definition, its state and its latest outcomes. */
+        Task: {
+            /** @description The HTTP request that each run sends. */
+            callback: components["schemas"]["Callback"];
+            /** @description The at-most-once run that is in progress, if any. */
+            claimed: components["schemas"]["ClaimedRun"] | null;
+            /** @description How many of the latest runs have failed in a row. Skipped and cancelled runs neither count nor reset it. */
+            consecutive_failures: number;
+            /** @description The number of scheduled runs with each verdict. */
+            counts: components["schemas"]["RunCounts"];
+            /**
+             * Format: date-time
+             * @description When the task was created.
+             */
+            created_at: string;
+            /** @description `at_least_once` (default) sends a callback again if its result is unknown. `at_most_once` never sends it again once a byte may have been sent, so a run can be lost. */
+            delivery?: components["schemas"]["Delivery"] | null;
+            /** @description The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the callback's target. */
+            flow?: string | null;
+            /** @description How the task is doing. Absent from nodes of release 0.1.0. */
+            health: components["schemas"]["Health"];
+            /** @description How much run history the task keeps. */
+            history?: components["schemas"]["History"] | null;
+            /** @description The task's id, unique in its namespace. */
+            id: string;
+            /** @description Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no `=`. */
+            labels?: {
+                [key: string]: string;
+            };
+            /** @description What happens to runs that were missed, for example while the cluster was down. */
+            misfire?: components["schemas"]["Misfire"] | null;
+            /** @description A display name of up to 128 characters. It need not be unique. */
+            name?: string | null;
+            /** @description The task's namespace. */
+            namespace: string;
+            /**
+             * Format: date-time
+             * @description The next scheduled time that has had no attempt; null if there is none.
+             */
+            next_due_at: string | null;
+            /**
+             * Format: date-time
+             * @description When the next run starts, if jitter delays it.
+             */
+            next_start_at?: string | null;
+            /** @description The latest outcomes, oldest first. */
+            outcomes: components["schemas"]["Outcome"][];
+            /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
+            overlap?: components["schemas"]["Overlap"] | null;
+            /** @description The current pause; null if the task is not paused. */
+            paused: components["schemas"]["Pause"] | null;
+            /** @description Runs that a client requested and that have had no attempt yet. */
+            queued: components["schemas"]["QueuedRun"][];
+            /**
+             * @description How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`.
+             * @example 90s
+             * @example 1h30m
+             */
+            retention?: string | null;
+            /** @description How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
+            retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
+            /** @description Runs that are waiting for their next attempt. */
+            retrying: components["schemas"]["RetryingRun"][];
+            /** @description The version of the definition, starting at 1. */
+            revision: number;
+            /** @description Long jobs that are running. Absent if there are none. */
+            running?: components["schemas"]["RunningJob"][];
+            /** @description When the task runs. A patch replaces the schedule as a whole. */
+            schedule: components["schemas"]["Schedule"];
+            /** @description Whether the task has runs left. */
+            status: components["schemas"]["TaskStatus"];
+        };
+        /** @description The response to a delete. */
+        TaskDeleted: {
+            /** @description Always `true`. */
+            deleted: boolean;
+            /** @description Whether the delete came before the callback. Absent if the task was deleted while the cluster had to stay compatible with release 0.1.0: treat that as `maybe`. */
+            fired?: components["schemas"]["Fired"] | null;
+        };
+        TaskId: {
+            /** @description The task id. */
+            task_id: string;
+        };
+        /** @description A page of tasks. */
+        TaskPage: {
+            /** @description The groups whose tasks are missing from this page. */
+            incomplete?: components["schemas"]["MissingGroup"][];
+            /** @description The `page_token` of the next page; null on the last one. */
+            next_page_token: string | null;
+            /** @description The tasks. */
+            tasks: components["schemas"]["Task"][];
+        };
+        /** @description A task's id and revision after a write. */
+        TaskRevision: {
+            /** @description The task's id. */
+            id: string;
+            /** @description The version of its definition, starting at 1. */
+            revision: number;
+        };
+        /**
+         * @description `pending`: the task has runs left, or runs in progress. `finished`: every run has an outcome.
+         * @enum {string}
+         */
+        TaskStatus: "pending" | "finished";
+        /**
+         * @description The language of an explanation: `en` or `zh`.
+         * @enum {string}
+         */
+        TextLanguage: "en" | "zh";
+        /** @description A token, without its secret. */
+        Token: {
+            /**
+             * Format: date-time
+             * @description When it was created.
+             */
+            created_at: string;
+            /**
+             * Format: date-time
+             * @description When it expires. Null means never.
+             */
+            expires_at: string | null;
+            /** @description The token's name. */
+            name: string;
+            /** @description The namespace that it is restricted to. Null means all. */
+            namespace: string | null;
+            /** @description `read`, `write`, `operate` or `admin`. */
+            scope: string;
+        };
+        /** @description The tokens of the cluster, or of one namespace. */
+        TokenList: {
+            /** @description Sorted by name. */
+            tokens: components["schemas"]["Token"][];
+        };
+        /** @description A token was revoked. */
+        TokenRevoked: {
+            /** @description Always true. */
+            revoked: boolean;
+        };
+        /** @description Reschedules the next run. Exactly one field is required. */
+        TouchRequest: {
+            /**
+             * @description The new time, as a delay from now.
+             * @example 90s
+             * @example 1h30m
+             */
+            after?: string | null;
+            /**
+             * Format: date-time
+             * @description The new time.
+             */
+            at?: string | null;
+        };
+        /**
+         * @description What started a run.
+         * @enum {string}
+         */
+        Trigger: "schedule" | "manual" | "backfill" | "redrive" | "result";
+        /**
+         * @description The final result of a run.
+         * @enum {string}
+         */
+        Verdict: "delivered" | "failed" | "skipped" | "cancelled";
+        /** @description The number of runs with each verdict. */
+        VerdictCounts: {
+            /** @description Runs that were cancelled, mostly because their task was deleted or replaced. */
+            cancelled: number;
+            /** @description Runs that succeeded. */
+            delivered: number;
+            /** @description Runs that failed. */
+            failed: number;
+            /** @description Runs without an attempt, or with an unknown result. */
+            skipped: number;
+        };
+        /** @description The results so far of one verification of all groups. */
+        Verification: {
+            /** @description The replicas that failed verification or could not be compared. */
+            findings: components["schemas"]["ReplicaFinding"][];
+            /** @description The number of groups in the cluster, including the directory. */
+            groups: number;
+            /** @description The number of groups whose replicas are all intact and equal. */
+            intact: number;
+            /** @description The number of groups that are queued or being checked. The verification is finished at 0. */
+            pending: number;
+            /** @description The verification's id. Send it as `run` to poll for more results. */
+            run: string;
+            /** @description Groups without a result: they are pending, or have no leader that can verify them. */
+            unverified: number[];
+        };
+        /** @description Which failed runs are reported. */
+        WhenFailed: {
+            /** @description The number of consecutive failed runs of a task from which each one is reported. Default: 1. */
+            after?: number | null;
+        };
+        /**
+         * @description The response to a create, a replace or an update. A dry run has `text` and `next` instead of `revision`.
+         *
+         *     A client that knows which of the two it requested can read it as a `TaskRevision` or an `Explanation`.
+         */
+        WriteResponse: {
+            /** @description The task's id. Null only in a dry run of a task without one. */
+            id: string | null;
+            /** @description Dry run only: the next runs. */
+            next?: components["schemas"]["ScheduledRun"][] | null;
+            /** @description When the burst that the task has joined will end, if that takes a second or more. In a dry run, also how upcoming clock changes affect the schedule. */
+            notes?: string[];
+            /** @description In a dry run of a task with placeholders: the request of its next run. */
+            request?: components["schemas"]["RenderedRequest"] | null;
+            /** @description The task's revision. Absent in a dry run. */
+            revision?: number | null;
+            /** @description Dry run only: what the task would do, sentence by sentence. */
+            text?: string[] | null;
+        };
+    };
+    responses: {
+        /** @description `malformed`: Malformed request; `bad_host`: Invalid Host header */
+        Problem400: {
+            headers: {
+                [name: string]: unknown;
+            };
+            content: {
+                "application/problem+json": components["schemas"]["Problem"];
+            };
+        };
+        /** @description `unauthorised`: Missing or invalid token */
+        Problem401: {
+            headers: {
+                [name: string]: unknown;
+            };
+            content: {
+                "application/problem+json": components["schemas"]["Problem"];
+            };
+        };
+        /** @description `not_allowed`: Permission denied; `foreign_origin`: Cross-origin request; `foreign_host`: Host not allowed */
+        Problem403: {
+            headers: {
+                [name: string]: unknown;
+            };
+            content: {
+                "application/problem+json": components["schemas"]["Problem"];
+            };
+        };
+        /** @description `not_found`: Path not found */
+        Problem404: {
+            headers: {
+                [name: string]: unknown;
+            };
+            content: {
+                "application/problem+json": components["schemas"]["Problem"];
+            };
+        };
+        /** @description `method_not_allowed`: Method not allowed */
+        Problem405: {
+            headers: {
+                [name: string]: unknown;
+            };
+            content: {
+                "application/problem+json": components["schemas"]["Problem"];
+            };
+        };
+        /** @description `too_many_requests`: Too many requests */
+        Problem429: {
+            headers: {
+                /** @description How long to wait before a retry, in seconds. May be absent. */
+                "Retry-After"?: number;
+                [name: string]: unknown;
+            };
+            content: {
+                "application/problem+json": components["schemas"]["Problem"];
+            };
+        };
+        /** @description `not_implemented`: Unsupported transfer encoding */
+        Problem501: {
+            headers: {
+                [name: string]: unknown;
+            };
+            content: {
+                "application/problem+json": components["schemas"]["Problem"];
+            };
+        };
+        /** @description `unavailable`: Service unavailable */
+        Problem503: {
+            headers: {
+                /** @description How long to wait before a retry, in seconds. May be absent. */
+                "Retry-After"?: number;
+                [name: string]: unknown;
+            };
+            content: {
+                "application/problem+json": components["schemas"]["Problem"];
+            };
+        };
+        /** @description The `Host` header is missing, repeated or invalid */
+        Refusal400: {
+            headers: {
+                [name: string]: unknown;
+            };
+            content: {
+                "application/json": components["schemas"]["Envelope"];
+            };
+        };
+        /** @description Missing or invalid token */
+        Refusal401: {
+            headers: {
+                [name: string]: unknown;
+            };
+            content: {
+                "application/json": components["schemas"]["Envelope"];
+            };
+        };
+        /** @description Permission denied, a cross-origin request, or a `Host` that is not allowed */
+        Refusal403: {
+            headers: {
+                [name: string]: unknown;
+            };
+            content: {
+                "application/json": components["schemas"]["Envelope"];
+            };
+        };
+        /** @description Path not found */
+        Refusal404: {
+            headers: {
+                [name: string]: unknown;
+            };
+            content: {
+                "application/json": components["schemas"]["Envelope"];
+            };
+        };
+        /** @description Method not allowed */
+        Refusal405: {
+            headers: {
+                [name: string]: unknown;
+            };
+            content: {
+                "application/json": components["schemas"]["Envelope"];
+            };
+        };
+        /** @description Too many requests */
+        Refusal429: {
+            headers: {
+                [name: string]: unknown;
+            };
+            content: {
+                "application/json": components["schemas"]["Envelope"];
+            };
+        };
+        /** @description A transfer encoding other than `chunked` */
+        Refusal501: {
+            headers: {
+                [name: string]: unknown;
+            };
+            content: {
+                "application/json": components["schemas"]["Envelope"];
+            };
+        };
+        /** @description The node is not ready */
+        Refusal503: {
+            headers: {
+                [name: string]: unknown;
+            };
+            content: {
+                "application/json": components["schemas"]["Envelope"];
+            };
+        };
+    };
+    parameters: never;
+    requestBodies: never;
+    headers: never;
+    pathItems: never;
+}
+export type $defs = Record<string, never>;
+export interface operations {
+    docs: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "text/html; charset=utf-8": string;
+                };
+            };
+            400: components["responses"]["Refusal400"];
+            401: components["responses"]["Refusal401"];
+            403: components["responses"]["Refusal403"];
+            404: components["responses"]["Refusal404"];
+            405: components["responses"]["Refusal405"];
+            429: components["responses"]["Refusal429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Refusal501"];
+            503: components["responses"]["Refusal503"];
+        };
+    };
+    healthz: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["NodeHealth"];
+                };
+            };
+            400: components["responses"]["Refusal400"];
+            401: components["responses"]["Refusal401"];
+            403: components["responses"]["Refusal403"];
+            404: components["responses"]["Refusal404"];
+            405: components["responses"]["Refusal405"];
+            429: components["responses"]["Refusal429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Refusal501"];
+            503: components["responses"]["Refusal503"];
+        };
+    };
+    metrics: {
+        parameters: {
+            query?: {
+                /**
+                 * @description With `false`, a renamed metric appears only under its new name.
+                 * @example false
+                 */
+                deprecated?: boolean;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/openmetrics-text; version=1.0.0; charset=utf-8": string;
+                    "text/plain; version=0.0.4; charset=utf-8": string;
+                };
+            };
+            400: components["responses"]["Refusal400"];
+            401: components["responses"]["Refusal401"];
+            403: components["responses"]["Refusal403"];
+            404: components["responses"]["Refusal404"];
+            405: components["responses"]["Refusal405"];
+            429: components["responses"]["Refusal429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Refusal501"];
+            503: components["responses"]["Refusal503"];
+        };
+    };
+    openapi: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": {
+                        [key: string]: unknown;
+                    };
+                };
+            };
+            400: components["responses"]["Refusal400"];
+            401: components["responses"]["Refusal401"];
+            403: components["responses"]["Refusal403"];
+            404: components["responses"]["Refusal404"];
+            405: components["responses"]["Refusal405"];
+            429: components["responses"]["Refusal429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Refusal501"];
+            503: components["responses"]["Refusal503"];
+        };
+    };
+    problems: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "text/html; charset=utf-8": string;
+                };
+            };
+            400: components["responses"]["Refusal400"];
+            401: components["responses"]["Refusal401"];
+            403: components["responses"]["Refusal403"];
+            404: components["responses"]["Refusal404"];
+            405: components["responses"]["Refusal405"];
+            429: components["responses"]["Refusal429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Refusal501"];
+            503: components["responses"]["Refusal503"];
+        };
+    };
+    problem: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description The `code` of a problem document.
+                 * @example task_not_found
+                 */
+                code: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "text/html; charset=utf-8": string;
+                };
+            };
+            400: components["responses"]["Refusal400"];
+            401: components["responses"]["Refusal401"];
+            403: components["responses"]["Refusal403"];
+            /** @description Not Found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "text/html; charset=utf-8": string;
+                };
+            };
+            405: components["responses"]["Refusal405"];
+            429: components["responses"]["Refusal429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Refusal501"];
+            503: components["responses"]["Refusal503"];
+        };
+    };
+    readyz: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["NodeHealth"];
+                };
+            };
+            400: components["responses"]["Refusal400"];
+            401: components["responses"]["Refusal401"];
+            403: components["responses"]["Refusal403"];
+            404: components["responses"]["Refusal404"];
+            405: components["responses"]["Refusal405"];
+            429: components["responses"]["Refusal429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Refusal501"];
+            /** @description Service Unavailable */
+            503: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["NodeHealth"];
+                };
+            };
+        };
+    };
+    activity: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Activity"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    alerts: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AlertList"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    getAlert: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The alert rule's name: 1 to 64 letters, digits and `._:-`.
+                 * @example billing-failures
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Alert"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `alert_not_found`: Alert rule not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    putAlert: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The alert rule's name: 1 to 64 letters, digits and `._:-`.
+                 * @example billing-failures
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["AlertDefinition"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Alert"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `name_taken`: Name already in use */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `unknown_channel`: Unknown channel */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    deleteAlert: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The alert rule's name: 1 to 64 letters, digits and `._:-`.
+                 * @example billing-failures
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Removed"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `alert_not_found`: Alert rule not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    audit: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AuditLog"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    backup: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The group's number. Defaults to the directory.
+                 * @example 0
+                 */
+                group?: number;
+                /** @description The position from the `Link` header of the previous response. */
+                cursor?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The path of the next page (`rel="next"`), if there is one. */
+                    Link?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/octet-stream": string;
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    completeBackup: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupCompleted"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    calendars: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["CalendarList"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    getCalendar: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The calendar's name: 1 to 64 letters, digits and `._:-`.
+                 * @example cn
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Calendar"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `calendar_not_found`: Calendar not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    putCalendar: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description Only validate the calendar, and list the runs that would move, appear or vanish. Defaults to `false`.
+                 * @example true
+                 */
+                dry_run?: boolean;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The calendar's name: 1 to 64 letters, digits and `._:-`.
+                 * @example cn
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["CalendarDefinition"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Calendar"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `name_taken`: Name already in use */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    deleteCalendar: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The calendar's name: 1 to 64 letters, digits and `._:-`.
+                 * @example cn
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Removed"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `calendar_not_found`: Calendar not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `calendar_in_use`: Calendar is in use */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    channels: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ChannelList"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    getChannel: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The channel's name: 1 to 64 letters, digits and `._:-`.
+                 * @example chat
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Channel"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `channel_not_found`: Channel not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    putChannel: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The channel's name: 1 to 64 letters, digits and `._:-`.
+                 * @example chat
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ChannelDefinition"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Channel"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `name_taken`: Name already in use */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `bad_url`: Invalid callback URL */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    deleteChannel: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The channel's name: 1 to 64 letters, digits and `._:-`.
+                 * @example chat
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Removed"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `channel_not_found`: Channel not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `name_taken`: Name already in use; `channel_in_use`: Channel is in use */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    testChannel: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The channel's name: 1 to 64 letters, digits and `._:-`.
+                 * @example chat
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["EmptyRequest"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ChannelTest"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `channel_not_found`: Channel not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    acceptClock: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ClockAccepted"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `clock_not_held`: No clock jump to accept */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    cluster: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Accept a status that is up to about a second old. Use it for polling: its cost does not grow with the number of clients.
+                 * @example true
+                 */
+                cached?: boolean;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ClusterStatus"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    init: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ClusterFounded"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `already_member`: Node is already in a cluster; `cluster_exists`: Cluster already exists; `init_elsewhere`: Another node is creating the cluster; `other_secret`: Cluster secret mismatch */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            /** @description `unavailable`: Service unavailable; `not_founded`: Cluster not created */
+            503: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    removeNode: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description The node's id, as shown by `GET /v1/cluster`.
+                 * @example a
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Accepted */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["NodeRemoved"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `node_not_found`: Node not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `node_alive`: Node is alive */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    drain: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description The node's id, as shown by `GET /v1/cluster`.
+                 * @example a
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Accepted */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["NodeDraining"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `node_not_found`: Node not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `node_alone`: No node can take over */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            /** @description `unavailable`: Service unavailable; `node_unreachable`: Node unreachable */
+            503: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    replicas: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SetReplicas"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Replicas"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    resumeFiring: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["FiringResumed"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    verifyCluster: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Continue this verification instead of starting a new one.
+                 * @example 5f1c0e7a9b3d2468
+                 */
+                run?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Verification"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    getDefaultQuota: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DefaultQuota"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    putDefaultQuota: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SetQuota"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DefaultQuota"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    events: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description Only runs of this task.
+                 * @example clearing
+                 */
+                task?: string;
+                /** @description Only runs of tasks that have all of these labels. */
+                label?: string[];
+                /** @description The events to send. Defaults to `fire`, `leader` and `node`. */
+                type?: components["schemas"]["EventType"][];
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    export: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @example billing
+                 */
+                namespace?: string;
+                /** @description The position from the `Link` header of the previous response. */
+                cursor?: string;
+                /**
+                 * @description Include finished tasks.
+                 * @example true
+                 */
+                finished?: boolean;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The path of the next page (`rel="next"`), if there is one. */
+                    Link?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/x-ndjson": string;
+                    "text/*": string;
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    exportLimits: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @example billing
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/x-ndjson": string;
+                    "text/*": string;
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    listFailed: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /** @description Only failed runs can be listed across tasks, so this has no effect. */
+                verdict?: components["schemas"]["FailedVerdict"];
+                /**
+                 * @description Only runs that failed at or after this time.
+                 * @example 2026-01-01T00:00:00Z
+                 */
+                since?: string;
+                /** @description Only runs of tasks that have all of these labels. */
+                label?: string[];
+                /**
+                 * @description Only runs of tasks whose callback URL has this scheme, host and port.
+                 * @example http://127.0.0.1:9000
+                 */
+                target?: string;
+                /**
+                 * @description The maximum number of entries on the page. Defaults to 50.
+                 * @example 2
+                 */
+                page_size?: number;
+                /** @description The `next_page_token` of the previous page. */
+                page_token?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The path of the next page (`rel="next"`), if there is one. */
+                    Link?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["FailedPage"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    redrive: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RedriveRequest"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RedriveResponse"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    flows: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description Include each flow's `activity`, and also list flows that have recent callbacks but no limits.
+                 * @example true
+                 */
+                activity?: boolean;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["FlowList"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    getFlow: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The `flow` of its tasks. For tasks without one, their target: scheme, host and port, with slashes written as `%2F`.
+                 * @example billing-api
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Flow"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    putFlow: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description Allow a name over the length limit, which an export may contain. Requires a token for all namespaces.
+                 * @example false
+                 */
+                imported?: boolean;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The `flow` of its tasks. For tasks without one, their target: scheme, host and port, with slashes written as `%2F`.
+                 * @example billing-api
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["FlowLimits"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Flow"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `name_taken`: Name already in use */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    pauseFlow: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description Allow a name over the length limit, which an export may contain. Requires a token for all namespaces.
+                 * @example false
+                 */
+                imported?: boolean;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The `flow` of its tasks. For tasks without one, their target: scheme, host and port, with slashes written as `%2F`.
+                 * @example billing-api
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["PauseFlow"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Flow"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `name_taken`: Name already in use */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    resumeFlow: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The `flow` of its tasks. For tasks without one, their target: scheme, host and port, with slashes written as `%2F`.
+                 * @example billing-api
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["EmptyRequest"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Flow"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `name_taken`: Name already in use */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    forecast: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @example billing
+                 */
+                namespace?: string;
+                /**
+                 * @description Accept a forecast that is up to two minutes old. Use it when polling. Defaults to `false`.
+                 * @example true
+                 */
+                cached?: boolean;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Forecast"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    limits: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RequestLimits"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    namespaces: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @example billing
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["NamespaceList"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    getNamespace: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @example billing
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The namespace's name.
+                 * @example billing
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["NamespaceStatus"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    putNamespace: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description The namespace's name.
+                 * @example billing
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["SetQuota"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["NamespaceStatus"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `name_taken`: Name already in use */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    listOperations: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["OperationList"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    getOperation: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The operation id.
+                 * @example 00000000-0000-4000-8000-000000000000
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Operation"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `operation_not_found`: Operation not found on this node; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    cancelOperation: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The operation id.
+                 * @example 00000000-0000-4000-8000-000000000000
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Accepted */
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Operation"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `operation_not_found`: Operation not found on this node; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    reportJob: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description The last part of the path in `xcron-report-url`.
+                 * @example 5dc5206f0c511f4c61d8151760b1e501.AAAAAAAAAAAAAAAAAAAAAQH6K3y3o7aHsjzjto1u6MhxAYCFi_asNAAAAYCFi_asNAAAAACAurcDAIDF1r-vNLhnneoJKbKKWxCtxD6RauwQbfhKlXjbcwgiMcTcPrFQ
+                 */
+                token: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ReportRequest"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ReportResponse"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            /** @description `not_allowed`: Permission denied; `foreign_origin`: Cross-origin request; `foreign_host`: Host not allowed; `bad_report_url`: Invalid report URL; `report_url_expired`: Report URL has expired */
+            403: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    listRuns: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description Only runs with this status. Defaults to `finished`.
+                 * @example finished
+                 */
+                status?: components["schemas"]["RunStatus"];
+                /**
+                 * @description Only finished runs with this verdict.
+                 * @example failed
+                 */
+                verdict?: components["schemas"]["Verdict"];
+                /**
+                 * @description Only runs of the task with this id.
+                 * @example nightly-clearing
+                 */
+                task?: string;
+                /** @description Only runs of tasks that had all of these labels, each as `name=value`. */
+                label?: string[];
+                /**
+                 * @description Only runs whose callback URL had this scheme, host and port.
+                 * @example http://127.0.0.1:9000
+                 */
+                target?: string;
+                /**
+                 * @description Only runs that ended at or after this time. For a run in progress, its due time counts.
+                 * @example 2026-01-01T00:00:00Z
+                 */
+                since?: string;
+                /**
+                 * @description Only runs that ended before this time. For a run in progress, its due time counts.
+                 * @example 2100-01-01T00:00:00Z
+                 */
+                until?: string;
+                /**
+                 * @description The maximum number of entries on the page. Defaults to 50.
+                 * @example 2
+                 */
+                page_size?: number;
+                /** @description The `next_page_token` of the previous page. */
+                page_token?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The path of the next page (`rel="next"`), if there is one. */
+                    Link?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RunPage"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    preview: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /** @description The language of the text. Defaults to `en`. */
+                language?: components["schemas"]["TextLanguage"];
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["PreviewRequest"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Preview"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `bad_schedule`: Invalid schedule; `unknown_calendar`: Unknown calendar */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    getSecret: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The name that tasks use in `callback.sign_with`.
+                 * @example billing
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SigningSecrets"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    getStats: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description The start, rounded down to a minute, and at most 7 days ago. Defaults to 24 hours before `until`.
+                 * @example 2026-01-01T00:00:00Z
+                 */
+                since?: string;
+                /**
+                 * @description The end, rounded up to a minute. Defaults to now, and is never later.
+                 * @example 2100-01-01T00:00:00Z
+                 */
+                until?: string;
+                /**
+                 * @description The length of a bucket: whole minutes, at most `7d`. Defaults to `1m` for a period of up to 3 hours, and otherwise to `1h`.
+                 * @example 1h
+                 */
+                step?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Stats"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    listTasks: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description Only tasks with this status. `pending` includes paused tasks.
+                 * @example pending
+                 */
+                status?: components["schemas"]["StatusFilter"];
+                /**
+                 * @description Only tasks with this health.
+                 * @example scheduled
+                 */
+                health?: components["schemas"]["Health"];
+                /**
+                 * @description Only tasks whose id starts with this.
+                 * @example order-
+                 */
+                id_prefix?: string;
+                /**
+                 * @description Only tasks that have all of these labels, each as `name=value`.
+                 * @example team=billing
+                 */
+                label?: string[] | string;
+                /**
+                 * @description Only tasks whose callback URL has this scheme, host and port.
+                 * @example http://127.0.0.1:9000
+                 */
+                target?: string;
+                /**
+                 * @description Only tasks with this `flow`.
+                 * @example billing-api
+                 */
+                flow?: string;
+                /**
+                 * @description Only recurring tasks (`periodic`), or only the others (`one_shot`).
+                 * @example periodic
+                 */
+                kind?: components["schemas"]["KindFilter"];
+                /**
+                 * @description Only tasks with failed runs that have not been redriven. Must be `true` if given.
+                 * @example true
+                 */
+                failed?: boolean;
+                /**
+                 * @description The order of the tasks. Defaults to `due` with `due_after` or `due_before`, and otherwise to `id`.
+                 * @example due
+                 */
+                order?: components["schemas"]["ListOrder"];
+                /**
+                 * @description Only tasks whose next run is at or after this time.
+                 * @example 2027-01-01T08:00:00Z
+                 */
+                due_after?: string;
+                /**
+                 * @description Only tasks whose next run is before this time.
+                 * @example 2027-01-01T08:00:00Z
+                 */
+                due_before?: string;
+                /**
+                 * @description The maximum number of entries on the page. Defaults to 50.
+                 * @example 2
+                 */
+                page_size?: number;
+                /** @description The `next_page_token` of the previous page. */
+                page_token?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The path of the next page (`rel="next"`), if there is one. */
+                    Link?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TaskPage"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    postTask: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Only validate the request, and explain when the task would run. Defaults to `false`.
+                 * @example true
+                 */
+                dry_run?: boolean;
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+                /** @description With `true`, the task comes from an export, and its `content_type` and headers may exceed the limits for new tasks. Ignored for a token that is restricted to one namespace. */
+                "Xcron-Import"?: string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["NewTask"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["WriteResponse"];
+                };
+            };
+            /** @description Created */
+            201: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    /** @description The path of the new resource. */
+                    Location?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["WriteResponse"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `id_taken`: Id already in use */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `past`: Time is in the past; `bad_schedule`: Invalid schedule; `bad_url`: Invalid callback URL; `no_public_url`: No address for reports; `unknown_calendar`: Unknown calendar; `bad_template`: Invalid placeholder; `other_namespace`: Namespace mismatch */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_many_requests`: Too many requests; `quota_exceeded`: Quota exceeded */
+            429: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `disk_reserve`: Disk nearly full */
+            507: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    getTask: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description How fresh the response must be. Defaults to `linearizable`.
+                 * @example stale
+                 */
+                consistency?: components["schemas"]["Consistency"];
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Task"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    putTask: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Only validate the request, and explain when the task would run. Defaults to `false`.
+                 * @example true
+                 */
+                dry_run?: boolean;
+                /**
+                 * @description Create the task even if its id is reserved by a deleted one. The revision goes on counting. Defaults to `false`.
+                 * @example true
+                 */
+                revive?: boolean;
+                /**
+                 * @description Count `schedule.after` from now, even if the task is unchanged, running or finished. Defaults to `false`.
+                 * @example true
+                 */
+                restart?: boolean;
+                /** @description With `restart`: the task is due at most this long after the first restart since its last run, such as `1h`. */
+                max_wait?: string;
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description Apply the request only if the task still has this `ETag`.
+                 * @example *
+                 */
+                "If-Match"?: string;
+                /** @description With `*`, apply the request only if the task does not exist. */
+                "If-None-Match"?: string;
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+                /** @description With `true`, the task comes from an export, and its `content_type` and headers may exceed the limits for new tasks. Ignored for a token that is restricted to one namespace. */
+                "Xcron-Import"?: string;
+            };
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["Definition"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["WriteResponse"];
+                };
+            };
+            /** @description Created */
+            201: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    /** @description The path of the new resource. */
+                    Location?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["WriteResponse"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `deleted`: Task was deleted; `finished`: Task is finished */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `exists`: Task already exists; `outdated`: Revision mismatch */
+            412: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `past`: Time is in the past; `bad_schedule`: Invalid schedule; `bad_url`: Invalid callback URL; `no_public_url`: No address for reports; `unknown_calendar`: Unknown calendar; `bad_template`: Invalid placeholder; `other_namespace`: Namespace mismatch */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_many_requests`: Too many requests; `quota_exceeded`: Quota exceeded */
+            429: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `disk_reserve`: Disk nearly full */
+            507: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    dropTask: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description Apply the request only if the task still has this `ETag`.
+                 * @example *
+                 */
+                "If-Match"?: string;
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TaskDeleted"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `exists`: Task already exists; `outdated`: Revision mismatch */
+            412: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `bad_schedule`: Invalid schedule */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_many_requests`: Too many requests; `quota_exceeded`: Quota exceeded */
+            429: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `disk_reserve`: Disk nearly full */
+            507: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    patchTask: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Only validate the request, and explain when the task would run. Defaults to `false`.
+                 * @example true
+                 */
+                dry_run?: boolean;
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description Apply the request only if the task still has this `ETag`.
+                 * @example *
+                 */
+                "If-Match"?: string;
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["DefinitionPatch"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["WriteResponse"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `finished`: Task is finished */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `exists`: Task already exists; `outdated`: Revision mismatch */
+            412: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `past`: Time is in the past; `bad_schedule`: Invalid schedule; `bad_url`: Invalid callback URL; `no_public_url`: No address for reports; `unknown_calendar`: Unknown calendar; `bad_template`: Invalid placeholder; `other_namespace`: Namespace mismatch */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_many_requests`: Too many requests; `quota_exceeded`: Quota exceeded */
+            429: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `disk_reserve`: Disk nearly full */
+            507: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    backfill: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BackfillRequest"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackfillResponse"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `bad_schedule`: Invalid schedule */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_many_requests`: Too many requests; `quota_exceeded`: Quota exceeded */
+            429: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `disk_reserve`: Disk nearly full */
+            507: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    cancelRun: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["CancelRunRequest"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TaskRevision"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `not_running`: No run to cancel */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    explain: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description Start with what happened to the run scheduled for this time.
+                 * @example 2026-03-01T01:00:00Z
+                 */
+                due?: string;
+                /** @description The language of the text. Defaults to `en`. */
+                language?: components["schemas"]["TextLanguage"];
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Explanation"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `bad_schedule`: Invalid schedule */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    listFires: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description The maximum number of entries on the page. Defaults to 50.
+                 * @example 2
+                 */
+                page_size?: number;
+                /** @description The `next_page_token` of the previous page. */
+                page_token?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The path of the next page (`rel="next"`), if there is one. */
+                    Link?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["FirePage"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    pauseTask: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["PauseRequest"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TaskRevision"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `finished`: Task is finished */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `past`: Time is in the past; `bad_schedule`: Invalid schedule */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_many_requests`: Too many requests; `quota_exceeded`: Quota exceeded */
+            429: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `disk_reserve`: Disk nearly full */
+            507: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    resumeTask: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["EmptyRequest"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TaskRevision"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `bad_schedule`: Invalid schedule */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_many_requests`: Too many requests; `quota_exceeded`: Quota exceeded */
+            429: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `disk_reserve`: Disk nearly full */
+            507: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    runTask: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["RunTaskRequest"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RunTaskResponse"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `bad_schedule`: Invalid schedule */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_many_requests`: Too many requests; `quota_exceeded`: Quota exceeded */
+            429: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `disk_reserve`: Disk nearly full */
+            507: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    skipNext: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["EmptyRequest"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TaskRevision"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `finished`: Task is finished; `firing`: Task is running */
+            409: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `bad_schedule`: Invalid schedule */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_many_requests`: Too many requests; `quota_exceeded`: Quota exceeded */
+            429: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `disk_reserve`: Disk nearly full */
+            507: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    touchTask: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["TouchRequest"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TaskRevision"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `finished`: Task is finished; `firing`: Task is running */
+            409: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `past`: Time is in the past; `bad_schedule`: Invalid schedule */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_many_requests`: Too many requests; `quota_exceeded`: Quota exceeded */
+            429: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `disk_reserve`: Disk nearly full */
+            507: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    batch: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        /** @description With `Content-Type: application/x-ndjson`, send one item per line instead of an array. */
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BatchItem"][];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BatchResponse"];
+                    "application/x-ndjson": string;
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    bulk: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BulkRequest"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BulkPreview"];
+                };
+            };
+            /** @description Accepted */
+            202: {
+                headers: {
+                    /** @description The path of the operation. */
+                    Location?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Operation"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `other_namespace`: Namespace mismatch */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    tokens: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @example billing
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TokenList"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    postToken: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @example billing
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["NewToken"];
+            };
+        };
+        responses: {
+            /** @description Created */
+            201: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["CreatedToken"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `name_taken`: Name already in use */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `other_namespace`: Namespace mismatch */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    revokeToken: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Only this namespace. Default: the token's namespace, or all.
+                 * @example billing
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The token's name. Within a namespace, the `namespace:` prefix is optional.
+                 * @example deploy
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TokenRevoked"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `token_not_found`: Token not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    whoami: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Identity"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    createTask: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["CreateTask"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The fields of the request that were ignored. */
+                    "xcron-ignored-fields"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Envelope"];
+                };
+            };
+            400: components["responses"]["Refusal400"];
+            401: components["responses"]["Refusal401"];
+            403: components["responses"]["Refusal403"];
+            404: components["responses"]["Refusal404"];
+            405: components["responses"]["Refusal405"];
+            429: components["responses"]["Refusal429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Refusal501"];
+            503: components["responses"]["Refusal503"];
+        };
+    };
+    deleteTask: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["TaskId"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Envelope"];
+                };
+            };
+            400: components["responses"]["Refusal400"];
+            401: components["responses"]["Refusal401"];
+            403: components["responses"]["Refusal403"];
+            404: components["responses"]["Refusal404"];
+            405: components["responses"]["Refusal405"];
+            429: components["responses"]["Refusal429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Refusal501"];
+            503: components["responses"]["Refusal503"];
+        };
+    };
+    queryTask: {
+        parameters: {
+            query?: {
+                /**
+                 * @description How fresh the response must be. Defaults to `linearizable`.
+                 * @example stale
+                 */
+                consistency?: components["schemas"]["Consistency"];
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description The task id. It may instead be sent in a JSON body, as for `deleteTask`.
+                 * @example clearing
+                 */
+                task_id?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Envelope"];
+                };
+            };
+            400: components["responses"]["Refusal400"];
+            401: components["responses"]["Refusal401"];
+            403: components["responses"]["Refusal403"];
+            404: components["responses"]["Refusal404"];
+            405: components["responses"]["Refusal405"];
+            429: components["responses"]["Refusal429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Refusal501"];
+            503: components["responses"]["Refusal503"];
+        };
+    };
+    alert: {
+        parameters: {
+            query?: never;
+            header: {
+                /** @description Identifies the message, and is the same on every attempt. Deduplicate on it. */
+                "webhook-id": string;
+                /** @description The start of the attempt, in Unix seconds. */
+                "webhook-timestamp": string;
+                /** @description Standard Webhooks signatures, separated by spaces. Only with `sign_with`. */
+                "webhook-signature"?: string;
+                /** @description The namespace of the rule. */
+                "xcron-namespace": string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["AlertNotification"];
+            };
+        };
+        responses: {
+            /** @description The message is delivered. */
+            "2XX": {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description The attempt has failed. The next one honours `Retry-After`. */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+        };
+    };
+    callbackBatch: {
+        parameters: {
+            query?: never;
+            header: {
+                /** @description Identifies this request. Deduplicate on the `id` of each run instead. */
+                "webhook-id": string;
+                /** @description The start of the attempt, in Unix seconds. */
+                "webhook-timestamp": string;
+                /** @description Standard Webhooks signatures, separated by spaces. Only with `callback.sign_with`. */
+                "webhook-signature"?: string;
+                /** @description The namespace of the tasks. */
+                "xcron-namespace": string;
+                /** @description The number of runs in the body. */
+                "xcron-batch": string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["BatchedRun"][];
+            };
+        };
+        responses: {
+            /** @description The runs are delivered, except those that the optional body lists. */
+            "2XX": {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BatchReceipt"];
+                };
+            };
+            /** @description Each run is retried, honouring `Retry-After`. No response ends a task. */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+        };
+    };
+    callback: {
+        parameters: {
+            query?: never;
+            header: {
+                /** @description Identifies the run, and is the same on every attempt. Deduplicate on it. */
+                "webhook-id": string;
+                /** @description The start of the attempt, in Unix seconds. */
+                "webhook-timestamp": string;
+                /** @description Standard Webhooks signatures, separated by spaces. Only with `callback.sign_with`. */
+                "webhook-signature"?: string;
+                /** @description The id of the task. */
+                "xcron-task-id": string;
+                /** @description The namespace of the task. */
+                "xcron-namespace": string;
+                /** @description The time the run was due, in RFC 3339 and UTC. */
+                "xcron-due": string;
+                /** @description What started the run: `schedule`, `manual`, `backfill`, `redrive` or `result`. */
+                "xcron-trigger": string;
+                /** @description The number of the attempt, from 1. */
+                "xcron-attempt": string;
+                /** @description The number of the due time, counting skipped ones. 0 for a run outside the schedule. */
+                "xcron-run": string;
+                /** @description A fencing token, which increases when another node takes over the task. */
+                "xcron-generation": string;
+                /** @description W3C trace context, with one trace per run and one span per attempt. */
+                traceparent: string;
+                /** @description Where to POST the job's heartbeats and outcome. It needs no token, so keep it secret. */
+                "xcron-report-url"?: string;
+                /** @description All origins that accept the path of the report URL, separated by commas. */
+                "xcron-report-origins"?: string;
+                /** @description `completion.timeout` in seconds, rounded up. */
+                "xcron-job-timeout"?: string;
+                /** @description `completion.heartbeat` in seconds, rounded down, if the task has one. */
+                "xcron-job-heartbeat"?: string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        /** @description `callback.body`, byte for byte. */
+        requestBody?: {
+            content: {
+                "application/json": unknown;
+            };
+        };
+        responses: {
+            /** @description With `callback.completion`, the job is running. Otherwise like `2XX`. */
+            202: {
+                headers: {
+                    /** @description With `abort-message`, this run is not retried. */
+                    "webhook-delivery"?: string;
+                    /** @description With `true`, the task ends after this attempt. */
+                    "xcron-stop"?: string;
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description The run has failed, and the task ends. */
+            410: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description The run is delivered. `callback.success` can list other statuses. */
+            "2XX": {
+                headers: {
+                    /** @description With `abort-message`, this run is not retried. */
+                    "webhook-delivery"?: string;
+                    /** @description With `true`, the task ends after this attempt. */
+                    "xcron-stop"?: string;
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description The attempt is retried, honouring `Retry-After`. */
+            default: {
+                headers: {
+                    /** @description With `abort-message`, this run is not retried. */
+                    "webhook-delivery"?: string;
+                    /** @description With `true`, the task ends after this attempt. */
+                    "xcron-stop"?: string;
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+        };
+    };
+    result: {
+        parameters: {
+            query?: never;
+            header: {
+                /** @description Identifies the run, and is the same on every attempt. Deduplicate on it. */
+                "webhook-id": string;
+                /** @description The start of the attempt, in Unix seconds. */
+                "webhook-timestamp": string;
+                /** @description Standard Webhooks signatures, separated by spaces. Only with `callback.sign_with`. */
+                "webhook-signature"?: string;
+                /** @description The id of the task. */
+                "xcron-task-id": string;
+                /** @description The namespace of the task. */
+                "xcron-namespace": string;
+                /** @description The time the run was due, in RFC 3339 and UTC. */
+                "xcron-due": string;
+                /** @description What started the run: `schedule`, `manual`, `backfill`, `redrive` or `result`. */
+                "xcron-trigger": string;
+                /** @description The number of the attempt, from 1. */
+                "xcron-attempt": string;
+                /** @description The number of the due time, counting skipped ones. 0 for a run outside the schedule. */
+                "xcron-run": string;
+                /** @description A fencing token, which increases when another node takes over the task. */
+                "xcron-generation": string;
+                /** @description W3C trace context, with one trace per run and one span per attempt. */
+                traceparent: string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ResultNotification"];
+            };
+        };
+        responses: {
+            /** @description The notification is delivered. */
+            "2XX": {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            /** @description The attempt has failed. */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+        };
+    };
+}

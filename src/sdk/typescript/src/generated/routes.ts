@@ -1,0 +1,30 @@
+// Generated from the OpenAPI document by `scripts/sdk-typescript.sh --renew`. Do not edit.
+
+/** The routes that take no `namespace`. */
+export const UNSCOPED: readonly string[] = [
+  "GET /docs",
+  "GET /healthz",
+  "GET /metrics",
+  "GET /openapi.json",
+  "GET /problems",
+  "GET /problems/{code}",
+  "GET /readyz",
+  "GET /v1/activity",
+  "GET /v1/audit",
+  "GET /v1/backup",
+  "POST /v1/backup/complete",
+  "POST /v1/clock/accept",
+  "GET /v1/cluster",
+  "POST /v1/cluster/init",
+  "DELETE /v1/cluster/nodes/{id}",
+  "POST /v1/cluster/nodes/{id}:drain",
+  "PUT /v1/cluster/replicas",
+  "POST /v1/cluster/resume-firing",
+  "POST /v1/cluster/verify",
+  "GET /v1/default-quota",
+  "PUT /v1/default-quota",
+  "GET /v1/limits",
+  "PUT /v1/namespaces/{name}",
+  "POST /v1/reports/{token}",
+  "GET /v1/whoami",
+];

@@ -1,0 +1,23 @@
+export { Xcron } from "./client.js";
+export {
+  IncompleteListError,
+  NoResponseError,
+  NotSentError,
+  RejectedError,
+  UnexpectedResponseError,
+  UnknownOutcomeError,
+  XcronError,
+} from "./errors.js";
+export { Receiver } from "./receiver.js";
+export { SignatureError, Verifier } from "./signature.js";
+export { MemoryStore } from "./store.js";
+
+export type { Job, JobHandler } from "./job.js";
+export type { Pager } from "./pager.js";
+export type { Endpoint, Handler, ReceiverOptions, Reply } from "./receiver.js";
+export type { Alerts, Calendars, Channels, Flows } from "./resources.js";
+export type { Run } from "./run.js";
+export type { CallOptions, ClientOptions, Method, RequestOptions } from "./sender.js";
+export type { Claim, RunStore } from "./store.js";
+export type { ConditionalOptions, DryRun, PutOptions, Runs, Tasks } from "./tasks.js";
+export type * from "./types.js";

@@ -1,0 +1,193 @@
+// Long jobs: heartbeats, progress, cancellation and the final report.
+import { describe, RejectedError, UnexpectedResponseError, XcronError } from "./errors.js";
+import type { Run } from "./run.js";
+import { type ClientOptions, Sender } from "./sender.js";
+import type { Schemas } from "./types.js";
+import { backoff, baseUrls, clip, sleep } from "./util.js";
+
+type Report = Schemas["ReportRequest"];
+
+export interface Job<Body = unknown> extends Run<Body> {
+  /** Aborts when the run is cancelled or has timed out, or the receiver closes. The job then counts as failed. */
+  readonly signal: AbortSignal;
+  /** Sets the progress, from 0 to 1. Call it as often as you like: the latest value is sent once a second. */
+  readonly progress: (fraction: number, message?: string) => void;
+}
+
+/** A string that it returns becomes the run's `output`. */
+export type JobHandler<Body> = (job: Job<Body>) => unknown;
+
+/** What the headers of a callback say about its reports. The signature covers none of it. */
+export interface Terms {
+  path: string;
+  heartbeatMs: number;
+  expiresAtMs: number;
+}
+
+const MESSAGE_BYTES_MAX = 1 << 10;
+const OUTPUT_BYTES_MAX = 16 << 10;
+/** A node stores one heartbeat a second. */
+const PROGRESS_MS = 1_000;
+/** Heartbeats also fetch cancellations, so they are sent even if the task needs none. */
+const HEARTBEAT_MAX_MS = 10_000;
+const REPORT_TIMEOUT_MS = 5_000;
+const WEEK_MS = 7 * 24 * 3_600_000;
+
+/** Returns `undefined` unless the callback has a report URL of its own run. */
+export function parseTerms(headers: Headers, run: Run): Terms | undefined {
+  // Any other character could lead to another route.
+  const [path, id] = /\/v1\/reports\/([\w-]+)\.[\w.-]+$/.exec(headers.get("xcron-report-url") ?? "") ?? [];
+  if (path === undefined || id !== run.id) return undefined;
+  const ms = (name: string, otherwise: number): number => {
+    const seconds = Number(headers.get(name));
+    return seconds >= 1 ? seconds * 1_000 : otherwise;
+  };
+  return {
+    path,
+    heartbeatMs: Math.min(ms("xcron-job-heartbeat", Infinity) / 3, HEARTBEAT_MAX_MS),
+    expiresAtMs: Date.now() + Math.min(ms("xcron-job-timeout", WEEK_MS), WEEK_MS) + WEEK_MS,
+  };
+}
+
+/** Sends reports to a fixed list of origins, without a token. */
+export class Reporter {
+  /** The one that accepted the last report comes first. */
+  #senders: Sender[];
+
+  constructor(origins: string | readonly string[], fetch: ClientOptions["fetch"]) {
+    const settings = { fetch, retries: 0, maxResponseBytes: 64 << 10 };
+    this.#senders = baseUrls(origins).map((origin) => new Sender({ ...settings, endpoints: [origin] }));
+  }
+
+  /** Tries each origin once. The error is permanent only if that of every origin is. */
+  async send(path: string, body: Report, timeoutMs: number, signal?: AbortSignal): Promise<Schemas["ReportResponse"]> {
+    let failure: unknown;
+    for (const sender of this.#senders) {
+      try {
+        // As a read, it fails with its own cause rather than with an unknown outcome.
+        const options = { body, timeoutMs, signal, safety: "read" } as const;
+        const response = await sender.send<Schemas["ReportResponse"]>("POST", path, options);
+        this.#senders = [sender, ...this.#senders.filter((other) => other !== sender)];
+        return response;
+      } catch (error) {
+        if (failure === undefined || isPermanent(failure)) failure = error;
+      }
+    }
+    throw failure;
+  }
+}
+
+function isPermanent(error: unknown): boolean {
+  if (!(error instanceof RejectedError || error instanceof UnexpectedResponseError)) return false;
+  return error.status >= 400 && error.status < 500 && error.status !== 408 && error.status !== 429;
+}
+
+/** One job in this process. */
+export class RunningJob {
+  readonly #run: Run;
+  readonly #reporter: Reporter;
+  readonly #onError: (error: unknown) => void;
+  readonly #cancelled = new AbortController();
+  #terms: Terms;
+  #status: Pick<Report, "progress" | "message"> = {};
+
+  constructor(run: Run, terms: Terms, reporter: Reporter, onError: (error: unknown) => void) {
+    this.#run = run;
+    this.#terms = terms;
+    this.#reporter = reporter;
+    this.#onError = onError;
+  }
+
+  /** Reports to the URL of a repeated callback from now on. A job that was told to stop cannot stand in for it. */
+  adopt(terms: Terms): boolean {
+    if (this.#cancelled.signal.aborted) return false;
+    this.#terms = terms;
+    return true;
+  }
+
+  cancel(reason: string): void {
+    this.#cancelled.abort(new DOMException(reason, "AbortError"));
+  }
+
+  /** Runs the handler with heartbeats, and returns the final report. */
+  async work(handler: JobHandler<unknown>): Promise<Report> {
+    const { signal } = this.#cancelled;
+    const ended = new AbortController();
+    const heartbeats = this.#beat(ended.signal);
+    try {
+      // The 202 must leave before a handler that blocks the event loop starts.
+      await sleep(0);
+      signal.throwIfAborted();
+      const output = await handler({ ...this.#run, signal, progress: (...status) => this.#setProgress(...status) });
+      // A handler that returns early because of the signal has not done its work.
+      signal.throwIfAborted();
+      const report: Report = { ...this.#status, status: "succeeded", progress: 1 };
+      return typeof output === "string" ? { ...report, output: clip(output, OUTPUT_BYTES_MAX, "end") } : report;
+    } catch (error) {
+      if (error !== signal.reason) this.#onError(error);
+      return { ...this.#status, status: "failed", message: clip(describe(error), MESSAGE_BYTES_MAX) };
+    } finally {
+      ended.abort();
+      await heartbeats;
+    }
+  }
+
+  /** Repeats the final report until it is accepted or cannot be. After `giveUp`, it makes one last round. */
+  async report(report: Report, giveUp: AbortSignal): Promise<void> {
+    for (let retries = 0; ; retries++) {
+      try {
+        await this.#reporter.send(this.#terms.path, report, REPORT_TIMEOUT_MS);
+        return;
+      } catch (cause) {
+        if (isPermanent(cause) || giveUp.aborted || Date.now() > this.#terms.expiresAtMs) {
+          this.#onError(new XcronError(`the final report was not accepted: ${describe(cause)}`, { cause }));
+          return;
+        }
+        if (retries === 0) this.#onError(new XcronError(`repeating the final report: ${describe(cause)}`, { cause }));
+        await sleep(backoff(retries, REPORT_TIMEOUT_MS), giveUp);
+      }
+    }
+  }
+
+  #setProgress(fraction: number, message?: string): void {
+    // A node would refuse the whole heartbeat for a value out of range, such as that of 0 / 0.
+    this.#status = {
+      ...this.#status,
+      ...(!Number.isNaN(fraction) && { progress: Math.min(Math.max(fraction, 0), 1) }),
+      ...(message !== undefined && { message: clip(message, MESSAGE_BYTES_MAX) }),
+    };
+  }
+
+  async #beat(ended: AbortSignal): Promise<void> {
+    let last = { status: this.#status, atMs: performance.now() };
+    let isFailing = false;
+    for (;;) {
+      const { heartbeatMs } = this.#terms;
+      await sleep(Math.min(heartbeatMs, PROGRESS_MS), ended);
+      if (ended.aborted || this.#cancelled.signal.aborted) return;
+      const next = { status: this.#status, atMs: performance.now() };
+      // The nearest tick is the one to use.
+      if (next.status === last.status && next.atMs - last.atMs + PROGRESS_MS / 2 < heartbeatMs) continue;
+      try {
+        await this.#sendHeartbeat(ended);
+        [last, isFailing] = [next, false];
+      } catch (cause) {
+        // The work goes on: its final report may still get through.
+        if (!isFailing && cause !== ended.reason) {
+          this.#onError(new XcronError(`a heartbeat failed: ${describe(cause)}`, { cause }));
+        }
+        isFailing = true;
+        if (isPermanent(cause)) last = next;
+      }
+    }
+  }
+
+  async #sendHeartbeat(ended: AbortSignal): Promise<void> {
+    const { path, heartbeatMs } = this.#terms;
+    // A node that hangs must leave time to try the next one.
+    const timeoutMs = Math.min(Math.max(heartbeatMs, PROGRESS_MS), REPORT_TIMEOUT_MS);
+    const { cancel } = await this.#reporter.send(path, { ...this.#status, status: "running" }, timeoutMs, ended);
+    // The answer for a replaced URL is about an earlier attempt.
+    if (cancel && path === this.#terms.path) this.cancel("the run was cancelled or has timed out");
+  }
+}

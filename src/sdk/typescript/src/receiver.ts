@@ -1,0 +1,227 @@
+// The receiver's side, independent of any framework.
+import { describe } from "./errors.js";
+import { type JobHandler, parseTerms, Reporter, RunningJob, type Terms } from "./job.js";
+import { parseBatch, parseRun, type Run } from "./run.js";
+import type { ClientOptions } from "./sender.js";
+import { SignatureError, Verifier } from "./signature.js";
+import { type Claim, MemoryStore, type RunStore } from "./store.js";
+import { atLeast, clip, env, sleep } from "./util.js";
+
+interface Settings {
+  /** How far a callback's timestamp may be from this clock. Default: 5 minutes. */
+  toleranceMs?: number | undefined;
+  /** Default: a `MemoryStore`. */
+  store?: RunStore | undefined;
+  /** The nodes to which long jobs report. Those in a callback are not signed, and never used. Default: `XCRON_API`. */
+  reportOrigins?: string | readonly string[] | undefined;
+  /** How many runs of one batch are handled at once. Default: 16. */
+  batchConcurrency?: number | undefined;
+  /** Gets the errors of handlers, the store and reports. Default: `console.error`. */
+  onError?: ((error: unknown, run: Run) => void) | undefined;
+  /** Replaces the global `fetch` for reports. */
+  fetch?: ClientOptions["fetch"];
+}
+
+export type ReceiverOptions = Settings &
+  (
+    | {
+        /** One or several secrets of `xcron secret NAME`. `undefined` throws, so an unset variable cannot open the door. */
+        secret: string | readonly string[] | undefined;
+        unsigned?: never;
+      }
+    | {
+        /** Accepts callbacks from anyone who can reach the receiver. */
+        unsigned: true;
+        secret?: never;
+      }
+  );
+
+/** The run has succeeded when it returns, and is retried if it throws. */
+export type Handler<Body> = (run: Run<Body>) => unknown;
+
+export interface Reply {
+  status: number;
+  /** JSON. */
+  body: string;
+  /** The long job that goes on after the response. It never rejects. */
+  background?: Promise<void>;
+}
+
+/** What an adapter calls, with the body's bytes as received. */
+export type Endpoint = (headers: Headers, body: Uint8Array) => Promise<Reply>;
+
+/** The largest callback: a full batch. */
+export const BODY_BYTES_MAX = 4 << 20;
+export const TOO_LARGE = reply(413, "the body is too large for a callback");
+const MALFORMED = reply(400, "this is not a callback of xcron");
+const CLOSING = reply(503, "the receiver is closing");
+const ACCEPTED = reply(202, "accepted");
+// 409 is retried like 503, but does not make the node slow down for the whole target.
+const NOT_CLAIMED: Record<Exclude<Claim, "claimed">, Reply> = {
+  done: reply(200, "already done"),
+  running: reply(409, "the run is in progress"),
+  stale: reply(409, "a newer generation has taken over"),
+};
+
+/** Checks signatures, drops repeats and stale senders, unpacks batches, and reports long jobs. */
+export class Receiver {
+  readonly #settings: Settings;
+  readonly #verifier: Verifier | undefined;
+  readonly #store: RunStore;
+  readonly #batchConcurrency: number;
+  /** The jobs whose handlers are running, by the id of the run. */
+  readonly #jobs = new Map<string, RunningJob>();
+  readonly #unfinished = new Set<Promise<unknown>>();
+  readonly #graceOver = new AbortController();
+  #isClosing = false;
+
+  constructor(options: ReceiverOptions) {
+    // Compared with `true`, because JavaScript may pass the text "false".
+    const unsigned = (options.unsigned as unknown) === true;
+    if (unsigned === (options.secret !== undefined)) {
+      throw new TypeError("pass either `secret`, or `unsigned: true` to accept callbacks from anyone");
+    }
+    this.#settings = options;
+    this.#verifier = options.secret === undefined ? undefined : new Verifier(options.secret, options.toleranceMs);
+    this.#store = options.store ?? new MemoryStore();
+    this.#batchConcurrency = atLeast(1, "batchConcurrency", options.batchConcurrency ?? 16);
+  }
+
+  /** An endpoint that responds when `handler` has finished. It calls it for each run of a batch. */
+  handler<Body = unknown>(handler: Handler<Body>): Endpoint {
+    const handle = (run: Run): Promise<Reply> => this.#claim(run, () => this.#handle(run, handler as Handler<unknown>));
+    return this.#endpoint(async (headers, body) => {
+      if (headers.has("xcron-batch")) {
+        const runs = parseBatch(headers, body);
+        return runs ? this.#handleBatch(runs, handle) : MALFORMED;
+      }
+      const run = parseRun(headers, body);
+      return run ? handle(run) : MALFORMED;
+    });
+  }
+
+  /** An endpoint for long jobs. It responds 202, sends heartbeats while `handler` runs, and reports the outcome. */
+  job<Body = unknown>(handler: JobHandler<Body>): Endpoint {
+    const origins = this.#settings.reportOrigins ?? env("XCRON_API");
+    if (origins === undefined) throw new TypeError("long jobs need `reportOrigins` or XCRON_API");
+    const reporter = new Reporter(origins, this.#settings.fetch);
+    return this.#endpoint(async (headers, body) => {
+      const run = parseRun(headers, body);
+      if (!run) return MALFORMED;
+      const terms = parseTerms(headers, run);
+      if (!terms) return reply(400, "there is no report URL for this run: set `callback.completion` in the task");
+      const result = await this.#claim(run, () => this.#start(run, terms, reporter, handler as JobHandler<unknown>));
+      // A 202 promises reports, which only the process that has the job can send.
+      return result === NOT_CLAIMED.running && this.#jobs.get(run.id)?.adopt(terms) ? ACCEPTED : result;
+    });
+  }
+
+  /**
+   * Refuses new callbacks, and waits for handlers and reports.
+   * After `graceMs` it aborts the signals of jobs, waits for their handlers, and tries each report one last time.
+   */
+  async close(graceMs = 10_000): Promise<void> {
+    this.#isClosing = true;
+    const idle = new AbortController();
+    const grace = sleep(Math.min(graceMs, 2 ** 31 - 1), idle.signal).then(() => {
+      this.#graceOver.abort();
+      for (const job of this.#jobs.values()) job.cancel("the receiver is closing");
+    });
+    while (this.#unfinished.size > 0) await Promise.allSettled(this.#unfinished);
+    idle.abort();
+    await grace;
+  }
+
+  #endpoint(next: Endpoint): Endpoint {
+    const receive: Endpoint = async (headers, body) => {
+      try {
+        await this.#verifier?.verify(headers, body);
+      } catch (error) {
+        if (error instanceof SignatureError) return reply(401, error.message);
+        throw error;
+      }
+      return next(headers, body);
+    };
+    return async (headers, body) => (this.#isClosing ? CLOSING : this.#track(receive(headers, body)));
+  }
+
+  async #track<T>(work: Promise<T>): Promise<T> {
+    this.#unfinished.add(work);
+    try {
+      return await work;
+    } finally {
+      this.#unfinished.delete(work);
+    }
+  }
+
+  async #claim(run: Run, start: () => Reply | Promise<Reply>): Promise<Reply> {
+    let claim: Claim;
+    try {
+      claim = await this.#store.claim(run);
+    } catch (error) {
+      this.#log(error, run);
+      return reply(500, "the receiver's store failed");
+    }
+    return claim === "claimed" ? start() : NOT_CLAIMED[claim];
+  }
+
+  async #handle(run: Run, handler: Handler<unknown>): Promise<Reply> {
+    try {
+      await handler(run);
+    } catch (error) {
+      this.#log(error, run);
+      await this.#settle(run, false);
+      // The message goes into the run's history, but not to a sender who could be anyone.
+      return reply(500, this.#verifier ? clip(describe(error), 512) : "the handler failed");
+    }
+    await this.#settle(run, true);
+    return reply(200, "done");
+  }
+
+  async #handleBatch(runs: Run[], handle: (run: Run) => Promise<Reply>): Promise<Reply> {
+    const failed: string[] = [];
+    const queue = runs.values();
+    const work = async (): Promise<void> => {
+      for (const run of queue) if ((await handle(run)).status !== 200) failed.push(run.id);
+    };
+    await Promise.all(Array.from({ length: Math.min(this.#batchConcurrency, runs.length) }, work));
+    return { status: 200, body: JSON.stringify({ failed }) };
+  }
+
+  #start(run: Run, terms: Terms, reporter: Reporter, handler: JobHandler<unknown>): Reply {
+    const job = new RunningJob(run, terms, reporter, (error) => this.#log(error, run));
+    this.#jobs.set(run.id, job);
+    if (this.#graceOver.signal.aborted) job.cancel("the receiver is closing");
+    const finish = async (): Promise<void> => {
+      const report = await job.work(handler);
+      this.#jobs.delete(run.id);
+      // Before the report, which may bring a rerun at once.
+      await this.#settle(run, report.status === "succeeded");
+      await job.report(report, this.#graceOver.signal);
+    };
+    return { ...ACCEPTED, background: this.#track(finish()) };
+  }
+
+  /** A failure of the store must not hide the outcome: work that is done would be retried. */
+  async #settle(run: Run, hasSucceeded: boolean): Promise<void> {
+    try {
+      await (hasSucceeded ? this.#store.complete(run) : this.#store.release(run));
+    } catch (error) {
+      this.#log(error, run);
+    }
+  }
+
+  #log(error: unknown, run: Run): void {
+    try {
+      if (this.#settings.onError) this.#settings.onError(error, run);
+      else console.error("xcron: run %s of task %s:", run.id, run.task, error);
+    } catch (own) {
+      // Otherwise the run would stay claimed.
+      console.error("xcron: onError failed:", own);
+    }
+  }
+}
+
+function reply(status: number, message: string): Reply {
+  return { status, body: JSON.stringify({ message }) };
+}

@@ -1,0 +1,65 @@
+// The operations on what tasks refer to by name: calendars, flows, channels and alert rules.
+import { type CallOptions, segment, type Sender } from "./sender.js";
+import type { QueryOf, Schemas } from "./types.js";
+
+class Named<Item, Definition> {
+  constructor(
+    protected readonly sender: Sender,
+    protected readonly kind: "calendars" | "flows" | "channels" | "alerts",
+  ) {}
+
+  async get(name: string, options?: CallOptions): Promise<Item> {
+    return this.sender.send("GET", this.path(name), options);
+  }
+
+  /** Creates it, or replaces its whole definition. */
+  async put(name: string, body: Definition, options?: CallOptions): Promise<Item> {
+    return this.sender.send("PUT", this.path(name), { ...options, body, safety: "idempotent" });
+  }
+
+  protected path(name: string): string {
+    return `/v1/${this.kind}/${segment(name)}`;
+  }
+}
+
+export class Collection<Item, Definition> extends Named<Item, Definition> {
+  async list(options?: CallOptions): Promise<Item[]> {
+    return (await this.sender.send<Record<typeof this.kind, Item[]>>("GET", `/v1/${this.kind}`, options))[this.kind];
+  }
+
+  /** Not repeated after a lost response: the second try would report that nothing has this name. */
+  async delete(name: string, options?: CallOptions): Promise<Schemas["Removed"]> {
+    return this.sender.send("DELETE", this.path(name), options);
+  }
+}
+
+export type Alerts = Collection<Schemas["Alert"], Schemas["AlertDefinition"]>;
+
+export class Calendars extends Collection<Schemas["Calendar"], Schemas["CalendarDefinition"]> {
+  /** Lists the runs that `put` would move, add or remove, in `effect`. */
+  async preview(name: string, body: Schemas["CalendarDefinition"], options?: CallOptions): Promise<Schemas["Calendar"]> {
+    return this.sender.send("PUT", this.path(name), { ...options, body, query: { dry_run: true }, safety: "read" });
+  }
+}
+
+export class Channels extends Collection<Schemas["Channel"], Schemas["ChannelDefinition"]> {
+  /** Sends one test message. A message that the service refuses is not an error: check `sent`. */
+  async test(name: string, options?: CallOptions): Promise<Schemas["ChannelTest"]> {
+    return this.sender.send("POST", `${this.path(name)}/test`, options);
+  }
+}
+
+export class Flows extends Named<Schemas["Flow"], Schemas["FlowLimits"]> {
+  async list(query?: QueryOf<"flows">, options?: CallOptions): Promise<Schemas["Flow"][]> {
+    return (await this.sender.send<Schemas["FlowList"]>("GET", "/v1/flows", { ...options, query })).flows;
+  }
+
+  /** Holds back the callbacks of the flow's tasks. */
+  async pause(name: string, body: Schemas["PauseFlow"] = {}, options?: CallOptions): Promise<Schemas["Flow"]> {
+    return this.sender.send("POST", `${this.path(name)}/pause`, { ...options, body, safety: "idempotent" });
+  }
+
+  async resume(name: string, options?: CallOptions): Promise<Schemas["Flow"]> {
+    return this.sender.send("POST", `${this.path(name)}/resume`, { ...options, safety: "idempotent" });
+  }
+}

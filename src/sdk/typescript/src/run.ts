@@ -1,0 +1,62 @@
+// Reads the runs that a callback carries.
+import type { Schemas } from "./types.js";
+import { encode, isRecord, parseJson } from "./util.js";
+
+/** One attempt of one run. The signature covers `id` and the body; in a batch, all but `namespace`. */
+export interface Run<Body = unknown> {
+  /** The `webhook-id`, which the API calls `fire_id`. It is the same in every attempt. */
+  readonly id: string;
+  readonly task: string;
+  readonly namespace: string;
+  readonly due: Date;
+  /** From 1. */
+  readonly attempt: number;
+  /** The fencing token. It increases when another node takes over. */
+  readonly generation: number;
+  /** `undefined` in a batch. */
+  readonly trigger: Schemas["Trigger"] | undefined;
+  /** The JSON body, not checked against its type. `undefined` if the body is empty or not JSON. */
+  readonly body: Body;
+  /** The body as received. In a batch it is serialized again, which can round numbers. */
+  readonly rawBody: Uint8Array;
+}
+
+/** Returns `undefined` if the request is not a callback. */
+export function parseRun(headers: Headers, rawBody: Uint8Array): Run | undefined {
+  const number = (name: string): number => Number(headers.get(name) || NaN);
+  const fields = {
+    id: headers.get("webhook-id"),
+    task: headers.get("xcron-task-id"),
+    due: headers.get("xcron-due"),
+    attempt: number("xcron-attempt"),
+    generation: number("xcron-generation"),
+    body: parseJson(rawBody),
+  };
+  return toRun(fields, headers, rawBody);
+}
+
+/** Returns `undefined` unless every item is a run. */
+export function parseBatch(headers: Headers, rawBody: Uint8Array): Run[] | undefined {
+  const items = parseJson(rawBody);
+  if (!Array.isArray(items) || !items.every(isRecord)) return undefined;
+  const runs = items.map((item) => toRun(item, headers, encode(JSON.stringify(item.body ?? null))));
+  return runs.every((run) => run !== undefined) ? runs : undefined;
+}
+
+function toRun(fields: Record<string, unknown>, headers: Headers, rawBody: Uint8Array): Run | undefined {
+  const { id, task, attempt, generation, body } = fields;
+  const namespace = headers.get("xcron-namespace");
+  const trigger = (headers.get("xcron-trigger") ?? undefined) as Run["trigger"];
+  const due = new Date(String(fields.due));
+  if (!isName(id) || !isName(task) || !isName(namespace) || !isCount(attempt) || !isCount(generation)) return undefined;
+  return Number.isNaN(due.getTime()) ? undefined : { id, task, namespace, due, attempt, generation, trigger, body, rawBody };
+}
+
+/** Names are kept in the store, whose size a long one would defeat. */
+function isName(value: unknown): value is string {
+  return typeof value === "string" && value.length > 0 && value.length <= 256;
+}
+
+function isCount(value: unknown): value is number {
+  return typeof value === "number" && Number.isSafeInteger(value) && value >= 0;
+}

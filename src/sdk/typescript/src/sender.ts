@@ -1,0 +1,230 @@
+// Sends a request until it succeeds or must not be repeated: timeouts, retries and failover.
+import {
+  describe,
+  NoResponseError,
+  NotSentError,
+  RejectedError,
+  UnexpectedResponseError,
+  UnknownOutcomeError,
+  type XcronError,
+} from "./errors.js";
+import { UNSCOPED } from "./generated/routes.js";
+import type { Problem } from "./types.js";
+import { atLeast, backoff, baseUrls, decode, isRecord, parseJson, readBody, sleep } from "./util.js";
+
+export interface ClientOptions {
+  /** The URL of one node or several. Default: `XCRON_API`, or `http://127.0.0.1:8000`. */
+  endpoints?: string | readonly string[] | undefined;
+  /** Default: `XCRON_TOKEN`. */
+  token?: string | undefined;
+  /** Default: `XCRON_NAMESPACE`, or the token's namespace, or `default`. */
+  namespace?: string | undefined;
+  /** For each attempt, with its response. Default: 10,000. */
+  timeoutMs?: number | undefined;
+  /** Retries with a pause, besides one attempt at each endpoint. Default: 4. */
+  retries?: number | undefined;
+  /** Default: 128 MiB. */
+  maxResponseBytes?: number | undefined;
+  /** Replaces the global `fetch`, for example to use a proxy. It must not retry. */
+  fetch?: ((url: string, init: RequestInit) => Promise<Response>) | undefined;
+}
+
+export interface CallOptions {
+  /** Ends the call and its retries. A write that may have left fails with `UnknownOutcomeError`. */
+  signal?: AbortSignal | undefined;
+  timeoutMs?: number | undefined;
+  namespace?: string | undefined;
+  /** Default for writes: a random one. */
+  idempotencyKey?: string | undefined;
+}
+
+export type Method = "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
+type Scalar = string | number | boolean;
+
+export interface RequestOptions extends CallOptions {
+  query?: Readonly<Record<string, Scalar | readonly Scalar[] | null | undefined>> | undefined;
+  headers?: Readonly<Record<string, string>> | undefined;
+  /** Sent as JSON. */
+  body?: unknown;
+  /**
+   * What is safe after a node may have received the request. A `read` has no effect. An `idempotent` write is
+   * repeated with its key. An `unsafe` one is not. Default: `read` for GET, otherwise `unsafe`.
+   */
+  safety?: "read" | "idempotent" | "unsafe" | undefined;
+  /** Default: `json`. */
+  responseType?: "json" | "text" | "bytes" | undefined;
+}
+
+interface Failure {
+  error: XcronError;
+  mayBeApplied: boolean;
+  maySucceedLater: boolean;
+  /** Another node may do better. */
+  isNodeFault: boolean;
+  retryAfterMs?: number | undefined;
+}
+
+/** An election takes about a second. */
+const BACKOFF_MAX_MS = 2_000;
+/** A longer `Retry-After` is left to the caller. */
+const RETRY_AFTER_MAX_MS = 30_000;
+/** `setTimeout` fires at once for anything longer. */
+const TIMER_MAX_MS = 2 ** 31 - 1;
+const UNSCOPED_ROUTE = new RegExp(`^(${UNSCOPED.join("|").replace(/\{\w+\}/g, "[^/]+")})$`);
+/** The failures to connect that have no `syscall`. */
+const NO_CONNECTION = /^(UND_ERR_CONNECT_TIMEOUT|ERR_TLS_CERT_ALTNAME_INVALID|CERT_\w+|\w*SELF_SIGNED_CERT\w*|UNABLE_TO_\w+)$/;
+
+export class Sender {
+  readonly endpoints: readonly string[];
+  readonly #options: ClientOptions;
+  readonly #retries: number;
+  readonly #timeoutMs: number;
+  readonly #maxBytes: number;
+  /** The endpoint that requests go to first. It changes only when it fails. */
+  #current = 0;
+
+  constructor(options: ClientOptions & { endpoints: string | readonly string[] }) {
+    // `Headers` would refuse it later, and quote the token in its error.
+    if (options.token && !/^[!-~]+$/.test(options.token)) throw new TypeError("the token has an invalid character");
+    this.endpoints = baseUrls(options.endpoints);
+    this.#options = options;
+    this.#retries = atLeast(0, "retries", options.retries ?? 4);
+    this.#timeoutMs = atLeast(1, "timeoutMs", options.timeoutMs ?? 10_000);
+    this.#maxBytes = atLeast(1, "maxResponseBytes", options.maxResponseBytes ?? 128 << 20);
+  }
+
+  async send<T>(method: Method, path: string, options: RequestOptions = {}): Promise<T> {
+    const { signal, safety = method === "GET" ? "read" : "unsafe" } = options;
+    const target = this.#target(method, path, options);
+    const { init, key } = this.#prepare(method, options);
+    let index = this.#current;
+    let untried = this.endpoints.length - 1;
+    let retries = 0;
+    let isUnknown = false;
+    const final = (error: unknown): unknown => (isUnknown ? new UnknownOutcomeError(key, error) : error);
+
+    while (!signal?.aborted) {
+      const result = await this.#attempt(this.endpoints[index] ?? "", target, init, options);
+      if ("value" in result) return result.value as T;
+      // A later rejection says nothing about an earlier attempt.
+      isUnknown ||= result.mayBeApplied && safety !== "read";
+      if (signal?.aborted) break;
+      if (result.isNodeFault) {
+        const next = (index + 1) % this.endpoints.length;
+        // Concurrent requests that fail on the same node move on only once.
+        if (this.#current === index) this.#current = next;
+        index = next;
+      }
+      if (!result.maySucceedLater || (result.mayBeApplied && safety === "unsafe")) throw final(result.error);
+      if (result.isNodeFault && untried-- > 0) continue;
+      const pause = result.retryAfterMs ?? backoff(retries, BACKOFF_MAX_MS);
+      if (retries++ >= this.#retries || pause > RETRY_AFTER_MAX_MS) throw final(result.error);
+      await sleep(pause, signal);
+    }
+    throw final(signal.reason);
+  }
+
+  #target(method: Method, path: string, options: RequestOptions): string {
+    // Without its slash, a path would become part of the host, and take the token there.
+    if (!/^\/[^?#]*$/.test(path)) throw new TypeError("a path starts with a slash; pass parameters in `query`");
+    const namespace = UNSCOPED_ROUTE.test(`${method} ${path}`) ? undefined : this.#options.namespace;
+    const query = { ...options.query, namespace: options.query?.namespace ?? options.namespace ?? namespace };
+    const pairs = Object.entries(query).flatMap(([name, values]) =>
+      values == null ? [] : [values].flat().map((value) => `${name}=${encodeURIComponent(value)}`),
+    );
+    return pairs.length > 0 ? `${path}?${pairs.join("&")}` : path;
+  }
+
+  /** The body is serialized once, because a key covers only identical requests. */
+  #prepare(method: Method, options: RequestOptions): { init: RequestInit; key: string } {
+    const headers = new Headers(options.headers);
+    const body = options.body === undefined ? null : JSON.stringify(options.body);
+    if (body !== null && method === "GET") throw new TypeError("a GET request has no body");
+    const key = options.idempotencyKey ?? headers.get("idempotency-key") ?? crypto.randomUUID();
+    if (method !== "GET") headers.set("idempotency-key", key);
+    if (body !== null) headers.set("content-type", "application/json");
+    if (this.#options.token) headers.set("authorization", `Bearer ${this.#options.token}`);
+    // Next.js caches the responses of `fetch` unless it is told not to.
+    const init = { method, headers, body, redirect: "manual", cache: "no-store" } as const;
+    return { init, key };
+  }
+
+  async #attempt(
+    endpoint: string,
+    target: string,
+    init: RequestInit,
+    { signal, timeoutMs = this.#timeoutMs, responseType = "json" }: RequestOptions,
+  ): Promise<{ value: unknown } | Failure> {
+    const limitMs = Math.min(atLeast(1, "timeoutMs", timeoutMs), TIMER_MAX_MS);
+    const controller = new AbortController();
+    const abort = (): void => controller.abort(signal?.reason);
+    const timer = setTimeout(() => controller.abort(new Error(`timed out after ${limitMs} ms`)), limitMs);
+    signal?.addEventListener("abort", abort);
+    try {
+      const response = await (this.#options.fetch ?? fetch)(endpoint + target, { ...init, signal: controller.signal });
+      const body = await readBody(response.body, this.#maxBytes);
+      if (!body) {
+        const error = new NoResponseError(`the response of ${endpoint} exceeds ${this.#maxBytes} bytes`);
+        return { error, mayBeApplied: true, maySucceedLater: false, isNodeFault: false };
+      }
+      if (!response.ok) return refusal(response, body);
+      const value = responseType === "json" ? parseJson(body) : responseType === "text" ? decode(body) : body;
+      return value === undefined ? refusal(response, body) : { value };
+    } catch (cause) {
+      // Errors name only the endpoint: the path of a report is a credential.
+      const reason = cause instanceof Error ? (cause.cause ?? cause) : cause;
+      const mayBeApplied = !neverConnected(reason);
+      const error = mayBeApplied
+        ? new NoResponseError(`no response from ${endpoint}: ${describe(reason)}`, { cause })
+        : new NotSentError(`cannot connect to ${endpoint}: ${describe(reason)}`, { cause });
+      return { error, mayBeApplied, maySucceedLater: true, isNodeFault: true };
+    } finally {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", abort);
+    }
+  }
+}
+
+/** `fetch` does not say whether a request has left. Only these causes prove that it has not. */
+function neverConnected(reason: unknown): boolean {
+  if (reason instanceof AggregateError) return reason.errors.length > 0 && reason.errors.every(neverConnected);
+  if (!isRecord(reason)) return false;
+  return reason.syscall === "connect" || reason.syscall === "getaddrinfo" || NO_CONNECTION.test(String(reason.code));
+}
+
+function refusal({ ok, status, headers }: Response, body: Uint8Array): Failure {
+  // Nodes send seconds, never a date.
+  const seconds = /^\d+$/.exec(headers.get("retry-after") ?? "");
+  const retryAfterMs = seconds ? Number(seconds[0]) * 1_000 : undefined;
+  const problem = parseJson(body);
+  if (isProblem(problem)) {
+    return {
+      error: new RejectedError(problem, retryAfterMs),
+      mayBeApplied: problem.certainty !== "not_done",
+      maySucceedLater: problem.retry !== "never",
+      isNodeFault: status === 503 || status === 504,
+      retryAfterMs,
+    };
+  }
+  return {
+    error: new UnexpectedResponseError(status, decode(body), retryAfterMs),
+    // A proxy may have lost the node's response.
+    mayBeApplied: ok || status >= 500 || status === 408,
+    maySucceedLater: status >= 500 || status === 408 || status === 429,
+    isNodeFault: status >= 500,
+    retryAfterMs,
+  };
+}
+
+function isProblem(value: unknown): value is Problem {
+  return isRecord(value) && ["code", "certainty", "retry"].every((field) => typeof value[field] === "string");
+}
+
+/** Escapes an id or a name for a path. */
+export function segment(name: string): string {
+  // A URL parser resolves dots even if they are escaped, and the request would go to another route.
+  if (typeof name !== "string" || /^\.{0,2}$/.test(name)) {
+    throw new TypeError(`${JSON.stringify(name)} cannot be used as an id or a name`);
+  }
+  return encodeURIComponent(name);
+}

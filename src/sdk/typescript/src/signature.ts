@@ -1,0 +1,61 @@
+// Standard Webhooks signatures: https://www.standardwebhooks.com
+import { atLeast, concat, encode } from "./util.js";
+
+/** A callback is not authentic. */
+export class SignatureError extends Error {
+  override name = "SignatureError";
+}
+
+/** Two are sent while a secret is rotated. The bound limits the work that a stranger can cause. */
+const SIGNATURES_MAX = 8;
+const HMAC = { name: "HMAC", hash: "SHA-256" };
+
+export class Verifier {
+  readonly #secrets: Uint8Array<ArrayBuffer>[];
+  readonly #toleranceMs: number;
+
+  /** Takes the secrets of `xcron secret NAME`, as a list or separated by white space. */
+  constructor(secret: string | readonly string[], toleranceMs = 300_000) {
+    const texts = [secret].flat().flatMap((text) => text.split(/\s+/).filter(Boolean));
+    if (texts.length === 0) throw new TypeError("the signing secret is empty");
+    this.#secrets = texts.map((text) => {
+      const bytes = fromBase64(text.replace(/^whsec_/, ""));
+      // The least that the specification allows. It also catches the secret's name in place of its value.
+      if (!bytes || bytes.length < 24) throw new TypeError("a signing secret is `whsec_` and at least 24 bytes in base64");
+      return bytes;
+    });
+    this.#toleranceMs = atLeast(0, "toleranceMs", toleranceMs);
+  }
+
+  /** Throws `SignatureError` unless the callback is recent and signed. `body` must be the bytes as received. */
+  async verify(headers: Headers, body: Uint8Array, nowMs: number = Date.now()): Promise<void> {
+    const header = (name: string): string => {
+      const value = headers.get(name);
+      if (!value) throw new SignatureError(`the header ${name} is missing`);
+      return value;
+    };
+    const timestamp = header("webhook-timestamp");
+    if (!/^\d+$/.test(timestamp) || Math.abs(nowMs - Number(timestamp) * 1_000) > this.#toleranceMs) {
+      throw new SignatureError("the timestamp is too far from now");
+    }
+    const signed = concat([encode(`${header("webhook-id")}.${timestamp}.`), body]);
+    const entries = header("webhook-signature").split(" ").filter((entry) => entry.startsWith("v1,"));
+    const signatures = entries.slice(0, SIGNATURES_MAX).flatMap((entry) => fromBase64(entry.slice(3)) ?? []);
+    for (const secret of this.#secrets) {
+      const key = await crypto.subtle.importKey("raw", secret, HMAC, false, ["verify"]);
+      for (const signature of signatures) {
+        // Unlike a comparison of our own, this takes constant time.
+        if (await crypto.subtle.verify(HMAC, key, signature, signed)) return;
+      }
+    }
+    throw new SignatureError("no signature matches the secret");
+  }
+}
+
+function fromBase64(text: string): Uint8Array<ArrayBuffer> | undefined {
+  try {
+    return Uint8Array.from(atob(text), (character) => character.charCodeAt(0));
+  } catch {
+    return undefined;
+  }
+}

@@ -1,0 +1,63 @@
+import type { Run } from "./run.js";
+import { atLeast } from "./util.js";
+
+export type Claim = "claimed" | "running" | "done" | "stale";
+
+/** Remembers runs and generations. A store that outlives its process must let the claims of a dead one expire. */
+export interface RunStore {
+  /**
+   * In one atomic step, returns the first that applies:
+   * - `done`, if the run has succeeded;
+   * - `stale`, if a run of its namespace and task was claimed with a higher generation;
+   * - `running`, if the run is claimed;
+   * - `claimed`, after recording the run and its generation.
+   */
+  claim(run: Run): Claim | Promise<Claim>;
+  /** The run has succeeded, and must not run again. */
+  complete(run: Run): void | Promise<void>;
+  /** The run has failed, and can be claimed again. */
+  release(run: Run): void | Promise<void>;
+}
+
+/** The default store, for one process. It forgets the oldest runs and tasks beyond `capacity`, but no run in progress. */
+export class MemoryStore implements RunStore {
+  readonly #capacity: number;
+  readonly #running = new Set<string>();
+  readonly #done = new Map<string, true>();
+  readonly #generations = new Map<string, number>();
+
+  constructor(capacity = 100_000) {
+    this.#capacity = atLeast(1, "capacity", capacity);
+  }
+
+  claim({ id, namespace, task, generation }: Run): Claim {
+    const key = `${namespace}/${task}`;
+    if (this.#done.has(id)) return "done";
+    if (generation < (this.#generations.get(key) ?? 0)) return "stale";
+    if (this.#running.has(id)) return "running";
+    // Not for repeats: the generation is not signed, so a replayed request could lock the task out.
+    this.#remember(this.#generations, key, generation);
+    this.#running.add(id);
+    return "claimed";
+  }
+
+  complete({ id }: Run): void {
+    this.#running.delete(id);
+    this.#remember(this.#done, id, true);
+  }
+
+  release({ id }: Run): void {
+    this.#running.delete(id);
+  }
+
+  #remember<Value>(map: Map<string, Value>, key: string, value: Value): void {
+    map.delete(key);
+    map.set(key, value);
+    if (map.size <= this.#capacity) return;
+    // A map keeps the order of its keys, but finding the first gets slower with each deleted one: so drop many at once.
+    for (const oldest of map.keys()) {
+      if (map.size <= Math.ceil(this.#capacity * 0.9)) break;
+      map.delete(oldest);
+    }
+  }
+}

@@ -1,0 +1,183 @@
+// The operations on tasks and their runs.
+import { type AnyPage, Pager } from "./pager.js";
+import { type CallOptions, type Method, type RequestOptions, segment, type Sender } from "./sender.js";
+import type { Definition, DefinitionPatch, NewTask, QueryOf, Schemas, Task, Written } from "./types.js";
+
+type Revision = Schemas["TaskRevision"];
+
+export interface ConditionalOptions extends CallOptions {
+  /** Fails with `outdated` unless the task has this revision. */
+  ifMatch?: number | undefined;
+}
+
+export interface PutOptions extends ConditionalOptions {
+  /** Fails with `exists` instead of replacing a task. */
+  ifAbsent?: boolean | undefined;
+  /** Takes the id of a deleted task. */
+  revive?: boolean | undefined;
+  /** Counts `schedule.after` from now, even if the task is unchanged, running or finished. */
+  restart?: boolean | undefined;
+  /** With `restart`: the task is due at most this long after the first restart since its last run. */
+  maxWait?: string | undefined;
+}
+
+/** Validates and explains a write without applying it. */
+export interface DryRun {
+  dryRun: true;
+}
+
+type WriteOptions = PutOptions & Partial<DryRun>;
+
+export class Tasks {
+  readonly #sender: Sender;
+
+  constructor(sender: Sender) {
+    this.#sender = sender;
+  }
+
+  /** Creates a task. It also succeeds if an identical task has this id. */
+  create(task: NewTask, options: CallOptions & DryRun): Promise<Schemas["Explanation"]>;
+  create(task: NewTask, options?: CallOptions): Promise<Written>;
+  async create(task: NewTask, options?: WriteOptions): Promise<unknown> {
+    return this.#write("POST", "/v1/tasks", task, options);
+  }
+
+  /** Creates a task, or replaces its whole definition. */
+  put(id: string, definition: Definition, options: PutOptions & DryRun): Promise<Schemas["Explanation"]>;
+  put(id: string, definition: Definition, options?: PutOptions): Promise<Written>;
+  async put(id: string, definition: Definition, options?: WriteOptions): Promise<unknown> {
+    return this.#write("PUT", path(id), definition, options);
+  }
+
+  /** Applies a JSON Merge Patch: omitted fields stay, and `null` restores the default. */
+  patch(id: string, patch: DefinitionPatch, options: ConditionalOptions & DryRun): Promise<Schemas["Explanation"]>;
+  patch(id: string, patch: DefinitionPatch, options?: ConditionalOptions): Promise<Written>;
+  async patch(id: string, patch: DefinitionPatch, options?: WriteOptions): Promise<unknown> {
+    return this.#write("PATCH", path(id), patch, options);
+  }
+
+  /** Deletes a task. No attempt starts after the response, and `fired` says whether one was sent before. */
+  async delete(id: string, options?: ConditionalOptions): Promise<Schemas["TaskDeleted"]> {
+    return this.#write("DELETE", path(id), undefined, options);
+  }
+
+  async get(id: string, query?: QueryOf<"getTask">, options?: CallOptions): Promise<Task> {
+    return this.#sender.send("GET", path(id), { ...options, query });
+  }
+
+  list(filter?: QueryOf<"listTasks">, options?: CallOptions): Pager<Task, Schemas["TaskPage"]> {
+    return pager(this.#sender, "/v1/tasks", filter, options, (page) => page.tasks);
+  }
+
+  /** Creates and deletes many tasks. Each item has its own result, and is not retried: check its `problem`. */
+  async batch(items: readonly Schemas["BatchItem"][], options?: CallOptions): Promise<Schemas["BatchResult"][]> {
+    return (await this.#write<Schemas["BatchResponse"]>("POST", "/v1/tasks:batch", items, options)).results;
+  }
+
+  async pause(id: string, pause: Schemas["PauseRequest"] = {}, options?: CallOptions): Promise<Revision> {
+    return this.#write("POST", `${path(id)}/pause`, pause, options);
+  }
+
+  async resume(id: string, options?: CallOptions): Promise<Revision> {
+    return this.#write("POST", `${path(id)}/resume`, {}, options);
+  }
+
+  /** Runs a task now, in addition to its schedule. */
+  async run(id: string, run: Schemas["RunTaskRequest"] = {}, options?: CallOptions): Promise<Schemas["RunTaskResponse"]> {
+    return this.#write("POST", `${path(id)}/run`, run, options);
+  }
+
+  /** Reschedules the next run. */
+  async touch(id: string, when: Schemas["TouchRequest"], options?: CallOptions): Promise<Revision> {
+    return this.#write("POST", `${path(id)}/touch`, when, options);
+  }
+
+  async skipNext(id: string, options?: CallOptions): Promise<Revision> {
+    return this.#write("POST", `${path(id)}/skip-next`, {}, options);
+  }
+
+  /** Cancels the runs that are running or waiting for a retry, or one of them. The schedule continues. */
+  async cancelRun(id: string, which: Schemas["CancelRunRequest"] = {}, options?: CallOptions): Promise<Revision> {
+    return this.#write("POST", `${path(id)}/cancel-run`, which, options);
+  }
+
+  /** Queues the runs of a past time range. If the response has `next_from`, continue from there. */
+  async backfill(
+    id: string,
+    range: Schemas["BackfillRequest"],
+    options?: CallOptions,
+  ): Promise<Schemas["BackfillResponse"]> {
+    return this.#write("POST", `${path(id)}/backfill`, range, options);
+  }
+
+  /** The task's finished runs with their attempts, newest first. */
+  history(id: string, query?: QueryOf<"listFires">, options?: CallOptions): Pager<Schemas["Fire"], Schemas["FirePage"]> {
+    return pager(this.#sender, `${path(id)}/fires`, query, options, (page) => page.fires);
+  }
+
+  /** Says in words what the task is waiting for, or what became of one due time. */
+  async explain(id: string, query?: QueryOf<"explain">, options?: CallOptions): Promise<Schemas["Explanation"]> {
+    return this.#sender.send("GET", `${path(id)}/explain`, { ...options, query });
+  }
+
+  /** The next runs of a schedule, without creating a task. */
+  async preview(
+    body: Schemas["PreviewRequest"],
+    query?: QueryOf<"preview">,
+    options?: CallOptions,
+  ): Promise<Schemas["Preview"]> {
+    return this.#sender.send("POST", "/v1/schedules:preview", { ...options, query, body, safety: "read" });
+  }
+
+  /** A task remembers the keys of its writes, so all of them can be repeated. */
+  #write<T>(method: Method, target: string, body: unknown, options: WriteOptions = {}): Promise<T> {
+    const { ifMatch, ifAbsent, revive, restart, maxWait, dryRun, ...call } = options;
+    return this.#sender.send(method, target, {
+      ...call,
+      body,
+      query: { dry_run: dryRun, revive, restart, max_wait: maxWait },
+      headers: { ...(ifMatch !== undefined && { "if-match": `"${ifMatch}"` }), ...(ifAbsent && { "if-none-match": "*" }) },
+      safety: dryRun ? "read" : "idempotent",
+    });
+  }
+}
+
+/** The runs of all tasks. */
+export class Runs {
+  readonly #sender: Sender;
+
+  constructor(sender: Sender) {
+    this.#sender = sender;
+  }
+
+  /** The finished runs, newest first, or those in progress. */
+  list(filter?: QueryOf<"listRuns">, options?: CallOptions): Pager<Schemas["Run"], Schemas["RunPage"]> {
+    return pager(this.#sender, "/v1/runs", filter, options, (page) => page.runs);
+  }
+
+  /** The failed runs that can be redriven. */
+  failed(filter?: QueryOf<"listFailed">, options?: CallOptions): Pager<Schemas["FailedFire"], Schemas["FailedPage"]> {
+    return pager(this.#sender, "/v1/fires", filter, options, (page) => page.fires);
+  }
+
+  /** Sends failed runs again, chosen by id or by filter. */
+  async redrive(body: Schemas["RedriveRequest"], options?: CallOptions): Promise<Schemas["RedriveResponse"]> {
+    // A filter would select other runs the second time.
+    const safety = body.dry_run ? "read" : body.fires ? "idempotent" : "unsafe";
+    return this.#sender.send("POST", "/v1/fires:redrive", { ...options, body, safety });
+  }
+}
+
+function path(id: string): string {
+  return `/v1/tasks/${segment(id)}`;
+}
+
+function pager<Item, Page extends AnyPage>(
+  sender: Sender,
+  target: string,
+  query: RequestOptions["query"],
+  options: CallOptions | undefined,
+  items: (page: Page) => Item[],
+): Pager<Item, Page> {
+  return new Pager((token) => sender.send<Page>("GET", target, { ...options, query: { ...query, page_token: token } }), items);
+}

@@ -1,0 +1,140 @@
+// A real node on a frozen clock, for any test runner.
+import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
+import { once } from "node:events";
+import { createServer, type RequestListener, type Server } from "node:http";
+import type { AddressInfo } from "node:net";
+import { createInterface } from "node:readline";
+import { Xcron } from "./client.js";
+import { describe, XcronError } from "./errors.js";
+import { segment } from "./sender.js";
+import type { Schemas } from "./types.js";
+import { env } from "./util.js";
+
+export interface TestNodeOptions {
+  /** Where the clock starts. Default: `2027-01-01T00:00:00Z`. */
+  clock?: string | Date | undefined;
+  /** The binary. Default: `XCRON_BIN`, or `xcron` on the `PATH`. */
+  bin?: string | undefined;
+}
+
+export interface AdvanceOptions {
+  /** The real time for which a long job may hold the clock. Default: `10s`. */
+  wait?: string | undefined;
+}
+
+/** A callback that was made while the clock advanced. */
+export interface Attempt {
+  at: string;
+  namespace: string;
+  task: string;
+  fire_id: string;
+  due_at: string;
+  attempt: number;
+  /** Absent if there was no response. */
+  status?: number;
+}
+
+const START_TIMEOUT_MS = 60_000;
+const STOP_TIMEOUT_MS = 10_000;
+
+/** A client of its own node, whose clock moves only when you say so. */
+export class TestNode extends Xcron {
+  readonly #stopNode: () => Promise<void>;
+  readonly #servers: Server[] = [];
+
+  private constructor(
+    readonly url: string,
+    stopNode: () => Promise<void>,
+  ) {
+    // The environment may describe a production cluster.
+    super({ endpoints: url, token: "", namespace: "default" });
+    this.#stopNode = stopNode;
+  }
+
+  static async start(options: TestNodeOptions = {}): Promise<TestNode> {
+    const { clock = "2027-01-01T00:00:00Z", bin = env("XCRON_BIN") ?? "xcron" } = options;
+    // Each XCRON_ variable is a setting of the node. With its stdin, the node ends even if this process is killed.
+    const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith("XCRON_"));
+    const flags = ["dev", "--clock", timestamp(clock), "--port", "0", "--until-stdin-ends"];
+    const child = spawn(bin, flags, { env: Object.fromEntries(inherited) });
+    let log = "";
+    child.on("error", (error) => (log += `${error.message}; set XCRON_BIN, or put xcron on the PATH`));
+    child.stderr.setEncoding("utf8").on("data", (text: string) => (log = (log + text).slice(-4_096)));
+    const closed = new Promise((resolve) => child.once("close", resolve));
+    const stop = async (): Promise<void> => {
+      const timer = setTimeout(() => child.kill("SIGKILL"), STOP_TIMEOUT_MS);
+      child.stdin.destroy();
+      await closed;
+      clearTimeout(timer);
+    };
+    const url = await announcedUrl(child);
+    if (url !== undefined) return new TestNode(url, stop);
+    await stop();
+    throw new XcronError(`${bin} did not start: ${log}`);
+  }
+
+  async now(): Promise<Date> {
+    return new Date((await this.request<{ now: string }>("GET", "/v1/clock")).now);
+  }
+
+  /** Moves the clock by a duration such as `30m`, and returns the callbacks that were made on the way. */
+  advance(by: string, options?: AdvanceOptions): Promise<Attempt[]> {
+    return this.#advance({ ...options, by });
+  }
+
+  /** The same, up to a time. */
+  advanceTo(to: string | Date, options?: AdvanceOptions): Promise<Attempt[]> {
+    return this.#advance({ ...options, to: timestamp(to) });
+  }
+
+  /** The signing secret for tasks with `sign_with: name`. */
+  async secret(name: string, namespace?: string): Promise<string> {
+    const path = `/v1/secrets/${segment(name)}`;
+    return (await this.request<Schemas["SigningSecrets"]>("GET", path, { namespace })).secrets.join(" ");
+  }
+
+  /** Serves an app on a free loopback port until the node stops, and returns its URL. */
+  async serve(app: RequestListener): Promise<string> {
+    const server = createServer(app).listen(0, "127.0.0.1");
+    this.#servers.push(server);
+    await once(server, "listening");
+    return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  }
+
+  /** Stops the node, which removes its data, and the apps. */
+  async stop(): Promise<void> {
+    await this.#stopNode();
+    for (const server of this.#servers.splice(0)) server.close().closeAllConnections();
+  }
+
+  async #advance(body: object): Promise<Attempt[]> {
+    const options = { body, timeoutMs: Infinity, responseType: "text" } as const;
+    const lines = (await this.request<string>("POST", "/v1/clock/advance", options)).split("\n").filter(Boolean);
+    const attempts: Attempt[] = [];
+    try {
+      for (const line of lines) {
+        const { event, ...attempt } = JSON.parse(line) as Attempt & { event: string };
+        if (event === "done") return attempts;
+        if (event === "attempt") attempts.push(attempt);
+      }
+    } catch (cause) {
+      throw new XcronError(`the clock stopped on the way: ${describe(cause)}`, { cause });
+    }
+    throw new XcronError(`the clock stopped on the way: ${lines.at(-1) ?? "no response"}`);
+  }
+}
+
+function timestamp(time: string | Date): string {
+  return time instanceof Date ? time.toISOString() : time;
+}
+
+/** Resolves with `undefined` if the node ends or hangs instead. */
+function announcedUrl(child: ChildProcessWithoutNullStreams): Promise<string | undefined> {
+  let timer: NodeJS.Timeout;
+  return new Promise<string | undefined>((resolve) => {
+    timer = setTimeout(() => resolve(undefined), START_TIMEOUT_MS);
+    child.once("close", () => resolve(undefined));
+    // This goes on reading, so that the node never blocks on a full pipe.
+    createInterface(child.stdout).once("line", (line) => resolve(/^xcron listens on (http:\/\/[\d.]+:\d+)/.exec(line)?.[1]));
+  }).finally(() => clearTimeout(timer));
+}

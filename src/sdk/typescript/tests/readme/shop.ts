@@ -1,0 +1,15 @@
+// Stands in for the user's code in the README's examples, which the check script writes into this folder.
+export const shop = {
+  events: [] as string[],
+  banks: ["north", "south"],
+  async clear(bank: string, due: Date, signal: AbortSignal) {
+    signal.throwIfAborted();
+    this.events.push(`cleared ${bank} ${due.toISOString()}`);
+  },
+  setPrice(sku: string, cents: number) {
+    this.events.push(`${sku} costs ${cents}`);
+  },
+  releaseIfUnpaid(order: string) {
+    this.events.push(`released ${order}`);
+  },
+};
