@@ -1,4 +1,5 @@
-// Writes each TypeScript example of a README to the file that its first line names. Usage: node examples.js README FOLDER
+// Writes each TypeScript example of a README to the file that its first line names.
+// Usage: node examples.js README FOLDER
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { argv } from "node:process";

@@ -25,7 +25,7 @@ interface Settings {
 export type ReceiverOptions = Settings &
   (
     | {
-        /** One or several secrets of `xcron secret NAME`. `undefined` throws, so an unset variable cannot open the door. */
+        /** One or several secrets of `xcron secret NAME`. `undefined`, as from an unset variable, throws. */
         secret: string | readonly string[] | undefined;
         unsigned?: never;
       }

@@ -37,7 +37,11 @@ export type Alerts = Collection<Schemas["Alert"], Schemas["AlertDefinition"]>;
 
 export class Calendars extends Collection<Schemas["Calendar"], Schemas["CalendarDefinition"]> {
   /** Lists the runs that `put` would move, add or remove, in `effect`. */
-  async preview(name: string, body: Schemas["CalendarDefinition"], options?: CallOptions): Promise<Schemas["Calendar"]> {
+  async preview(
+    name: string,
+    body: Schemas["CalendarDefinition"],
+    options?: CallOptions,
+  ): Promise<Schemas["Calendar"]> {
     return this.sender.send("PUT", this.path(name), { ...options, body, query: { dry_run: true }, safety: "read" });
   }
 }

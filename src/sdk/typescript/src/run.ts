@@ -49,7 +49,9 @@ function toRun(fields: Record<string, unknown>, headers: Headers, rawBody: Uint8
   const trigger = (headers.get("xcron-trigger") ?? undefined) as Run["trigger"];
   const due = new Date(String(fields.due));
   if (!isName(id) || !isName(task) || !isName(namespace) || !isCount(attempt) || !isCount(generation)) return undefined;
-  return Number.isNaN(due.getTime()) ? undefined : { id, task, namespace, due, attempt, generation, trigger, body, rawBody };
+  return Number.isNaN(due.getTime())
+    ? undefined
+    : { id, task, namespace, due, attempt, generation, trigger, body, rawBody };
 }
 
 /** Names are kept in the store, whose size a long one would defeat. */

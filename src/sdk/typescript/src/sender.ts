@@ -72,7 +72,8 @@ const RETRY_AFTER_MAX_MS = 30_000;
 const TIMER_MAX_MS = 2 ** 31 - 1;
 const UNSCOPED_ROUTE = new RegExp(`^(${UNSCOPED.join("|").replace(/\{\w+\}/g, "[^/]+")})$`);
 /** The failures to connect that have no `syscall`. */
-const NO_CONNECTION = /^(UND_ERR_CONNECT_TIMEOUT|ERR_TLS_CERT_ALTNAME_INVALID|CERT_\w+|\w*SELF_SIGNED_CERT\w*|UNABLE_TO_\w+)$/;
+const NO_CONNECTION =
+  /^(UND_ERR_CONNECT_TIMEOUT|ERR_TLS_CERT_ALTNAME_INVALID|CERT_\w+|\w*SELF_SIGNED_CERT\w*|UNABLE_TO_\w+)$/;
 
 export class Sender {
   readonly endpoints: readonly string[];

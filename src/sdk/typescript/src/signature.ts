@@ -21,7 +21,8 @@ export class Verifier {
     this.#secrets = texts.map((text) => {
       const bytes = fromBase64(text.replace(/^whsec_/, ""));
       // The least that the specification allows. It also catches the secret's name in place of its value.
-      if (!bytes || bytes.length < 24) throw new TypeError("a signing secret is `whsec_` and at least 24 bytes in base64");
+      if (!bytes || bytes.length < 24)
+        throw new TypeError("a signing secret is `whsec_` and at least 24 bytes in base64");
       return bytes;
     });
     this.#toleranceMs = atLeast(0, "toleranceMs", toleranceMs);
@@ -39,7 +40,9 @@ export class Verifier {
       throw new SignatureError("the timestamp is too far from now");
     }
     const signed = concat([encode(`${header("webhook-id")}.${timestamp}.`), body]);
-    const entries = header("webhook-signature").split(" ").filter((entry) => entry.startsWith("v1,"));
+    const entries = header("webhook-signature")
+      .split(" ")
+      .filter((entry) => entry.startsWith("v1,"));
     const signatures = entries.slice(0, SIGNATURES_MAX).flatMap((entry) => fromBase64(entry.slice(3)) ?? []);
     for (const secret of this.#secrets) {
       const key = await crypto.subtle.importKey("raw", secret, HMAC, false, ["verify"]);

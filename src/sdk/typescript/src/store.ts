@@ -19,7 +19,7 @@ export interface RunStore {
   release(run: Run): void | Promise<void>;
 }
 
-/** The default store, for one process. It forgets the oldest runs and tasks beyond `capacity`, but no run in progress. */
+/** The default store, for one process. Beyond `capacity` it forgets the oldest tasks and finished runs. */
 export class MemoryStore implements RunStore {
   readonly #capacity: number;
   readonly #running = new Set<string>();

@@ -83,7 +83,11 @@ export class Tasks {
   }
 
   /** Runs a task now, in addition to its schedule. */
-  async run(id: string, run: Schemas["RunTaskRequest"] = {}, options?: CallOptions): Promise<Schemas["RunTaskResponse"]> {
+  async run(
+    id: string,
+    run: Schemas["RunTaskRequest"] = {},
+    options?: CallOptions,
+  ): Promise<Schemas["RunTaskResponse"]> {
     return this.#write("POST", `${path(id)}/run`, run, options);
   }
 
@@ -111,7 +115,11 @@ export class Tasks {
   }
 
   /** The task's finished runs with their attempts, newest first. */
-  history(id: string, query?: QueryOf<"listFires">, options?: CallOptions): Pager<Schemas["Fire"], Schemas["FirePage"]> {
+  history(
+    id: string,
+    query?: QueryOf<"listFires">,
+    options?: CallOptions,
+  ): Pager<Schemas["Fire"], Schemas["FirePage"]> {
     return pager(this.#sender, `${path(id)}/fires`, query, options, (page) => page.fires);
   }
 
@@ -136,7 +144,10 @@ export class Tasks {
       ...call,
       body,
       query: { dry_run: dryRun, revive, restart, max_wait: maxWait },
-      headers: { ...(ifMatch !== undefined && { "if-match": `"${ifMatch}"` }), ...(ifAbsent && { "if-none-match": "*" }) },
+      headers: {
+        ...(ifMatch !== undefined && { "if-match": `"${ifMatch}"` }),
+        ...(ifAbsent && { "if-none-match": "*" }),
+      },
       safety: dryRun ? "read" : "idempotent",
     });
   }
@@ -179,5 +190,8 @@ function pager<Item, Page extends AnyPage>(
   options: CallOptions | undefined,
   items: (page: Page) => Item[],
 ): Pager<Item, Page> {
-  return new Pager((token) => sender.send<Page>("GET", target, { ...options, query: { ...query, page_token: token } }), items);
+  return new Pager(
+    (token) => sender.send<Page>("GET", target, { ...options, query: { ...query, page_token: token } }),
+    items,
+  );
 }

@@ -135,6 +135,8 @@ function announcedUrl(child: ChildProcessWithoutNullStreams): Promise<string | u
     timer = setTimeout(() => resolve(undefined), START_TIMEOUT_MS);
     child.once("close", () => resolve(undefined));
     // This goes on reading, so that the node never blocks on a full pipe.
-    createInterface(child.stdout).once("line", (line) => resolve(/^xcron listens on (http:\/\/[\d.]+:\d+)/.exec(line)?.[1]));
+    createInterface(child.stdout).once("line", (line) =>
+      resolve(/^xcron listens on (http:\/\/[\d.]+:\d+)/.exec(line)?.[1]),
+    );
   }).finally(() => clearTimeout(timer));
 }

@@ -15,8 +15,12 @@ const node = sharedNode();
 
 const apps: Record<string, (endpoint: Endpoint) => RequestListener> = {
   "Express 5": (endpoint) => express().post("/", expressHandler(endpoint)).use(express.json()),
-  "Express 4": (endpoint) => express4().use(express4.urlencoded({ extended: false })).post("/", expressHandler(endpoint)),
-  "express.raw()": (endpoint) => express().post("/", express.raw({ type: () => true, limit: "4mb" }), expressHandler(endpoint)),
+  "Express 4": (endpoint) =>
+    express4()
+      .use(express4.urlencoded({ extended: false }))
+      .post("/", expressHandler(endpoint)),
+  "express.raw()": (endpoint) =>
+    express().post("/", express.raw({ type: () => true, limit: "4mb" }), expressHandler(endpoint)),
   "node:http": expressHandler,
   Hono: (endpoint) => {
     const handle = fetchHandler(endpoint);
@@ -36,14 +40,21 @@ async function deliver(callback: Callback) {
 }
 
 describe.each(Object.entries(apps))("%s", (_, app) => {
-  const receiver = async () => new Receiver({ secret: await secretOf(node.xcron), reportOrigins: node.url, onError() {} });
+  const receiver = async () =>
+    new Receiver({ secret: await secretOf(node.xcron), reportOrigins: node.url, onError() {} });
 
   test("a signed callback reaches the handler", async () => {
     const handler = vi.fn();
     const url = await serve(app((await receiver()).handler(handler)));
     const { id, outcome } = await deliver({ url, sign_with: "shop", body: { name: "订单" } });
     expect(outcome.verdict).toBe("delivered");
-    const run = { id: outcome.fire_id, task: id, due: new Date(outcome.due_at), trigger: "schedule", body: { name: "订单" } };
+    const run = {
+      id: outcome.fire_id,
+      task: id,
+      due: new Date(outcome.due_at),
+      trigger: "schedule",
+      body: { name: "订单" },
+    };
     expect(handler.mock.calls).toMatchObject([[run]]);
   });
 
@@ -53,7 +64,9 @@ describe.each(Object.entries(apps))("%s", (_, app) => {
   });
 
   test("only the failed run of a batch is retried", async () => {
-    const handler = vi.fn(({ body, attempt }: Run) => body === "flaky" && attempt === 1 && Promise.reject(new Error("once")));
+    const handler = vi.fn(
+      ({ body, attempt }: Run) => body === "flaky" && attempt === 1 && Promise.reject(new Error("once")),
+    );
     const url = await serve(app((await receiver()).handler(handler)));
     const task = (body: string) => ({
       schedule: { after: "50ms" },
@@ -69,7 +82,9 @@ describe.each(Object.entries(apps))("%s", (_, app) => {
 
   test("a long job is reported", async () => {
     const url = await serve(app((await receiver()).job(() => {})));
-    expect((await deliver({ url, sign_with: "shop", completion: { timeout: "1h" } })).outcome.reason).toBe("job_succeeded");
+    expect((await deliver({ url, sign_with: "shop", completion: { timeout: "1h" } })).outcome.reason).toBe(
+      "job_succeeded",
+    );
   });
 
   test("a body over 4 MiB gets 413", async () => {

@@ -49,7 +49,9 @@ test("ifMatch refuses an old revision", async () => {
 
 test("ifAbsent refuses to replace", async () => {
   await xcron.tasks.put("t", later);
-  await expect(xcron.tasks.put("t", { ...later, name: "new" }, { ifAbsent: true })).rejects.toMatchObject(code("exists"));
+  await expect(xcron.tasks.put("t", { ...later, name: "new" }, { ifAbsent: true })).rejects.toMatchObject(
+    code("exists"),
+  );
 });
 
 test("revive takes a deleted id", async () => {
@@ -121,7 +123,9 @@ test("a failed run is listed and redriven", async () => {
 });
 
 test("a schedule is previewed", async () => {
-  expect((await xcron.tasks.preview({ schedule: { cron: "@daily" }, count: 3 }, { language: "zh" })).next).toHaveLength(3);
+  expect((await xcron.tasks.preview({ schedule: { cron: "@daily" }, count: 3 }, { language: "zh" })).next).toHaveLength(
+    3,
+  );
 });
 
 test("a calendar is put, previewed, read and deleted", async () => {

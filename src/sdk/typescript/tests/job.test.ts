@@ -21,7 +21,8 @@ describe("with a real node", () => {
       await eventually(async () => expect((await node.xcron.tasks.get(id)).status).toBe("finished"));
       return (await node.xcron.tasks.history(id).toArray())[0];
     };
-    const running = (fields = {}) => eventually(async () => expect((await node.xcron.tasks.get(id)).running).toMatchObject([fields]));
+    const running = (fields = {}) =>
+      eventually(async () => expect((await node.xcron.tasks.get(id)).running).toMatchObject([fields]));
     return { id, outcome, running };
   }
 
@@ -83,11 +84,22 @@ describe("with scripted nodes and fake timers", () => {
       reports.push({ url, ...JSON.parse(String(body)) });
       return respond(url);
     };
-    const receiver = new Receiver({ secret: SECRET, reportOrigins: ["http://a.test", "http://b.test"], fetch, onError, store });
+    const receiver = new Receiver({
+      secret: SECRET,
+      reportOrigins: ["http://a.test", "http://b.test"],
+      fetch,
+      onError,
+      store,
+    });
     const endpoint = receiver.job(handler);
     const send = async (token = "run1.first", heartbeat = "9") => {
-      const terms = { "xcron-report-origins": "http://other.test", "xcron-job-timeout": "60", "xcron-job-heartbeat": heartbeat };
-      return (await endpoint(...callback({ ...terms, "xcron-report-url": `http://other.test/v1/reports/${token}` }))).status;
+      const terms = {
+        "xcron-report-origins": "http://other.test",
+        "xcron-job-timeout": "60",
+        "xcron-job-heartbeat": heartbeat,
+      };
+      return (await endpoint(...callback({ ...terms, "xcron-report-url": `http://other.test/v1/reports/${token}` })))
+        .status;
     };
     return { receiver, reports, respond, handler, onError, send };
   }

@@ -76,7 +76,8 @@ test("acknowledged writes exist once, and nothing is repeated unsafely", { timeo
       await writes[kind](xcron, name);
     } catch (error) {
       if (error instanceof UnknownOutcomeError) result = "unknown";
-      else if (error instanceof NotSentError || (error instanceof RejectedError && error.status === 503)) result = "not applied";
+      else if (error instanceof NotSentError || (error instanceof RejectedError && error.status === 503))
+        result = "not applied";
       else throw error;
     }
     calls.push({ kind, name, result });

@@ -11,7 +11,14 @@ function receiving(work: Handler<unknown> = () => {}, options: { store?: RunStor
 }
 
 const fail = () => Promise.reject(new Error("ledger is locked"));
-const item = (id: string, generation = 1) => ({ id, task: "t", due: "2027-01-01T08:00:00Z", attempt: 1, generation, body: id });
+const item = (id: string, generation = 1) => ({
+  id,
+  task: "t",
+  due: "2027-01-01T08:00:00Z",
+  attempt: 1,
+  generation,
+  body: id,
+});
 const batch = (items: unknown[]) => callback({ "xcron-batch": String(items.length) }, JSON.stringify(items));
 
 test.each([{}, { secret: undefined }, { secret: "" }, { unsigned: "false" }, { secret: SECRET, unsigned: true }])(

@@ -128,7 +128,11 @@ describe("on real sockets", () => {
   });
 
   test("the timeout covers the body", async () => {
-    const xcron = new Xcron({ endpoints: await serve((_, response) => response.write("{")), retries: 0, timeoutMs: 100 });
+    const xcron = new Xcron({
+      endpoints: await serve((_, response) => response.write("{")),
+      retries: 0,
+      timeoutMs: 100,
+    });
     await expect(xcron.tasks.get("t")).rejects.toThrow(/timed out/);
   });
 
@@ -158,7 +162,9 @@ describe("arguments", () => {
   });
 
   test("defaults come from the environment", async () => {
-    vi.stubEnv("XCRON_API", "http://x.test/, http://y.test/api/").stubEnv("XCRON_TOKEN", "k").stubEnv("XCRON_NAMESPACE", "n");
+    vi.stubEnv("XCRON_API", "http://x.test/, http://y.test/api/")
+      .stubEnv("XCRON_TOKEN", "k")
+      .stubEnv("XCRON_NAMESPACE", "n");
     const { xcron, sent } = scripted([refused()], { endpoints: undefined });
     await xcron.tasks.get("t");
     expect(sent[1].url.href).toBe("http://y.test/api/v1/tasks/t?namespace=n");
@@ -200,7 +206,10 @@ describe("paging", () => {
   });
 
   test("a missing group is an error after the other items", async () => {
-    const { xcron } = scripted([page(["a"], "next", { incomplete: [{ group: 1, reason: "down" }] }), page(["b"], null)]);
+    const { xcron } = scripted([
+      page(["a"], "next", { incomplete: [{ group: 1, reason: "down" }] }),
+      page(["b"], null),
+    ]);
     const items: unknown[] = [];
     await expect(async () => {
       for await (const item of xcron.tasks.list()) items.push(item);
