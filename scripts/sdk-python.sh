@@ -1,0 +1,66 @@
+#!/usr/bin/env bash
+# Checks the Python SDK: lints, types, generated code, and the tests against a wheel installed outside the checkout.
+# Usage: scripts/sdk-python.sh [--renew] PROGRAM. The tools are installed from PyPI into the target folder.
+# With --renew, it only regenerates the types from the OpenAPI document of PROGRAM.
+set -euo pipefail
+usage='usage: scripts/sdk-python.sh [--renew] PROGRAM'
+renew='' program=''
+for argument in "$@"; do
+    case $argument in
+    --renew) renew=yes ;;
+    -*) echo "$usage" >&2 && exit 2 ;;
+    *) program=$(realpath "$argument") ;;
+    esac
+done
+[ -f "$program" ] && [ -x "$program" ] || { echo "$usage" >&2 && exit 2; }
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+tools=$(realpath -m "${CARGO_TARGET_DIR:-$PWD/target}/sdk-python")
+cd src/sdk/python
+
+not_run() {
+    echo "NOT RUN: $1"
+    # A renewal that did nothing must not look like a success.
+    [ -z "$renew" ] || exit 1
+    exit 0
+}
+python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null ||
+    not_run 'the Python SDK needs python3, 3.11 or newer, with venv'
+pip() { timeout 240 "$tools/venv/bin/python" -m pip --disable-pip-version-check --quiet "$@"; }
+wanted=$(python3 -VV && echo "$tools" && cat tools/requirements.txt)
+if [ "$wanted" != "$(cat "$tools/venv/installed" 2>/dev/null)" ]; then
+    python3 -m venv --clear "$tools/venv"
+    if ! pip install --no-compile -r tools/requirements.txt; then
+        # If the registry responds, the requirements are at fault.
+        pip index versions --retries 0 httpx >/dev/null 2>&1 && exit 1
+        not_run 'the tools of the Python SDK need PyPI'
+    fi
+    echo "$wanted" >"$tools/venv/installed"
+fi
+PATH=$tools/venv/bin:$PATH
+export PYTHONPYCACHEPREFIX=$tools/pycache RUFF_NO_CACHE=true
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+generated=src/xcron/_generated
+python tools/generate.py "$program" "$work/generated"
+ruff check --quiet --config pyproject.toml --select F401,I,RUF022 --fix "$work/generated"
+ruff format --quiet --config pyproject.toml "$work/generated"
+if [ -n "$renew" ]; then
+    rm -rf "$generated"
+    cp -r "$work/generated" "$generated"
+    exit
+fi
+diff -ru --exclude __pycache__ "$generated" "$work/generated" ||
+    { echo 'The generated types are stale. Run: scripts/sdk-python.sh --renew PROGRAM' >&2 && exit 1; }
+
+ruff check --quiet
+ruff format --quiet --diff
+mypy --strict --cache-dir "$tools/mypy"
+
+pip wheel --no-build-isolation --no-deps --no-index --wheel-dir "$work" .
+pip install --no-deps --no-index --no-compile --root-user-action ignore --target "$work/site" "$work"/xcron-*.whl
+cp -r tests README.md pyproject.toml "$work"
+cd "$work"
+# The bytecode of a temporary folder would pile up in the cache.
+trap 'rm -rf "$work" "$PYTHONPYCACHEPREFIX$work"' EXIT
+XCRON_BIN=$program PYTHONPATH=$work/site timeout 600 python -m pytest -q -p no:cacheprovider --basetemp "$work/tmp" tests

@@ -1,0 +1,352 @@
+"""The API's operations: each function describes a request, and both clients turn it into a method."""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from datetime import datetime, timedelta
+from typing import Any, Generic, NotRequired, TypeVar, Unpack
+from urllib.parse import quote
+
+from . import types as t
+from ._errors import IncompleteListError
+from ._exchange import Call, Effect
+
+T = TypeVar("T")
+
+READ, IDEMPOTENT, UNREPEATABLE = Effect.READ, Effect.IDEMPOTENT, Effect.UNREPEATABLE
+
+
+class TaskWritten(t.TaskRevision):
+    """The result of creating or changing a task."""
+
+    notes: NotRequired[list[str]]
+
+
+@dataclass
+class Pages(Generic[T]):
+    """A position in a list. `next` is the request for the next page, or `None` after the last."""
+
+    next: Call[dict[str, Any]] | None
+    items: str
+    missing: list[t.MissingGroup] = field(default_factory=list)
+
+    def turn(self, page: dict[str, Any]) -> list[T]:
+        assert self.next
+        # A short or empty page is not the end.
+        token = page.get("next_page_token")
+        self.next = replace(self.next, params={**self.next.params, "page_token": token}) if token else None
+        self.missing += [group for group in page.get("incomplete", []) if group not in self.missing]
+        return list(page[self.items])
+
+    def end(self) -> None:
+        if self.missing:
+            raise IncompleteListError(self.missing)
+
+
+def _path(kind: str, name: str, action: str = "") -> str:
+    if not name:
+        raise ValueError("an id or name must not be empty")
+    # httpx would resolve the segments "." and "..".
+    segment = name.replace(".", "%2E") if name in (".", "..") else quote(name, safe=":")
+    return f"/v1/{kind}/{segment}{action}"
+
+
+def _if_match(revision: int | None) -> dict[str, str | None]:
+    return {"if-match": None if revision is None else f'"{revision}"'}
+
+
+def _action(task_id: str, action: str, key: str | None, body: object = None) -> Call[Any]:
+    return Call("POST", _path("tasks", task_id, f"/{action}"), IDEMPOTENT, body, idempotency_key=key)
+
+
+def request(
+    method: str,
+    path: str,
+    *,
+    json: object = None,
+    params: Mapping[str, object] | None = None,
+    headers: Mapping[str, str] | None = None,
+    idempotency_key: str | None = None,
+    idempotent: bool = False,
+    failover: bool = True,
+) -> Call[Any]:
+    """Calls any route that does not stream. Returns the parsed JSON, or else the bytes of the response.
+
+    A write that a node may have received is repeated only if you declare it `idempotent`.
+    Pass `failover=False` for routes that concern a single node.
+    """
+    # Without the slash, a path could extend the host's name, and take the token elsewhere.
+    if not path.startswith("/") or "?" in path or "#" in path or not path.isprintable():
+        raise ValueError("the path must start with '/', and the query belongs in `params`")
+    method = method.upper()
+    effect = READ if method in ("GET", "HEAD") else IDEMPOTENT if idempotent else UNREPEATABLE
+    return Call(
+        method, path, effect, json, params or {}, headers or {}, idempotency_key, allow_bytes=True, failover=failover
+    )
+
+
+# Single tasks
+
+
+def create_task(*, idempotency_key: str | None = None, **task: Unpack[t.NewTask]) -> Call[TaskWritten]:
+    """Creates a task. It also succeeds if an identical task has this `id`."""
+    return Call("POST", "/v1/tasks", IDEMPOTENT, task, idempotency_key=idempotency_key)
+
+
+def put_task(
+    task_id: str,
+    /,
+    *,
+    if_match: int | None = None,
+    if_absent: bool = False,
+    revive: bool = False,
+    restart: bool = False,
+    max_wait: str | timedelta | None = None,
+    idempotency_key: str | None = None,
+    **definition: Unpack[t.Definition],
+) -> Call[TaskWritten]:
+    """Creates a task, or replaces its whole definition.
+
+    `if_match` is the revision that it must have. `revive` takes the id of a deleted task.
+    `restart` counts `schedule.after` from now, up to `max_wait` from the first restart.
+    """
+    params = {"revive": revive or None, "restart": restart or None, "max_wait": max_wait}
+    headers = {**_if_match(if_match), "if-none-match": "*" if if_absent else None}
+    return Call("PUT", _path("tasks", task_id), IDEMPOTENT, definition, params, headers, idempotency_key)
+
+
+def patch_task(
+    task_id: str,
+    /,
+    *,
+    if_match: int | None = None,
+    idempotency_key: str | None = None,
+    **patch: Unpack[t.DefinitionPatch],
+) -> Call[TaskWritten]:
+    """Changes the given fields, as a JSON Merge Patch: `None` restores a field's default."""
+    return Call("PATCH", _path("tasks", task_id), IDEMPOTENT, patch, {}, _if_match(if_match), idempotency_key)
+
+
+def get_task(task_id: str, /, *, stale: bool = False) -> Call[t.Task]:
+    """Reads a task. With `stale`, any replica may respond, even without a leader."""
+    return Call("GET", _path("tasks", task_id), READ, params={"consistency": "stale" if stale else None})
+
+
+def delete_task(
+    task_id: str, /, *, if_match: int | None = None, idempotency_key: str | None = None
+) -> Call[t.TaskDeleted]:
+    """Deletes a task. No attempt starts after the response, whose `fired` says whether one was sent before."""
+    return Call("DELETE", _path("tasks", task_id), IDEMPOTENT, None, {}, _if_match(if_match), idempotency_key)
+
+
+def pause_task(
+    task_id: str, /, *, idempotency_key: str | None = None, **pause: Unpack[t.PauseRequest]
+) -> Call[t.TaskRevision]:
+    """Pauses a task."""
+    return _action(task_id, "pause", idempotency_key, pause)
+
+
+def resume_task(task_id: str, /, *, idempotency_key: str | None = None) -> Call[t.TaskRevision]:
+    """Ends the pause of a task."""
+    return _action(task_id, "resume", idempotency_key)
+
+
+def run_task(task_id: str, /, *, identify: bool = False, idempotency_key: str | None = None) -> Call[t.RunTaskResponse]:
+    """Runs a task now, in addition to its schedule. With `identify`, the result has the new `run`."""
+    return _action(task_id, "run", idempotency_key, {"identify": True} if identify else None)
+
+
+def touch_task(
+    task_id: str, /, *, idempotency_key: str | None = None, **touch: Unpack[t.TouchRequest]
+) -> Call[t.TaskRevision]:
+    """Reschedules the next run."""
+    return _action(task_id, "touch", idempotency_key, touch)
+
+
+def skip_next(task_id: str, /, *, idempotency_key: str | None = None) -> Call[t.TaskRevision]:
+    """Skips the next run."""
+    return _action(task_id, "skip-next", idempotency_key)
+
+
+def backfill(
+    task_id: str, /, start: str | datetime, end: str | datetime, *, idempotency_key: str | None = None
+) -> Call[t.BackfillResponse]:
+    """Runs the due times from `start` until before `end`. If the result has `next_from`, continue from there."""
+    period: t.BackfillRequest = {"from": start, "to": end}
+    return _action(task_id, "backfill", idempotency_key, period)
+
+
+def cancel_run(
+    task_id: str, /, *, idempotency_key: str | None = None, **which: Unpack[t.CancelRunRequest]
+) -> Call[t.TaskRevision]:
+    """Cancels the runs that are running or waiting for a retry, or the one with `fire_id`."""
+    return _action(task_id, "cancel-run", idempotency_key, which)
+
+
+def task_history(task_id: str, /, *, page_size: int | None = None) -> Pages[t.Fire]:
+    """Iterates over the finished runs of a task, newest first, with their attempts."""
+    return Pages(Call("GET", _path("tasks", task_id, "/fires"), READ, params={"page_size": page_size}), "fires")
+
+
+def explain_task(task_id: str, /, **query: Unpack[t.ExplainQuery]) -> Call[t.Explanation]:
+    """Says in words what a task is waiting for, or what became of the time `due`."""
+    return Call("GET", _path("tasks", task_id, "/explain"), READ, params=query)
+
+
+def preview_task(**task: Unpack[t.NewTask]) -> Call[t.Explanation]:
+    """Validates and explains a new task without storing it."""
+    return Call("POST", "/v1/tasks", READ, task, {"dry_run": True})
+
+
+def preview_schedule(**preview: Unpack[t.PreviewRequest]) -> Call[t.Preview]:
+    """Shows the next runs of a schedule."""
+    return Call("POST", "/v1/schedules:preview", READ, preview)
+
+
+# Many tasks
+
+
+def list_tasks(**query: Unpack[t.TaskQuery]) -> Pages[t.Task]:
+    """Iterates over the tasks that match."""
+    return Pages(Call("GET", "/v1/tasks", READ, params=query), "tasks")
+
+
+def _doubt_failures(results: list[t.BatchResult]) -> None:
+    # The node speaks only of this attempt. The lost one may have applied an item that has failed now.
+    for result in results:
+        if problem := result.get("problem"):
+            problem["certainty"] = "unknown"
+
+
+def batch(items: Iterable[t.BatchItem], /, *, idempotency_key: str | None = None) -> Call[list[t.BatchResult]]:
+    """Creates and deletes many tasks. Each item has its own result, and is not retried: check its `problem`."""
+    return Call(
+        "POST",
+        "/v1/tasks:batch",
+        IDEMPOTENT,
+        list(items),
+        idempotency_key=idempotency_key,
+        pick="results",
+        after_doubt=_doubt_failures,
+    )
+
+
+def list_runs(**query: Unpack[t.RunQuery]) -> Pages[t.Run]:
+    """Iterates over the finished runs of all tasks, newest first, or over those with another `status`."""
+    return Pages(Call("GET", "/v1/runs", READ, params=query), "runs")
+
+
+def list_failed(**query: Unpack[t.FailedQuery]) -> Pages[t.FailedFire]:
+    """Iterates over the failed runs that can be redriven."""
+    return Pages(Call("GET", "/v1/fires", READ, params=query), "fires")
+
+
+def redrive(*, idempotency_key: str | None = None, **which: Unpack[t.RedriveRequest]) -> Call[t.RedriveResponse]:
+    """Sends failed runs again: those in `fires`, or one page of those that match a filter."""
+    # A filter would select other runs the second time.
+    effect = READ if which.get("dry_run") else IDEMPOTENT if which.get("fires") else UNREPEATABLE
+    return Call("POST", "/v1/fires:redrive", effect, which, idempotency_key=idempotency_key)
+
+
+def get_secrets(name: str, /) -> Call[list[str]]:
+    """Reads the secrets that verify callbacks with this `sign_with`: two during a rotation, otherwise one."""
+    return Call("GET", _path("secrets", name), READ, pick="secrets")
+
+
+# Calendars
+
+
+def list_calendars() -> Call[list[t.Calendar]]:
+    """Lists the calendars."""
+    return Call("GET", "/v1/calendars", READ, pick="calendars")
+
+
+def get_calendar(name: str, /) -> Call[t.Calendar]:
+    """Reads a calendar."""
+    return Call("GET", _path("calendars", name), READ)
+
+
+def put_calendar(name: str, /, *, dry_run: bool = False, **calendar: Unpack[t.CalendarDefinition]) -> Call[t.Calendar]:
+    """Creates or replaces a calendar, and moves the runs of its tasks. A dry run lists them in `effect`."""
+    effect = READ if dry_run else IDEMPOTENT
+    return Call("PUT", _path("calendars", name), effect, calendar, {"dry_run": dry_run or None})
+
+
+def delete_calendar(name: str, /) -> Call[t.Removed]:
+    """Deletes a calendar that no pending task uses."""
+    return Call("DELETE", _path("calendars", name), UNREPEATABLE)
+
+
+# Flows
+
+
+def list_flows(*, activity: bool = False) -> Call[list[t.Flow]]:
+    """Lists the flows, with their current load if `activity` is set."""
+    return Call("GET", "/v1/flows", READ, params={"activity": activity or None}, pick="flows")
+
+
+def get_flow(name: str, /) -> Call[t.Flow]:
+    """Reads a flow, by its name or its target."""
+    return Call("GET", _path("flows", name), READ)
+
+
+def put_flow(name: str, /, **limits: Unpack[t.FlowLimits]) -> Call[t.Flow]:
+    """Replaces the limits of a flow."""
+    return Call("PUT", _path("flows", name), IDEMPOTENT, limits)
+
+
+def pause_flow(name: str, /, **pause: Unpack[t.PauseFlow]) -> Call[t.Flow]:
+    """Holds back the callbacks of a flow's tasks."""
+    return Call("POST", _path("flows", name, "/pause"), IDEMPOTENT, pause)
+
+
+def resume_flow(name: str, /) -> Call[t.Flow]:
+    """Ends the pause of a flow."""
+    return Call("POST", _path("flows", name, "/resume"), IDEMPOTENT)
+
+
+# Channels and alert rules
+
+
+def list_channels() -> Call[list[t.Channel]]:
+    """Lists the channels, without their secrets."""
+    return Call("GET", "/v1/channels", READ, pick="channels")
+
+
+def get_channel(name: str, /) -> Call[t.Channel]:
+    """Reads a channel, without its secrets."""
+    return Call("GET", _path("channels", name), READ)
+
+
+def put_channel(name: str, /, **channel: Unpack[t.ChannelDefinition]) -> Call[t.Channel]:
+    """Creates or replaces a channel. A secret that is `***` keeps its stored value."""
+    return Call("PUT", _path("channels", name), IDEMPOTENT, channel)
+
+
+def delete_channel(name: str, /) -> Call[t.Removed]:
+    """Deletes a channel that no alert rule uses."""
+    return Call("DELETE", _path("channels", name), UNREPEATABLE)
+
+
+def test_channel(name: str, /) -> Call[t.ChannelTest]:
+    """Sends one test message. One that the service refuses is not an error: check `sent`."""
+    return Call("POST", _path("channels", name, "/test"), UNREPEATABLE)
+
+
+def list_alerts() -> Call[list[t.Alert]]:
+    """Lists the alert rules."""
+    return Call("GET", "/v1/alerts", READ, pick="alerts")
+
+
+def get_alert(name: str, /) -> Call[t.Alert]:
+    """Reads an alert rule."""
+    return Call("GET", _path("alerts", name), READ)
+
+
+def put_alert(name: str, /, **alert: Unpack[t.AlertDefinition]) -> Call[t.Alert]:
+    """Creates or replaces an alert rule. Its channels must exist."""
+    return Call("PUT", _path("alerts", name), IDEMPOTENT, alert)
+
+
+def delete_alert(name: str, /) -> Call[t.Removed]:
+    """Deletes an alert rule."""
+    return Call("DELETE", _path("alerts", name), UNREPEATABLE)

@@ -1,0 +1,223 @@
+"""The blocking client and the asyncio client, which differ only in how they wait."""
+
+import inspect
+import math
+import os
+import ssl
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+
+import httpx
+
+from . import _calls
+from ._calls import Pages
+from ._drivers import send, send_async, tls_context
+from ._exchange import Call, Settings, header_value, parse_endpoints
+
+P = ParamSpec("P")
+T = TypeVar("T")
+Transport = TypeVar("Transport")
+
+
+def _describe(method: Callable[..., object], call: Callable[..., object]) -> None:
+    """Gives a method the name, docstring and parameters of its call, for `help()` and for mocks."""
+    own = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)
+    method.__name__ = method.__qualname__ = call.__name__
+    method.__doc__ = call.__doc__
+    vars(method)["__signature__"] = inspect.Signature([own, *inspect.signature(call).parameters.values()])
+
+
+def _method(call: Callable[P, Call[T]]) -> Callable[Concatenate["Client", P], T]:
+    def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return send(self._transport, self._settings, call(*args, **kwargs))
+
+    _describe(method, call)
+    return method
+
+
+def _iterator(call: Callable[P, Pages[T]]) -> Callable[Concatenate["Client", P], Iterator[T]]:
+    def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
+        pages = call(*args, **kwargs)
+        while pages.next:
+            yield from pages.turn(send(self._transport, self._settings, pages.next))
+        pages.end()
+
+    _describe(method, call)
+    return method
+
+
+def _async_method(call: Callable[P, Call[T]]) -> Callable[Concatenate["AsyncClient", P], Coroutine[Any, Any, T]]:
+    async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return await send_async(self._transport, self._settings, call(*args, **kwargs))
+
+    _describe(method, call)
+    return method
+
+
+def _async_iterator(call: Callable[P, Pages[T]]) -> Callable[Concatenate["AsyncClient", P], AsyncIterator[T]]:
+    async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> AsyncIterator[T]:
+        pages = call(*args, **kwargs)
+        while pages.next:
+            for item in pages.turn(await send_async(self._transport, self._settings, pages.next)):
+                yield item
+        pages.end()
+
+    _describe(method, call)
+    return method
+
+
+class _BaseClient(Generic[Transport]):
+    def __init__(
+        self,
+        api: str | Sequence[str] | None = None,
+        *,
+        token: str | None = None,
+        namespace: str | None = None,
+        timeout: float = Settings.timeout,
+        retries: int = Settings.retries,
+        max_response_bytes: int = Settings.max_response_bytes,
+        ca_file: str | os.PathLike[str] | None = None,
+        transport: Transport | None = None,
+    ) -> None:
+        """`api` is the URL of one node or several. `timeout` is in seconds, for each attempt.
+
+        The defaults come from XCRON_API, XCRON_TOKEN, XCRON_NAMESPACE and XCRON_CA_FILE.
+        An empty `token` or `namespace` means none, whatever the environment says.
+        """
+        if not 0 < timeout < math.inf or retries < 0 or max_response_bytes < 1:
+            raise ValueError("timeout and max_response_bytes must be positive and finite, and retries at least 0")
+        if transport is not None and ca_file is not None:
+            raise ValueError("a transport has its own TLS settings, so ca_file would be ignored")
+        api = (os.environ.get("XCRON_API") or "http://127.0.0.1:8000") if api is None else api
+        token = (os.environ.get("XCRON_TOKEN", "") if token is None else token).strip()
+        namespace = os.environ.get("XCRON_NAMESPACE") if namespace is None else namespace
+        self._settings = Settings(
+            endpoints=parse_endpoints(api),
+            token=header_value("the token", token) if token else None,
+            namespace=namespace or None,
+            timeout=timeout,
+            retries=retries,
+            max_response_bytes=max_response_bytes,
+        )
+        self._transport = self._default_transport(tls_context(ca_file)) if transport is None else transport
+
+    def _default_transport(self, tls: ssl.SSLContext) -> Transport:
+        raise NotImplementedError
+
+
+class Client(_BaseClient[httpx.BaseTransport]):
+    """A blocking client. Threads may share one."""
+
+    def _default_transport(self, tls: ssl.SSLContext) -> httpx.BaseTransport:
+        return httpx.HTTPTransport(verify=tls)
+
+    def close(self) -> None:
+        """Closes the connections."""
+        self._transport.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    request = _method(_calls.request)
+    create_task = _method(_calls.create_task)
+    put_task = _method(_calls.put_task)
+    patch_task = _method(_calls.patch_task)
+    get_task = _method(_calls.get_task)
+    delete_task = _method(_calls.delete_task)
+    pause_task = _method(_calls.pause_task)
+    resume_task = _method(_calls.resume_task)
+    run_task = _method(_calls.run_task)
+    touch_task = _method(_calls.touch_task)
+    skip_next = _method(_calls.skip_next)
+    backfill = _method(_calls.backfill)
+    cancel_run = _method(_calls.cancel_run)
+    task_history = _iterator(_calls.task_history)
+    explain_task = _method(_calls.explain_task)
+    preview_task = _method(_calls.preview_task)
+    preview_schedule = _method(_calls.preview_schedule)
+    list_tasks = _iterator(_calls.list_tasks)
+    batch = _method(_calls.batch)
+    list_runs = _iterator(_calls.list_runs)
+    list_failed = _iterator(_calls.list_failed)
+    redrive = _method(_calls.redrive)
+    get_secrets = _method(_calls.get_secrets)
+    list_calendars = _method(_calls.list_calendars)
+    get_calendar = _method(_calls.get_calendar)
+    put_calendar = _method(_calls.put_calendar)
+    delete_calendar = _method(_calls.delete_calendar)
+    list_flows = _method(_calls.list_flows)
+    get_flow = _method(_calls.get_flow)
+    put_flow = _method(_calls.put_flow)
+    pause_flow = _method(_calls.pause_flow)
+    resume_flow = _method(_calls.resume_flow)
+    list_channels = _method(_calls.list_channels)
+    get_channel = _method(_calls.get_channel)
+    put_channel = _method(_calls.put_channel)
+    delete_channel = _method(_calls.delete_channel)
+    test_channel = _method(_calls.test_channel)
+    list_alerts = _method(_calls.list_alerts)
+    get_alert = _method(_calls.get_alert)
+    put_alert = _method(_calls.put_alert)
+    delete_alert = _method(_calls.delete_alert)
+
+
+class AsyncClient(_BaseClient[httpx.AsyncBaseTransport]):
+    """An asyncio client, with the methods of `Client`. Use it on one event loop."""
+
+    def _default_transport(self, tls: ssl.SSLContext) -> httpx.AsyncBaseTransport:
+        return httpx.AsyncHTTPTransport(verify=tls)
+
+    async def aclose(self) -> None:
+        """Closes the connections."""
+        await self._transport.aclose()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+    request = _async_method(_calls.request)
+    create_task = _async_method(_calls.create_task)
+    put_task = _async_method(_calls.put_task)
+    patch_task = _async_method(_calls.patch_task)
+    get_task = _async_method(_calls.get_task)
+    delete_task = _async_method(_calls.delete_task)
+    pause_task = _async_method(_calls.pause_task)
+    resume_task = _async_method(_calls.resume_task)
+    run_task = _async_method(_calls.run_task)
+    touch_task = _async_method(_calls.touch_task)
+    skip_next = _async_method(_calls.skip_next)
+    backfill = _async_method(_calls.backfill)
+    cancel_run = _async_method(_calls.cancel_run)
+    task_history = _async_iterator(_calls.task_history)
+    explain_task = _async_method(_calls.explain_task)
+    preview_task = _async_method(_calls.preview_task)
+    preview_schedule = _async_method(_calls.preview_schedule)
+    list_tasks = _async_iterator(_calls.list_tasks)
+    batch = _async_method(_calls.batch)
+    list_runs = _async_iterator(_calls.list_runs)
+    list_failed = _async_iterator(_calls.list_failed)
+    redrive = _async_method(_calls.redrive)
+    get_secrets = _async_method(_calls.get_secrets)
+    list_calendars = _async_method(_calls.list_calendars)
+    get_calendar = _async_method(_calls.get_calendar)
+    put_calendar = _async_method(_calls.put_calendar)
+    delete_calendar = _async_method(_calls.delete_calendar)
+    list_flows = _async_method(_calls.list_flows)
+    get_flow = _async_method(_calls.get_flow)
+    put_flow = _async_method(_calls.put_flow)
+    pause_flow = _async_method(_calls.pause_flow)
+    resume_flow = _async_method(_calls.resume_flow)
+    list_channels = _async_method(_calls.list_channels)
+    get_channel = _async_method(_calls.get_channel)
+    put_channel = _async_method(_calls.put_channel)
+    delete_channel = _async_method(_calls.delete_channel)
+    test_channel = _async_method(_calls.test_channel)
+    list_alerts = _async_method(_calls.list_alerts)
+    get_alert = _async_method(_calls.get_alert)
+    put_alert = _async_method(_calls.put_alert)
+    delete_alert = _async_method(_calls.delete_alert)

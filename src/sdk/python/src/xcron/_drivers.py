@@ -1,0 +1,60 @@
+"""The I/O of an exchange, blocking and with asyncio.
+
+Both use an httpx transport rather than an `httpx.Client`, which would log every URL: that of a report is a credential.
+"""
+
+import asyncio
+import os
+import ssl
+import time
+from contextlib import aclosing, closing
+from typing import TypeVar
+
+import httpx
+
+from ._errors import XcronError
+from ._exchange import Call, Exchange, Settings
+
+T = TypeVar("T")
+
+_FAILURES = (XcronError, httpx.RequestError, TimeoutError)
+
+
+def tls_context(ca_file: str | os.PathLike[str] | None) -> ssl.SSLContext:
+    context = httpx.create_ssl_context()
+    if ca_file := ca_file or os.environ.get("XCRON_CA_FILE"):
+        context.load_verify_locations(ca_file)
+    return context
+
+
+def send(transport: httpx.BaseTransport, settings: Settings, call: Call[T]) -> T:
+    exchange = Exchange(settings, call)
+    while True:
+        deadline = time.monotonic() + settings.timeout
+        try:
+            with closing(transport.handle_request(exchange.request())) as response:
+                for chunk in response.iter_bytes():
+                    exchange.receive(chunk)
+                    # httpx limits each read, but not their sum.
+                    if time.monotonic() > deadline:
+                        raise TimeoutError
+            return exchange.result(response)
+        except _FAILURES as error:
+            pause = exchange.retry(error)
+        time.sleep(pause)
+
+
+async def send_async(transport: httpx.AsyncBaseTransport, settings: Settings, call: Call[T]) -> T:
+    exchange = Exchange(settings, call)
+    while True:
+        try:
+            async with (
+                asyncio.timeout(settings.timeout),
+                aclosing(await transport.handle_async_request(exchange.request())) as response,
+            ):
+                async for chunk in response.aiter_bytes():
+                    exchange.receive(chunk)
+            return exchange.result(response)
+        except _FAILURES as error:
+            pause = exchange.retry(error)
+        await asyncio.sleep(pause)

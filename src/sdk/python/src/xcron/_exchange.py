@@ -1,0 +1,258 @@
+"""One call, from its first attempt to its result: encoding, retries and failover. It does no I/O."""
+
+import enum
+import json
+import random
+import re
+import uuid
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import date, timedelta
+from typing import Any, Generic, TypeVar
+
+import httpx
+
+from ._errors import (
+    NoResponseError,
+    NotSentError,
+    RejectedError,
+    ResponseTooLargeError,
+    UnexpectedResponseError,
+    UnknownOutcomeError,
+    XcronError,
+)
+from ._generated.routes import UNSCOPED
+
+T = TypeVar("T")
+
+# The first pause between retries, which doubles up to the second value. An election takes about a second.
+BACKOFF = (0.2, 2.0)
+# A longer Retry-After is left to the caller.
+RETRY_AFTER_MAX = 30.0
+CONNECT_TIMEOUT = 3.0
+_UNSCOPED = re.compile("|".join(UNSCOPED))
+_HEADER_VALUE = re.compile(r"[!-~]([ -~]*[!-~])?")
+# These are raised before the first byte of a request is written.
+_NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.ProxyError)
+
+
+class Effect(enum.Enum):
+    """What a request does, which decides whether it is sent again after a node may have received it."""
+
+    READ = enum.auto()
+    # It sets a value, or the node recognizes the repeat by its idempotency key.
+    IDEMPOTENT = enum.auto()
+    UNREPEATABLE = enum.auto()
+
+
+@dataclass(frozen=True)
+class Call(Generic[T]):
+    """A request without its endpoint, whose result is a `T`."""
+
+    method: str
+    path: str
+    effect: Effect
+    body: object = None
+    params: Mapping[str, object] = field(default_factory=dict)
+    headers: Mapping[str, str | None] = field(default_factory=dict)
+    idempotency_key: str | None = None
+    # The field of the response that is the result, instead of the whole.
+    pick: str | None = None
+    # Whether a response that is not JSON is returned as bytes.
+    allow_bytes: bool = False
+    failover: bool = True
+    # Corrects the result if an earlier attempt may have been applied.
+    after_doubt: Callable[[T], None] | None = None
+
+
+@dataclass
+class Settings:
+    """What the calls of a client share."""
+
+    endpoints: list[str]
+    token: str | None = field(default=None, repr=False)
+    namespace: str | None = None
+    timeout: float = 10.0
+    retries: int = 4
+    max_response_bytes: int = 128 << 20
+    # The endpoint that requests go to first. It changes only when it fails.
+    current: int = 0
+
+
+def parse_endpoints(endpoints: str | Sequence[str]) -> list[str]:
+    """Accepts a list of URLs, or one string with commas between them."""
+    urls = [url.strip().rstrip("/") for url in (endpoints.split(",") if isinstance(endpoints, str) else endpoints)]
+    for url in urls:
+        try:
+            is_valid = bool(re.fullmatch(r"https?://[^\s@?#]+", url) and httpx.URL(url).host)
+        except httpx.InvalidURL:
+            is_valid = False
+        if not is_valid:
+            # Without the URL, which may hold a password.
+            raise ValueError("a node's URL must look like http://HOST:PORT, without a user name, query or fragment")
+    if not urls:
+        raise ValueError("the list of nodes is empty")
+    return urls
+
+
+def header_value(what: str, value: str) -> str:
+    if not _HEADER_VALUE.fullmatch(value):
+        raise ValueError(f"{what} is empty, or has a character that a header cannot hold")
+    return value
+
+
+def to_json(value: object) -> object:
+    """Converts the values that `json` does not know."""
+    if isinstance(value, date):
+        return value.isoformat()
+    if isinstance(value, timedelta):
+        # Rounded up, because a task must never be early.
+        milliseconds = -(-value // timedelta(milliseconds=1))
+        return f"{milliseconds}ms" if milliseconds % 1000 else f"{milliseconds // 1000}s"
+    if isinstance(value, Mapping):
+        return dict(value)
+    if isinstance(value, Sequence) and not isinstance(value, bytes | bytearray | memoryview):
+        return list(value)
+    raise TypeError(f"{type(value).__name__} cannot be sent as JSON")
+
+
+def encode(value: object) -> bytes:
+    return json.dumps(value, default=to_json, separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode()
+
+
+def _query(params: Mapping[str, Any]) -> httpx.QueryParams:
+    given = {name: value for name, value in params.items() if value is not None}
+    return httpx.QueryParams(json.loads(encode(given)))
+
+
+def backoff(retries: int, longest: float = BACKOFF[1]) -> float:
+    """Jittered, so that clients that failed together do not return together."""
+    return min(BACKOFF[0] * 2.0 ** min(retries, 16), longest) * random.uniform(0.5, 1)
+
+
+def rejection(response: httpx.Response, body: bytes) -> XcronError:
+    """The error for a response whose status is not a success."""
+    # Nodes send seconds, never a date.
+    seconds = response.headers.get("retry-after", "")
+    retry_after = float(seconds) if re.fullmatch(r"[0-9]+", seconds) else None
+    try:
+        problem = json.loads(body)
+    except ValueError:
+        problem = None
+    if isinstance(problem, dict) and problem.keys() >= {"code", "status", "detail", "certainty", "retry"}:
+        return RejectedError(problem, retry_after)  # type: ignore[arg-type]
+    return UnexpectedResponseError(response.status_code, body, retry_after)
+
+
+def _classify(error: XcronError) -> tuple[bool, bool, bool]:
+    """Whether the request may have been applied, may succeed later, and may do better at another node."""
+    match error:
+        case NotSentError():
+            return False, True, True
+        case ResponseTooLargeError():
+            return True, False, False
+        case RejectedError(problem=problem):
+            return problem["certainty"] != "not_done", problem["retry"] != "never", error.status in (503, 504)
+        case UnexpectedResponseError(status=status) if status < 500:
+            return status == 408, status in (408, 429), False
+        case _:
+            # No response, or a proxy that may have lost the node's.
+            return True, True, True
+
+
+class Exchange(Generic[T]):
+    """A driver sends `request()`, passes the body to `receive()`, and returns `result()`. On an error it asks
+    `retry()`."""
+
+    def __init__(self, settings: Settings, call: Call[T]) -> None:
+        self._settings, self._call = settings, call
+        self._index = settings.current
+        self._untried = len(settings.endpoints) - 1
+        self._retries = 0
+        self._in_doubt = False
+        self._received = bytearray()
+
+        scope = {} if _UNSCOPED.fullmatch(f"{call.method} {call.path}") else {"namespace": settings.namespace}
+        query = _query({**scope, **call.params})
+        self._target = f"{call.path}?{query}" if query else call.path
+        # Encoded once: a key covers only identical requests.
+        self._content = None if call.body is None else encode(call.body)
+        headers = {
+            "user-agent": "xcron-python",
+            "content-type": None if call.body is None else "application/json",
+            "authorization": f"Bearer {settings.token}" if settings.token else None,
+            "idempotency-key": None if call.effect is Effect.READ else uuid.uuid4().hex,
+            **{name.lower(): value for name, value in call.headers.items()},
+        }
+        if call.idempotency_key is not None:
+            headers["idempotency-key"] = call.idempotency_key
+        self._headers = {name: header_value(name, value) for name, value in headers.items() if value is not None}
+
+    def request(self) -> httpx.Request:
+        self._received.clear()
+        # Connecting must time out before the attempt does, or a write that never left would count as unknown.
+        connect = min(CONNECT_TIMEOUT, self._settings.timeout / 3)
+        timeout = httpx.Timeout(self._settings.timeout, connect=connect, pool=connect)
+        return httpx.Request(
+            self._call.method,
+            self._settings.endpoints[self._index] + self._target,
+            headers=self._headers,
+            content=self._content,
+            extensions={"timeout": timeout.as_dict()},
+        )
+
+    def receive(self, chunk: bytes) -> None:
+        if len(self._received) + len(chunk) > self._settings.max_response_bytes:
+            raise ResponseTooLargeError(f"the response exceeds {self._settings.max_response_bytes} bytes")
+        self._received += chunk
+
+    def result(self, response: httpx.Response) -> T:
+        call, body = self._call, bytes(self._received)
+        if not response.is_success:
+            raise rejection(response, body)
+        result: Any
+        if call.allow_bytes and response.headers.get("content-type", "").partition(";")[0] != "application/json":
+            result = body
+        else:
+            try:
+                result = json.loads(body)
+                if not (call.allow_bytes or isinstance(result, dict)):
+                    raise TypeError("not an object")
+                result = result[call.pick] if call.pick else result
+            except (ValueError, LookupError, TypeError) as error:
+                raise UnexpectedResponseError(response.status_code, body) from error
+        if self._in_doubt and call.after_doubt:
+            call.after_doubt(result)
+        return result  # type: ignore[no-any-return]
+
+    def retry(self, cause: Exception) -> float:
+        """Returns the seconds to wait before the next attempt, or raises the call's error."""
+        settings, call = self._settings, self._call
+        if isinstance(cause, XcronError):
+            error = cause
+        else:
+            kind = NotSentError if isinstance(cause, _NOT_SENT) else NoResponseError
+            error = kind(f"{settings.endpoints[self._index]}: {str(cause) or type(cause).__name__}")
+            error.__cause__ = cause
+        may_be_applied, may_succeed_later, is_node_fault = _classify(error)
+        # A later rejection says nothing about an earlier attempt.
+        self._in_doubt |= may_be_applied and call.effect is not Effect.READ
+
+        moves_on = is_node_fault and call.failover
+        if moves_on:
+            failed, self._index = self._index, (self._index + 1) % len(settings.endpoints)
+            # Concurrent calls that fail on the same node move on only once.
+            if settings.current == failed:
+                settings.current = self._index
+
+        if may_succeed_later and not (may_be_applied and call.effect is Effect.UNREPEATABLE):
+            if moves_on and self._untried:
+                self._untried -= 1
+                return 0
+            asked: float | None = getattr(error, "retry_after", None)
+            if self._retries < settings.retries and (asked or 0) <= RETRY_AFTER_MAX:
+                self._retries += 1
+                return backoff(self._retries - 1) if asked is None else asked
+        if self._in_doubt:
+            raise UnknownOutcomeError(str(error), self._headers.get("idempotency-key")) from error
+        raise error

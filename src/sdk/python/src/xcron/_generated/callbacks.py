@@ -1,0 +1,83 @@
+# Generated from xcron's OpenAPI document. To renew it: scripts/sdk-python.sh --renew PROGRAM
+from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
+
+from .tasks import (
+    Trigger,
+    Verdict,
+)
+
+
+class BatchedRun(TypedDict):
+    """One run in the body of a batch request, which is an array of them."""
+
+    attempt: int
+    """The number of the attempt, from 1."""
+    body: Any
+    """The task's `callback.body`."""
+    due: str
+    """The time the run was due."""
+    generation: int
+    """A fencing token, which increases when another node takes over the task."""
+    id: str
+    """Identifies the run, and is the same on every attempt. Deduplicate on it."""
+    task: str
+    """The id of the task."""
+
+
+ReportStatus: TypeAlias = Literal["running", "succeeded", "failed"]
+"""`running`: a heartbeat. `succeeded` and `failed`: the outcome of the job."""
+
+
+class ReportResponse(TypedDict):
+    """The response to a report."""
+
+    cancel: bool
+    """The job should stop: its run was cancelled, or has exceeded its timeout."""
+    late: NotRequired[bool]
+    """The job had already ended in another way, which this report does not change. Absent if false."""
+
+
+class ReportRequest(TypedDict):
+    """A heartbeat of a long job, or its outcome."""
+
+    message: NotRequired[str | None]
+    """A line for people, of at most 1 KiB. If a heartbeat omits it, the last one stays."""
+    output: NotRequired[str | None]
+    """The job's output, at most 16 KiB. Not allowed in a heartbeat."""
+    progress: NotRequired[float | None]
+    """How much of the job is done, from 0 to 1. If omitted, the last value stays."""
+    status: ReportStatus
+    """Whether the job is running, has succeeded or has failed."""
+
+
+class ResultNotification(TypedDict):
+    """The body of the request to `callback.on_result.url`."""
+
+    at: str
+    """When the outcome became final."""
+    attempts: int
+    """The number of attempts."""
+    cause: NotRequired[str | None]
+    """What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`."""
+    due_at: str
+    """When the run was due."""
+    dues: int
+    """How many consecutive due times this outcome covers. More than 1 only for skipped runs."""
+    fire_id: str | None
+    """The `webhook-id` of its callbacks, or `null` if there was no attempt."""
+    http_status: int | None
+    """The status of the last response, or `null` if there was none."""
+    namespace: str
+    """The namespace of the task."""
+    reason: str
+    """Why, such as `http_200`, `timeout` or `misfire`."""
+    revision: int
+    """The revision of the task that ran."""
+    sent: bool
+    """Whether any byte of the last attempt may have left the node."""
+    task: str
+    """The id of the task."""
+    trigger: Trigger
+    """What started the run. `result` is an `on_result` notification."""
+    verdict: Verdict
+    """The final result."""

@@ -1,0 +1,392 @@
+# Generated from xcron's OpenAPI document. To renew it: scripts/sdk-python.sh --renew PROGRAM
+from collections.abc import Mapping, Sequence
+from datetime import datetime, timedelta
+from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
+
+from .schedules import (
+    Schedule,
+)
+
+
+class DeleteTask(TypedDict):
+    """An item of a batch that deletes a task."""
+
+    delete: str
+    """The id of the task."""
+
+
+class Batching(TypedDict):
+    """The limits of batch delivery."""
+
+    max: NotRequired[int | None]
+    """The most runs in one request, from 1 to 1,000. Default: 1,000."""
+
+
+class BatchingPatch(TypedDict):
+    """A merge patch of `callback.batch`."""
+
+    max: NotRequired[int | None]
+    """The most runs in one request, from 1 to 1,000. Default: 1,000."""
+
+
+Capture: TypeAlias = Literal["failures", "always", "never"]
+"""Which attempts keep their response or error: those that failed, all, or none."""
+
+
+class Completion(TypedDict):
+    """The limits of a long job."""
+
+    heartbeat: NotRequired[str | timedelta | None]
+    """How long the job may go without a report before it fails with `heartbeat_lost`: from `1s` to `timeout`.
+    Default: no limit."""
+    rerun: NotRequired[bool | None]
+    """Whether a job that was accepted and has failed is tried again, according to the task's `retry`. Default:
+    `false`."""
+    timeout: str | timedelta | None
+    """How long the job may run before it fails with `job_timeout`: from `1s` to `7d`."""
+
+
+Method: TypeAlias = Literal["POST", "PUT", "PATCH", "DELETE", "GET", "HEAD"]
+"""The HTTP method of a callback."""
+SuccessIf = TypedDict("SuccessIf", {"in": Sequence[Any], "pointer": str | None})
+"""A condition on the JSON body of a response."""
+
+
+class CompletionPatch(TypedDict):
+    """A merge patch of `callback.completion`."""
+
+    heartbeat: NotRequired[str | timedelta | None]
+    """How long the job may go without a report before it fails with `heartbeat_lost`: from `1s` to `timeout`.
+    Default: no limit."""
+    rerun: NotRequired[bool | None]
+    """Whether a job that was accepted and has failed is tried again, according to the task's `retry`. Default:
+    `false`."""
+    timeout: NotRequired[str | timedelta | None]
+    """How long the job may run before it fails with `job_timeout`: from `1s` to `7d`."""
+
+
+SuccessIfPatch = TypedDict(
+    "SuccessIfPatch", {"in": NotRequired[Sequence[Any] | None], "pointer": NotRequired[str | None]}
+)
+"""A merge patch of `callback.success_if`."""
+Delivery: TypeAlias = Literal["at_least_once", "at_most_once"]
+"""How often one run may reach its target."""
+History = TypedDict("History", {"for": NotRequired[str | timedelta | None], "max_fires": NotRequired[int | None]})
+"""How much run history a task keeps."""
+Overlap: TypeAlias = Literal["allow", "skip", "queue_one"]
+"""What happens to a run while the previous one has no outcome."""
+
+
+class Retry(TypedDict):
+    """A retry policy with exponential backoff."""
+
+    factor: NotRequired[float | None]
+    """Multiplies the delay after each attempt: 1 to 10, with at most two decimals. Default: 3."""
+    initial_delay: NotRequired[str | timedelta | None]
+    """The delay before the second attempt, capped by `max_delay`. Default: `5s`."""
+    jitter: NotRequired[str | None]
+    """The random share of each delay, from `0%` to `100%`. Default: `20%`."""
+    max_age: NotRequired[str | timedelta | None]
+    """No attempt starts more than this after the due time, up to `30d`. Default: no limit."""
+    max_attempts: NotRequired[int | None]
+    """The number of attempts, including the first, up to 1,000. Default: 6."""
+    max_delay: NotRequired[str | timedelta | None]
+    """The longest delay, up to `7d`. Default: `10m`."""
+
+
+RetryPreset: TypeAlias = Literal["none", "quick", "patient"]
+"""A built-in retry policy."""
+HistoryPatch = TypedDict(
+    "HistoryPatch", {"for": NotRequired[str | timedelta | None], "max_fires": NotRequired[int | None]}
+)
+"""A merge patch of `history`."""
+
+
+class RetryPatch(TypedDict):
+    """A merge patch of `retry`."""
+
+    factor: NotRequired[float | None]
+    """Multiplies the delay after each attempt: 1 to 10, with at most two decimals. Default: 3."""
+    initial_delay: NotRequired[str | timedelta | None]
+    """The delay before the second attempt, capped by `max_delay`. Default: `5s`."""
+    jitter: NotRequired[str | None]
+    """The random share of each delay, from `0%` to `100%`. Default: `20%`."""
+    max_age: NotRequired[str | timedelta | None]
+    """No attempt starts more than this after the due time, up to `30d`. Default: no limit."""
+    max_attempts: NotRequired[int | None]
+    """The number of attempts, including the first, up to 1,000. Default: 6."""
+    max_delay: NotRequired[str | timedelta | None]
+    """The longest delay, up to `7d`. Default: `10m`."""
+
+
+MisfirePolicy: TypeAlias = Literal["latest", "skip", "all"]
+"""Which missed runs of a recurring task still start."""
+
+
+class PauseRequest(TypedDict):
+    """Pauses a task."""
+
+    note: NotRequired[str | None]
+    """The reason for the pause."""
+    until: NotRequired[str | datetime | None]
+    """When the task resumes automatically. By default it stays paused until it is resumed."""
+
+
+class Progress(TypedDict):
+    """What an imported task continues from."""
+
+    created_at: NotRequired[str | datetime | None]
+    """When the original was created. An interval without `anchor` counts from then."""
+    last_success: NotRequired[str | datetime | None]
+    """The value of the placeholder `last_success`."""
+    runs: NotRequired[int | None]
+    """How many of its `max_runs` it has had."""
+
+
+NotifyOn: TypeAlias = Literal["delivered", "failed", "skipped"]
+"""A verdict that `on_result` can be notified of. A cancelled run has no notification."""
+
+
+class Misfire(TypedDict):
+    """What happens to runs that could not start on time."""
+
+    grace: NotRequired[str | timedelta | None]
+    """Skip a run that would start more than this after its due time, up to `365d`. Default: no limit."""
+    policy: NotRequired[MisfirePolicy | None]
+    """Which missed runs of a recurring task still start: `latest` (default), `skip` for none, or `all`."""
+
+
+class MisfirePatch(TypedDict):
+    """A merge patch of `misfire`."""
+
+    grace: NotRequired[str | timedelta | None]
+    """Skip a run that would start more than this after its due time, up to `365d`. Default: no limit."""
+    policy: NotRequired[MisfirePolicy | None]
+    """Which missed runs of a recurring task still start: `latest` (default), `skip` for none, or `all`."""
+
+
+class OnResult(TypedDict):
+    """Where to send the outcome of each run."""
+
+    url: str
+    """The URL that receives the outcome in a `POST`."""
+    when: NotRequired[Sequence[NotifyOn] | None]
+    """The verdicts to notify of. Default: `delivered`, `failed` and `skipped`."""
+
+
+class OnResultPatch(TypedDict):
+    """A merge patch of `callback.on_result`."""
+
+    url: NotRequired[str | None]
+    """The URL that receives the outcome in a `POST`."""
+    when: NotRequired[Sequence[NotifyOn] | None]
+    """The verdicts to notify of. Default: `delivered`, `failed` and `skipped`."""
+
+
+class Callback(TypedDict):
+    """The HTTP request that each run sends."""
+
+    batch: NotRequired[Batching | None]
+    """Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined
+    with `at_most_once`, `completion` or `success_if`."""
+    body: NotRequired[Any]
+    """Any JSON value up to 64 KiB, sent byte for byte. Default: `{}` for `POST`, `PUT` and `PATCH`, otherwise no
+    body. A patch merges an object into the stored one."""
+    body_base64: NotRequired[str | None]
+    """A binary body in base64, instead of `body`."""
+    body_text: NotRequired[str | None]
+    """A text body, instead of `body`."""
+    capture: NotRequired[Capture | None]
+    """Which attempts keep their response or error in the history. Default: the setting `fire.capture`."""
+    completion: NotRequired[Completion | None]
+    """Makes each run a long job: the receiver responds with 202, and reports the result later. Cannot be combined
+    with `at_most_once`."""
+    content_type: NotRequired[str | None]
+    """The `content-type` header, up to 1,024 bytes. Default: `application/json` for `body`, `text/plain;
+    charset=utf-8` for `body_text`, `application/octet-stream` for `body_base64`."""
+    headers: NotRequired[Mapping[str, str]]
+    """Up to 32 extra headers, 8 KiB in total. Responses show secret values as `***`; send `***` back to keep a
+    stored value."""
+    method: NotRequired[Method | None]
+    """The HTTP method. Default: `POST`."""
+    on_result: NotRequired[OnResult | None]
+    """A second request that notifies you of each run's outcome."""
+    secret_headers: NotRequired[Sequence[str]]
+    """Names in `headers` whose values are secret, in addition to those that are recognized by name, such as
+    `authorization`."""
+    sign_with: NotRequired[str | None]
+    """The name of the secret that signs each request, following Standard Webhooks. `xcron secret` prints it.
+    Default: unsigned."""
+    success: NotRequired[Sequence[int | str] | None]
+    """The response statuses that count as delivered, such as `["2xx", 409]`. Default: `["2xx"]`."""
+    success_if: NotRequired[SuccessIf | None]
+    """A condition on the response's JSON body, checked after the status has passed. If it is not met, the attempt
+    fails with the reason `rejected`, and is retried like a 500."""
+    template: NotRequired[bool | None]
+    """Replace placeholders such as `{{due:%Y-%m-%d}}` in the body, the header values, and the URL's path and query."""
+    timeout: NotRequired[str | timedelta | None]
+    """The timeout of one attempt, up to `10m`. Default: the setting `fire.timeout_ms`."""
+    url: str
+    """An `http://` or `https://` URL without a user name or password. A token with the scope `read` sees secrets in
+    its query as `***`."""
+
+
+class CallbackPatch(TypedDict):
+    """A merge patch of `callback`. Setting one kind of body removes the others."""
+
+    batch: NotRequired[BatchingPatch | None]
+    """Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined
+    with `at_most_once`, `completion` or `success_if`."""
+    body: NotRequired[Any]
+    """Any JSON value up to 64 KiB, sent byte for byte. Default: `{}` for `POST`, `PUT` and `PATCH`, otherwise no
+    body. A patch merges an object into the stored one."""
+    body_base64: NotRequired[str | None]
+    """A binary body in base64, instead of `body`."""
+    body_text: NotRequired[str | None]
+    """A text body, instead of `body`."""
+    capture: NotRequired[Capture | None]
+    """Which attempts keep their response or error in the history. Default: the setting `fire.capture`."""
+    completion: NotRequired[CompletionPatch | None]
+    """Makes each run a long job: the receiver responds with 202, and reports the result later. Cannot be combined
+    with `at_most_once`."""
+    content_type: NotRequired[str | None]
+    """The `content-type` header, up to 1,024 bytes. Default: `application/json` for `body`, `text/plain;
+    charset=utf-8` for `body_text`, `application/octet-stream` for `body_base64`."""
+    headers: NotRequired[Mapping[str, str | None] | None]
+    """Up to 32 extra headers, 8 KiB in total. Responses show secret values as `***`; send `***` back to keep a
+    stored value."""
+    method: NotRequired[Method | None]
+    """The HTTP method. Default: `POST`."""
+    on_result: NotRequired[OnResultPatch | None]
+    """A second request that notifies you of each run's outcome."""
+    secret_headers: NotRequired[Sequence[str] | None]
+    """Names in `headers` whose values are secret, in addition to those that are recognized by name, such as
+    `authorization`."""
+    sign_with: NotRequired[str | None]
+    """The name of the secret that signs each request, following Standard Webhooks. `xcron secret` prints it.
+    Default: unsigned."""
+    success: NotRequired[Sequence[int | str] | None]
+    """The response statuses that count as delivered, such as `["2xx", 409]`. Default: `["2xx"]`."""
+    success_if: NotRequired[SuccessIfPatch | None]
+    """A condition on the response's JSON body, checked after the status has passed. If it is not met, the attempt
+    fails with the reason `rejected`, and is retried like a 500."""
+    template: NotRequired[bool | None]
+    """Replace placeholders such as `{{due:%Y-%m-%d}}` in the body, the header values, and the URL's path and query."""
+    timeout: NotRequired[str | timedelta | None]
+    """The timeout of one attempt, up to `10m`. Default: the setting `fire.timeout_ms`."""
+    url: NotRequired[str | None]
+    """An `http://` or `https://` URL without a user name or password. A token with the scope `read` sees secrets in
+    its query as `***`."""
+
+
+class Definition(TypedDict):
+    """When a task runs, which request it sends, and what happens if that fails. Responses omit most fields that have
+    their defaults."""
+
+    callback: Callback
+    """The HTTP request that each run sends."""
+    delivery: NotRequired[Delivery | None]
+    """`at_least_once` (default) sends a callback again if its result is unknown. `at_most_once` never sends it again
+    once a byte may have been sent, so a run can be lost."""
+    flow: NotRequired[str | None]
+    """The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the
+    callback's target."""
+    history: NotRequired[History | None]
+    """How much run history the task keeps."""
+    labels: NotRequired[Mapping[str, str]]
+    """Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no
+    `=`."""
+    misfire: NotRequired[Misfire | None]
+    """What happens to runs that were missed, for example while the cluster was down."""
+    name: NotRequired[str | None]
+    """A display name of up to 128 characters. It need not be unique."""
+    overlap: NotRequired[Overlap | None]
+    """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
+    lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
+    retention: NotRequired[str | timedelta | None]
+    """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
+    retry: NotRequired[RetryPreset | Retry | None]
+    """How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a
+    day), or a policy of your own. Default: the node's `retry` settings."""
+    schedule: Schedule
+    """When the task runs. A patch replaces the schedule as a whole."""
+
+
+class NewTask(TypedDict):
+    """A task to create."""
+
+    callback: Callback
+    """The HTTP request that each run sends."""
+    delivery: NotRequired[Delivery | None]
+    """`at_least_once` (default) sends a callback again if its result is unknown. `at_most_once` never sends it again
+    once a byte may have been sent, so a run can be lost."""
+    flow: NotRequired[str | None]
+    """The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the
+    callback's target."""
+    history: NotRequired[History | None]
+    """How much run history the task keeps."""
+    id: NotRequired[str | None]
+    """Your id for the task, unique in its namespace: 1 to 64 letters, digits and `._:-`, but not `.` or `..`.
+    Default: a generated UUID."""
+    labels: NotRequired[Mapping[str, str]]
+    """Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no
+    `=`."""
+    misfire: NotRequired[Misfire | None]
+    """What happens to runs that were missed, for example while the cluster was down."""
+    name: NotRequired[str | None]
+    """A display name of up to 128 characters. It need not be unique."""
+    namespace: NotRequired[str | None]
+    """If given, it must match the `namespace` query parameter."""
+    overlap: NotRequired[Overlap | None]
+    """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
+    lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
+    paused: NotRequired[PauseRequest | None]
+    """Create the task paused. `true` is short for `{}`."""
+    progress: NotRequired[Progress | None]
+    """How far the task had come in another cluster. `xcron import` sets it."""
+    retention: NotRequired[str | timedelta | None]
+    """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
+    retry: NotRequired[RetryPreset | Retry | None]
+    """How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a
+    day), or a policy of your own. Default: the node's `retry` settings."""
+    schedule: Schedule
+    """When the task runs. A patch replaces the schedule as a whole."""
+
+
+class DefinitionPatch(TypedDict):
+    """A JSON merge patch (RFC 7396) of a definition. An absent field keeps its value, and `null` resets it to its
+    default."""
+
+    callback: NotRequired[CallbackPatch | None]
+    """The HTTP request that each run sends."""
+    delivery: NotRequired[Delivery | None]
+    """`at_least_once` (default) sends a callback again if its result is unknown. `at_most_once` never sends it again
+    once a byte may have been sent, so a run can be lost."""
+    flow: NotRequired[str | None]
+    """The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the
+    callback's target."""
+    history: NotRequired[HistoryPatch | None]
+    """How much run history the task keeps."""
+    labels: NotRequired[Mapping[str, str | None] | None]
+    """Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no
+    `=`."""
+    misfire: NotRequired[MisfirePatch | None]
+    """What happens to runs that were missed, for example while the cluster was down."""
+    name: NotRequired[str | None]
+    """A display name of up to 128 characters. It need not be unique."""
+    namespace: NotRequired[str | None]
+    """If given, it must match the `namespace` query parameter."""
+    overlap: NotRequired[Overlap | None]
+    """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
+    lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
+    retention: NotRequired[str | timedelta | None]
+    """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
+    retry: NotRequired[RetryPreset | RetryPatch | None]
+    """How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a
+    day), or a policy of your own. Default: the node's `retry` settings."""
+    schedule: NotRequired[Schedule | None]
+    """When the task runs. A patch replaces the schedule as a whole."""
+
+
+BatchItem: TypeAlias = NewTask | DeleteTask
+"""An item of a batch: a task to create, or one to delete."""

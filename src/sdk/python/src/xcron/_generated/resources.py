@@ -1,0 +1,289 @@
+# Generated from xcron's OpenAPI document. To renew it: scripts/sdk-python.sh --renew PROGRAM
+from collections.abc import Mapping, Sequence
+from datetime import date, timedelta
+from typing import Literal, NotRequired, TypeAlias, TypedDict
+
+
+class AlertMatch(TypedDict):
+    """Selects tasks, either by labels or by ids."""
+
+    labels: NotRequired[Mapping[str, str]]
+    """A task must have all of these labels."""
+    tasks: NotRequired[Sequence[str] | None]
+    """The ids of 1 to 100 tasks, instead of `labels`. They need not exist yet."""
+
+
+class WhenFailed(TypedDict):
+    """Which failed runs are reported."""
+
+    after: NotRequired[int | None]
+    """The number of consecutive failed runs of a task from which each one is reported. Default: 1."""
+
+
+class CalendarDefinition(TypedDict):
+    """Which days are business days."""
+
+    holidays: NotRequired[Sequence[str | date]]
+    """Dates that are not business days."""
+    valid_until: NotRequired[str | date | None]
+    """The last date for which the lists are complete. After it, only the weekend counts. xcron warns 30 days before."""
+    weekend: NotRequired[Sequence[str] | None]
+    """The days of the week that are not business days, such as `["FRI","SAT"]`. Default: `["SAT","SUN"]`."""
+    workdays: NotRequired[Sequence[str | date]]
+    """Dates that are business days, although they are on the weekend."""
+
+
+class ChannelFailure(TypedDict):
+    """Why a channel takes no messages."""
+
+    error: str
+    """The cause of the latest one."""
+    since: str
+    """When the first of the consecutive failures happened."""
+
+
+ChannelKind: TypeAlias = Literal["slack", "dingtalk", "feishu", "wecom", "webhook", "email"]
+"""The service that a channel sends to."""
+
+
+class ChannelTest(TypedDict):
+    """The result of sending a test message."""
+
+    error: str | None
+    """Otherwise the cause, with the service's reply if there was one."""
+    reply: str | None
+    """The start of the service's reply, if it accepted the message."""
+    sent: bool
+    """Whether the service accepted the message."""
+
+
+class FlowActivity(TypedDict):
+    """The current activity of a flow, across the cluster."""
+
+    breaker: str
+    """`closed`: healthy. `slowed`: concurrency is reduced after a 429, a 503 or no response. `open`: the target does
+    not respond, and gets only probes."""
+    failing: bool
+    """Whether the latest attempt on any node failed."""
+    in_flight: int
+    """The number of callbacks in flight."""
+    per_second: float
+    """Attempts per second, averaged over the last ten seconds."""
+    waiting: int
+    """The number of queued runs. From a few hundred on, this is a lower bound."""
+
+
+class FlowPause(TypedDict):
+    """When and why a flow was paused."""
+
+    at: str
+    """When it was paused."""
+    note: str
+    """The reason. Empty if none was given."""
+
+
+class FlowLimits(TypedDict):
+    """The limits of a flow. An omitted limit is removed."""
+
+    concurrency: NotRequired[int | None]
+    """The maximum number of concurrent callbacks. Defaults to the nodes' settings."""
+    rate: NotRequired[str | None]
+    """The maximum number of callbacks per second, minute, hour or day, such as `100/s`. They are evenly spaced.
+    Unlimited by default."""
+
+
+class PauseFlow(TypedDict):
+    """A request to pause a flow."""
+
+    note: NotRequired[str | None]
+    """The reason for the pause."""
+
+
+class Removed(TypedDict):
+    """The response to deleting a channel or an alert rule."""
+
+    deleted: bool
+    """Always `true`."""
+    name: str
+    """Its name."""
+    unconfirmed_groups: NotRequired[list[int]]
+    """Groups that have not confirmed the change of a rule, and use the old rules until they have a leader. Omitted
+    if there are none."""
+
+
+RunChangeKind: TypeAlias = Literal["moved", "added", "removed", "kept"]
+"""`moved`, `added`, `removed`, or `kept`: the run would move into the past, so it keeps its time."""
+
+
+class AlertWhen(TypedDict):
+    """The events that an alert rule reports: at least one. It also reports the recovery of each task that it has
+    alerted for."""
+
+    failed: NotRequired[WhenFailed | None]
+    """A run has failed."""
+    late: NotRequired[str | timedelta | None]
+    """A run starts more than this after its due time, from `1s` to `365d`."""
+    no_success_for: NotRequired[str | timedelta | None]
+    """A recurring task has had no delivered run for this long, from `1s` to `365d`."""
+    running_longer_than: NotRequired[str | timedelta | None]
+    """A job or a request has been running for this long, from `1s` to `365d`."""
+    skipped: NotRequired[bool]
+    """A run was skipped."""
+
+
+Channel = TypedDict(
+    "Channel",
+    {
+        "failing": ChannelFailure | None,
+        "from": NotRequired[str | None],
+        "kind": ChannelKind,
+        "last_sent_at": str | None,
+        "name": str,
+        "password": NotRequired[str | None],
+        "secret": NotRequired[str | None],
+        "sign_with": NotRequired[str | None],
+        "starttls": NotRequired[bool | None],
+        "target": str,
+        "to": NotRequired[list[str]],
+        "url": str,
+        "used_by": list[str],
+        "username": NotRequired[str | None],
+        "waiting": int | None,
+    },
+)
+"""A channel, without its secrets."""
+ChannelDefinition = TypedDict(
+    "ChannelDefinition",
+    {
+        "from": NotRequired[str | None],
+        "kind": ChannelKind,
+        "password": NotRequired[str | None],
+        "secret": NotRequired[str | None],
+        "sign_with": NotRequired[str | None],
+        "starttls": NotRequired[bool | None],
+        "to": NotRequired[Sequence[str]],
+        "url": str,
+        "username": NotRequired[str | None],
+    },
+)
+"""Where alerts are sent. Responses show `url`, `secret` and `password` as `***`; send `***` back to keep a
+stored value."""
+
+
+class Flow(TypedDict):
+    """A set of callbacks that share limits."""
+
+    activity: NotRequired[FlowActivity | None]
+    """Only in a list with `activity=true`."""
+    concurrency: int | None
+    """Its limit on concurrent callbacks."""
+    name: str
+    """The `flow` of its tasks, or the target of tasks that have none."""
+    paused: FlowPause | None
+    """Null unless the flow is paused."""
+    rate: str | None
+    """Its rate limit, such as `100/s`."""
+
+
+RunChange = TypedDict(
+    "RunChange", {"change": RunChangeKind, "date": str, "from": str | None, "task": str, "to": str | None}
+)
+"""What happens to the runs of one task that belong to one date."""
+
+
+class Alert(TypedDict):
+    """An alert rule."""
+
+    channels: list[str]
+    """The names of 1 to 8 channels of the namespace."""
+    created_at: str
+    """When it was created."""
+    digest: NotRequired[str | None]
+    """The shortest time between two of its messages, from `1s` to `24h`. The events in between go into one digest.
+    Default: `1m`."""
+    match: NotRequired[AlertMatch]
+    """The tasks that it watches. Default: all tasks of the namespace."""
+    name: str
+    """Unique in its namespace."""
+    unconfirmed_groups: NotRequired[list[int]]
+    """Groups that have not confirmed the change of a rule, and use the old rules until they have a leader. Omitted
+    if there are none."""
+    when: NotRequired[AlertWhen | None]
+    """The events that it reports. Default: `{"failed":{}}`."""
+
+
+class AlertDefinition(TypedDict):
+    """Which events of which tasks are sent to which channels."""
+
+    channels: Sequence[str]
+    """The names of 1 to 8 channels of the namespace."""
+    digest: NotRequired[str | timedelta | None]
+    """The shortest time between two of its messages, from `1s` to `24h`. The events in between go into one digest.
+    Default: `1m`."""
+    match: NotRequired[AlertMatch]
+    """The tasks that it watches. Default: all tasks of the namespace."""
+    when: NotRequired[AlertWhen | None]
+    """The events that it reports. Default: `{"failed":{}}`."""
+
+
+class ChannelList(TypedDict):
+    """The channels of a namespace."""
+
+    channels: list[Channel]
+    """Sorted by name."""
+
+
+class FlowList(TypedDict):
+    """The flows of a namespace."""
+
+    flows: list[Flow]
+    """Sorted by name."""
+
+
+class CalendarEffect(TypedDict):
+    """What a change of a calendar does to the runs of its tasks."""
+
+    changes: list[RunChange]
+    """One entry for each task and date, the earliest first."""
+    tasks: int
+    """How many of the calendar's pending tasks were examined."""
+    truncated: bool
+    """There are more tasks or changes than a dry run covers."""
+
+
+class AlertList(TypedDict):
+    """The alert rules of a namespace."""
+
+    alerts: list[Alert]
+    """Sorted by name."""
+
+
+class Calendar(TypedDict):
+    """A calendar of business days."""
+
+    effect: NotRequired[CalendarEffect | None]
+    """In a dry run: what the write would change."""
+    holidays: list[str]
+    """Dates that are not business days."""
+    name: str
+    """The calendar's name, unique in its namespace."""
+    unconfirmed_groups: NotRequired[list[int]]
+    """After a write: the groups that have not confirmed it. Their tasks follow the old calendar until they have a
+    leader."""
+    updated_at: NotRequired[str | None]
+    """When the calendar was last changed. Absent in a dry run."""
+    valid_until: NotRequired[str | None]
+    """The last date for which the lists are complete. After it, only the weekend counts. xcron warns 30 days before."""
+    warning: NotRequired[str | None]
+    """Present from 30 days before `valid_until`."""
+    weekend: NotRequired[list[str] | None]
+    """The days of the week that are not business days, such as `["FRI","SAT"]`. Default: `["SAT","SUN"]`."""
+    workdays: list[str]
+    """Dates that are business days, although they are on the weekend."""
+
+
+class CalendarList(TypedDict):
+    """The calendars of a namespace."""
+
+    calendars: list[Calendar]
+    """Sorted by name."""

@@ -1,0 +1,346 @@
+# Generated from xcron's OpenAPI document. To renew it: scripts/sdk-python.sh --renew PROGRAM
+from collections.abc import Sequence
+from datetime import datetime
+from typing import Literal, NotRequired, TypeAlias, TypedDict
+
+from .tasks import (
+    MissingGroup,
+    Trigger,
+    Verdict,
+)
+
+
+class AttemptError(TypedDict):
+    """Why an attempt got no response."""
+
+    address: NotRequired[str | None]
+    """The address that was tried, such as `192.0.2.1:443`. Several are separated by commas. Absent if the host name
+    had none."""
+    message: NotRequired[str | None]
+    """The cause, in words. It requires the scope `write`."""
+
+
+class AttemptResponse(TypedDict):
+    """A target's response, with secrets replaced by `***`. The body requires the scope `write`."""
+
+    body: NotRequired[str | None]
+    """The first 1 KiB of the body, if it is UTF-8."""
+    body_base64: NotRequired[str | None]
+    """The first 1 KiB of any other body, in base64."""
+    content_type: NotRequired[str | None]
+    """The `content-type` header, if there was one."""
+    status: int
+    """The HTTP status."""
+    truncated: bool
+    """Whether the body was longer than what is kept. Nothing is kept of a compressed body."""
+
+
+ReportedStatus: TypeAlias = Literal["running", "succeeded", "failed"]
+"""The state that a long job has reported."""
+FailedVerdict: TypeAlias = Literal["failed"]
+"""The only verdict that can be listed across tasks."""
+RunStatus: TypeAlias = Literal["running", "retrying", "finished"]
+"""`running`: a long job that has not reported its result. `retrying`: waiting for its next attempt. `finished`:
+it has a verdict."""
+
+
+class FireRef(TypedDict):
+    """Identifies a run."""
+
+    fire_id: str
+    """The run's id, which its callbacks carry as `webhook-id`."""
+    task: str
+    """The task's id."""
+
+
+class RefusedFire(TypedDict):
+    """A run that could not be redriven."""
+
+    code: str
+    """The problem code."""
+    detail: str
+    """What went wrong."""
+    fire_id: str
+    """The run's id, which its callbacks carry as `webhook-id`."""
+    task: str
+    """The task's id."""
+
+
+class AttemptReport(TypedDict):
+    """What a long job has reported. The message and the output require the scope `write`."""
+
+    at: str
+    """When the report arrived."""
+    message: NotRequired[str | None]
+    """The job's message."""
+    output: NotRequired[str | None]
+    """The job's output."""
+    progress: NotRequired[float | None]
+    """How much of the job was done, from 0 to 1."""
+    status: ReportedStatus
+    """The state that the job reported."""
+
+
+class FailedFire(TypedDict):
+    """A failed run."""
+
+    at: str
+    """When the outcome became final."""
+    attempts: int
+    """The number of attempts."""
+    cause: NotRequired[str | None]
+    """What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`."""
+    due_at: str
+    """When the run was due."""
+    dues: int
+    """How many consecutive due times this outcome covers. More than 1 only for skipped runs."""
+    fire_id: str | None
+    """The `webhook-id` of its callbacks, or `null` if there was no attempt."""
+    http_status: int | None
+    """The status of the last response, or `null` if there was none."""
+    namespace: str
+    """The task's namespace."""
+    reason: str
+    """Why, such as `http_200`, `timeout` or `misfire`."""
+    revision: int
+    """The revision of the task that ran."""
+    sent: bool
+    """Whether any byte of the last attempt may have left the node."""
+    task: str
+    """The task's id."""
+    trigger: Trigger
+    """What started the run. `result` is an `on_result` notification."""
+    verdict: Verdict
+    """The final result."""
+
+
+class FailedQuery(TypedDict):
+    """The parameters of `GET /v1/fires`."""
+
+    verdict: NotRequired[FailedVerdict]
+    """Only failed runs can be listed across tasks, so this has no effect."""
+    since: NotRequired[str | datetime]
+    """Only runs that failed at or after this time."""
+    label: NotRequired[Sequence[str]]
+    """Only runs of tasks that have all of these labels."""
+    target: NotRequired[str]
+    """Only runs of tasks whose callback URL has this scheme, host and port."""
+    page_size: NotRequired[int]
+    """The maximum number of entries on the page. Defaults to 50."""
+
+
+class Run(TypedDict):
+    """A run of a task."""
+
+    attempts: int
+    """The number of attempts."""
+    cause: NotRequired[str | None]
+    """The details of a TLS, proxy or OAuth failure, such as `certificate_expired`."""
+    due_at: str
+    """When the run was due."""
+    dues: int
+    """How many consecutive due times this entry covers. More than 1 only for skipped runs."""
+    duration_ms: int | None
+    """The time from `started_at` to `ended_at`, or until now, in milliseconds."""
+    ended_at: str | None
+    """When it got its verdict; null while it is in progress."""
+    excerpt: NotRequired[str | None]
+    """The start of the job's message and output, or else of the last response or error, if it was captured. Requires
+    scope `write`."""
+    fire_id: str | None
+    """The `webhook-id` of its callbacks; null if there was no attempt."""
+    namespace: str
+    """The task's namespace."""
+    progress: NotRequired[float | None]
+    """The progress that a running job has last reported, from 0 to 1."""
+    reason: str | None
+    """Why it has this verdict, or how its last attempt ended, such as `http_200`, `timeout` or `misfire`. Null for a
+    running job."""
+    retry_at: NotRequired[str | None]
+    """When the next attempt of a retrying run starts."""
+    started_at: str | None
+    """When its first attempt started; null if none was recorded."""
+    status: RunStatus
+    """Whether the run is in progress."""
+    target: str | None
+    """The scheme, host and port of the callback. Null if the run ended because its task was deleted."""
+    task: str
+    """The task's id. The task may no longer exist."""
+    trigger: Trigger
+    """What started the run."""
+    verdict: Verdict | None
+    """The final result; null while the run is in progress."""
+
+
+class RunQuery(TypedDict):
+    """The parameters of `GET /v1/runs`."""
+
+    status: NotRequired[RunStatus]
+    """Only runs with this status. Defaults to `finished`."""
+    verdict: NotRequired[Verdict]
+    """Only finished runs with this verdict."""
+    task: NotRequired[str]
+    """Only runs of the task with this id."""
+    label: NotRequired[Sequence[str]]
+    """Only runs of tasks that had all of these labels, each as `name=value`."""
+    target: NotRequired[str]
+    """Only runs whose callback URL had this scheme, host and port."""
+    since: NotRequired[str | datetime]
+    """Only runs that ended at or after this time. For a run in progress, its due time counts."""
+    until: NotRequired[str | datetime]
+    """Only runs that ended before this time. For a run in progress, its due time counts."""
+    page_size: NotRequired[int]
+    """The maximum number of entries on the page. Defaults to 50."""
+
+
+class RedriveRequest(TypedDict):
+    """Sends failed runs again: either those in `fires`, or those that match `since` and the other filters."""
+
+    dry_run: NotRequired[bool | None]
+    """Only list the runs that would be redriven. Defaults to `false`."""
+    fires: NotRequired[Sequence[FireRef] | None]
+    """The runs to redrive. Cannot be combined with a filter."""
+    label: NotRequired[str | None]
+    """Only runs of tasks that have this label."""
+    limit: NotRequired[int | None]
+    """The maximum number of runs for this request. Defaults to 100."""
+    page_token: NotRequired[str | None]
+    """The `next_page_token` of the previous response."""
+    since: NotRequired[str | datetime | None]
+    """Redrive the runs that failed at or after this time."""
+    target: NotRequired[str | None]
+    """Only runs of tasks whose callback URL has this scheme, host and port."""
+
+
+class RedriveResponse(TypedDict):
+    """The result of a redrive."""
+
+    fires: list[FireRef]
+    """The runs that were redriven, or in a dry run would be."""
+    incomplete: NotRequired[list[MissingGroup]]
+    """The groups whose runs could not be read."""
+    next_page_token: str | None
+    """The `page_token` of the next request; null if no runs are left."""
+    redriven: int
+    """The number of runs redriven; 0 in a dry run."""
+    refused: list[RefusedFire]
+    """The runs that could not be redriven."""
+
+
+class Attempt(TypedDict):
+    """One attempt to deliver a callback."""
+
+    attempt: int
+    """The attempt's number within its run, starting at 1."""
+    cause: NotRequired[str | None]
+    """The details of a TLS, proxy or OAuth failure, such as `certificate_expired`, or of a rejected response, such
+    as `not_json`."""
+    error: NotRequired[AttemptError | None]
+    """Why there was no response, if `callback.capture` kept it."""
+    generation: int
+    """The value of its `xcron-generation` header."""
+    late_report: NotRequired[AttemptReport | None]
+    """A final report that arrived after the run had its outcome. It did not change the verdict."""
+    log_index: int
+    """The position of its result in the log of the task's group."""
+    node: str
+    """The id of the node that made it."""
+    reason: str
+    """How it ended, such as `http_200` or `timeout`. `unknown`: only the reports of its long job are known. Then
+    `started_at` is the time of a report, and the node and the numbers are zero."""
+    report: NotRequired[AttemptReport | None]
+    """The report that ended the long job, or else its latest heartbeat."""
+    response: NotRequired[AttemptResponse | None]
+    """The target's response, if `callback.capture` kept it. A task keeps those of its newest 20 attempts."""
+    sent: bool
+    """Whether any part of the request may have left the node."""
+    started_at: str
+    """When it started."""
+    took_ms: int
+    """How long it took, in milliseconds."""
+
+
+class FailedPage(TypedDict):
+    """A page of failed runs."""
+
+    fires: list[FailedFire]
+    """The runs, in the order in which they failed."""
+    incomplete: NotRequired[list[MissingGroup]]
+    """The groups whose runs are missing from this page."""
+    next_page_token: str | None
+    """The `page_token` of the next page; null on the last one."""
+
+
+class RunPage(TypedDict):
+    """A page of runs."""
+
+    incomplete: NotRequired[list[MissingGroup]]
+    """The groups whose runs are missing from this page."""
+    next_page_token: str | None
+    """The `page_token` of the next page; null on the last one."""
+    runs: list[Run]
+    """The runs. Finished runs are sorted by their end, newest first; the order of the others is stable but
+    arbitrary."""
+    truncated_before: NotRequired[str | None]
+    """Some runs that ended before this time have been removed, because of their age or the size of the list."""
+
+
+class Fire(TypedDict):
+    """A past run with its attempts."""
+
+    at: str
+    """When the outcome became final."""
+    attempts: int
+    """The number of attempts."""
+    cause: NotRequired[str | None]
+    """What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`."""
+    due_at: str
+    """When the run was due."""
+    dues: int
+    """How many consecutive due times this outcome covers. More than 1 only for skipped runs."""
+    fire_id: str | None
+    """The `webhook-id` of its callbacks, or `null` if there was no attempt."""
+    http_status: int | None
+    """The status of the last response, or `null` if there was none."""
+    log: list[Attempt]
+    """The latest attempts, oldest first."""
+    reason: str
+    """Why, such as `http_200`, `timeout` or `misfire`."""
+    revision: int
+    """The revision of the task that ran."""
+    sent: bool
+    """Whether any byte of the last attempt may have left the node."""
+    trigger: Trigger
+    """What started the run. `result` is an `on_result` notification."""
+    verdict: Verdict
+    """The final result."""
+
+
+class FireInProgress(TypedDict):
+    """A run that is being retried, or whose long job is running."""
+
+    attempts: int
+    """The number of attempts so far."""
+    due_at: str
+    """When the run was due."""
+    fire_id: str
+    """The `webhook-id` of its callbacks."""
+    log: list[Attempt]
+    """The latest attempts, oldest first."""
+    retry_at: NotRequired[str | None]
+    """When the next attempt is due."""
+    status: RunStatus
+    """`running` or `retrying`."""
+    trigger: Trigger
+    """What started the run."""
+
+
+class FirePage(TypedDict):
+    """A page of a task's history."""
+
+    fires: list[Fire]
+    """The finished runs, newest first. A page with large responses or reports has fewer than `page_size`."""
+    in_progress: NotRequired[list[FireInProgress]]
+    """The runs that have started and have no verdict yet, newest first. Only the first page has them."""
+    next_page_token: str | None
+    """The `page_token` of the next page; null on the last one."""

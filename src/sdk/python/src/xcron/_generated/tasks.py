@@ -1,0 +1,457 @@
+# Generated from xcron's OpenAPI document. To renew it: scripts/sdk-python.sh --renew PROGRAM
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+from typing import Literal, NotRequired, TypeAlias, TypedDict
+
+from .definitions import (
+    Callback,
+    Delivery,
+    History,
+    Misfire,
+    Overlap,
+    Retry,
+    RetryPreset,
+)
+from .schedules import Schedule, ScheduledRun
+
+BackfillRequest = TypedDict("BackfillRequest", {"from": str | datetime, "to": str | datetime})
+"""Repeats the scheduled runs of a time range in the past."""
+
+
+class BackfillResponse(TypedDict):
+    """The runs that a backfill queued."""
+
+    fires: int
+    """The number of runs queued."""
+    id: str
+    """The task's id."""
+    next_from: str | None
+    """The `from` of the next request; null if the whole range was queued."""
+    revision: int
+    """The task's revision."""
+
+
+Fired: TypeAlias = Literal["no", "yes", "maybe"]
+"""Whether the callback of a deleted task was sent: that of its latest run that was due, or of its next run if
+none was. `no`: no request has left, and none ever will. `yes`: a response was recorded, whatever its status.
+`maybe`: a request may have left, and may still arrive."""
+
+
+class CancelRunRequest(TypedDict):
+    """Cancels runs of a task."""
+
+    fire_id: NotRequired[str | None]
+    """The `webhook-id` of the run. By default, every run that is running or waiting for a retry is cancelled."""
+
+
+Certainty: TypeAlias = Literal["not_done", "unknown"]
+"""Whether a failed request may have had an effect.  - `not_done`: It had no effect. - `unknown`: It may have had
+an effect."""
+
+
+class ClaimedRun(TypedDict):
+    """An at-most-once run that is in progress."""
+
+    attempts: int
+    """The number of attempts so far."""
+    due_at: str
+    """When the run was due."""
+    run: int
+    """The run's number, as in its `xcron-run` header."""
+
+
+TextLanguage: TypeAlias = Literal["en", "zh"]
+"""The language of an explanation: `en` or `zh`."""
+
+
+class RenderedRequest(TypedDict):
+    """A callback with its placeholders replaced. Secret values are hidden."""
+
+    body: NotRequired[str | None]
+    """The body as text; absent if the task has `body_base64`."""
+    headers: dict[str, str]
+    """The task's own headers."""
+    url: str
+    """The URL."""
+
+
+class FieldError(TypedDict):
+    """An invalid field of a request."""
+
+    detail: str
+    """What is wrong with it."""
+    hint: NotRequired[str | None]
+    """The pointer of the field that was probably meant."""
+    pointer: str
+    """The field, as a JSON pointer such as `/callback/url`."""
+
+
+Health: TypeAlias = Literal["scheduled", "running", "retrying", "failing", "paused", "succeeded", "failed", "skipped"]
+"""How a task is doing. A pending task has the first that applies of `running` (a long job), `paused`, `failing`
+(it is recurring and its last finished run failed), `retrying` and `scheduled`. A finished task is
+`succeeded`, `failed` or `skipped`, by its last run."""
+KindFilter: TypeAlias = Literal["periodic", "one_shot"]
+"""The kind of schedule that a listed task must have."""
+ListOrder: TypeAlias = Literal["id", "due", "created"]
+"""`id`: a stable but arbitrary order. `due`: by the next run, without paused and finished tasks. `created`:
+oldest first."""
+
+
+class MissingGroup(TypedDict):
+    """A group that could not be read. Its entries are missing from the response."""
+
+    group: int
+    """The group's number."""
+    reason: str
+    """Why it could not be read."""
+
+
+Trigger: TypeAlias = Literal["schedule", "manual", "backfill", "redrive", "result"]
+"""What started a run."""
+Verdict: TypeAlias = Literal["delivered", "failed", "skipped", "cancelled"]
+"""The final result of a run."""
+
+
+class Pause(TypedDict):
+    """The pause of a task."""
+
+    at: str
+    """When the task was paused."""
+    note: str
+    """The reason for the pause. May be empty."""
+    until: str | None
+    """When it resumes automatically; null if it does not."""
+
+
+RetryAdvice: TypeAlias = Literal["never", "same_request", "after"]
+"""Whether the same request can succeed.  - `never`: Only a changed request can succeed. - `same_request`: Retry
+now, with the same `Idempotency-Key`. - `after`: Retry after `Retry-After`, or after a backoff."""
+
+
+class RetryingRun(TypedDict):
+    """A run that is waiting for its next attempt."""
+
+    attempts: int
+    """The number of attempts so far."""
+    cause: NotRequired[str | None]
+    """The details of a TLS, proxy or OAuth failure, such as `certificate_expired`."""
+    due_at: str
+    """When the run was due."""
+    reason: str
+    """How the last attempt ended, such as `http_503` or `timeout`."""
+    retry_at: str
+    """When the next attempt starts."""
+    run: int
+    """The run's number, as in its `xcron-run` header."""
+    sent: bool
+    """Whether any part of the last attempt may have left the node."""
+
+
+class RunCounts(TypedDict):
+    """The number of scheduled runs with each verdict."""
+
+    cancelled: int
+    """Runs that ended because the task was deleted, replaced or ended by its target."""
+    delivered: int
+    """Runs whose callback succeeded."""
+    failed: int
+    """Runs whose attempts all failed."""
+    skipped: int
+    """Runs without an attempt, or with an unknown result."""
+
+
+class StartedRun(TypedDict):
+    """The run that a request has started."""
+
+    due_at: str
+    """When it was due, which is when the request was applied."""
+    fire_id: str
+    """The `webhook-id` of its callbacks."""
+
+
+StatusFilter: TypeAlias = Literal["pending", "paused", "finished"]
+"""The status that a listed task must have."""
+TaskStatus: TypeAlias = Literal["pending", "finished"]
+"""`pending`: the task has runs left, or runs in progress. `finished`: every run has an outcome."""
+
+
+class TaskRevision(TypedDict):
+    """A task's id and revision after a write."""
+
+    id: str
+    """The task's id."""
+    revision: int
+    """The version of its definition, starting at 1."""
+
+
+class TouchRequest(TypedDict):
+    """Reschedules the next run. Exactly one field is required."""
+
+    after: NotRequired[str | timedelta | None]
+    """The new time, as a delay from now."""
+    at: NotRequired[str | datetime | None]
+    """The new time."""
+
+
+class TaskDeleted(TypedDict):
+    """The response to a delete."""
+
+    deleted: bool
+    """Always `true`."""
+    fired: NotRequired[Fired | None]
+    """Whether the delete came before the callback. Absent if the task was deleted while the cluster had to stay
+    compatible with release 0.1.0: treat that as `maybe`."""
+
+
+class ExplainQuery(TypedDict):
+    """The parameters of `GET /v1/tasks/{id}/explain`."""
+
+    due: NotRequired[str | datetime]
+    """Start with what happened to the run scheduled for this time."""
+    language: NotRequired[TextLanguage]
+    """The language of the text. Defaults to `en`."""
+
+
+class Explanation(TypedDict):
+    """When a task runs, what it is waiting for, and how its latest runs ended."""
+
+    id: str | None
+    """The task's id. Null only in a dry run of a task without one."""
+    next: list[ScheduledRun]
+    """The next runs."""
+    notes: NotRequired[list[str]]
+    """Clock changes that affect the schedule, and what people often mean otherwise."""
+    request: NotRequired[RenderedRequest | None]
+    """In a dry run of a task with placeholders: the request of its next run."""
+    text: list[str]
+    """The explanation, sentence by sentence. The wording may change."""
+
+
+class QueuedRun(TypedDict):
+    """A run that is waiting for its first attempt."""
+
+    due_at: str
+    """When the run was due."""
+    trigger: Trigger
+    """What started the run."""
+
+
+class RunningJob(TypedDict):
+    """A run whose job a receiver has accepted, and that has no outcome yet."""
+
+    accepted_at: str
+    """When the receiver accepted the job."""
+    attempts: int
+    """The number of attempts so far."""
+    deadline: str
+    """When the job times out."""
+    due_at: str
+    """When the run was due."""
+    fire_id: str
+    """The run's `webhook-id`."""
+    heartbeat_at: str | None
+    """When the last stored heartbeat arrived; null if there was none."""
+    message: str | None
+    """The start of the last reported message; null if there was none, or the token lacks the scope `write`."""
+    progress: float | None
+    """The last reported progress, from 0 to 1; null if there was none."""
+    run: int
+    """The run's number, as in its `xcron-run` header."""
+    trigger: Trigger
+    """What started the run."""
+
+
+class Outcome(TypedDict):
+    """How a run ended."""
+
+    at: str
+    """When the outcome became final."""
+    attempts: int
+    """The number of attempts."""
+    cause: NotRequired[str | None]
+    """What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`."""
+    due_at: str
+    """When the run was due."""
+    dues: int
+    """How many consecutive due times this outcome covers. More than 1 only for skipped runs."""
+    fire_id: str | None
+    """The `webhook-id` of its callbacks, or `null` if there was no attempt."""
+    http_status: int | None
+    """The status of the last response, or `null` if there was none."""
+    reason: str
+    """Why, such as `http_200`, `timeout` or `misfire`."""
+    revision: int
+    """The revision of the task that ran."""
+    sent: bool
+    """Whether any byte of the last attempt may have left the node."""
+    trigger: Trigger
+    """What started the run. `result` is an `on_result` notification."""
+    verdict: Verdict
+    """The final result."""
+
+
+class Problem(TypedDict):
+    """Why a request failed. Branch on `code`, `certainty` and `retry`, not on the text."""
+
+    certainty: Certainty
+    """`not_done`: the request had no effect. `unknown`: it may have had one."""
+    code: str
+    """The kind of problem. Codes are stable, but a later release may add some."""
+    detail: str
+    """What was wrong, and what to do. The wording may change."""
+    errors: NotRequired[list[FieldError]]
+    """The invalid fields of the request. Only the first one is reported."""
+    retry: RetryAdvice
+    """`never`: only a changed request can succeed. `same_request`: retry now, with the same `Idempotency-Key`.
+    `after`: retry later."""
+    status: int
+    """The HTTP status."""
+    title: str
+    """A short summary of the code."""
+    type: str
+    """The path of a page that explains this problem."""
+
+
+class RunTaskResponse(TypedDict):
+    """The response to running a task."""
+
+    id: str
+    """The task's id."""
+    revision: int
+    """The version of its definition, starting at 1."""
+    run: NotRequired[StartedRun | None]
+    """With `identify`: the new run. Absent if later runs or writes have already displaced it from the task's latest
+    ones."""
+
+
+class TaskQuery(TypedDict):
+    """The parameters of `GET /v1/tasks`."""
+
+    status: NotRequired[StatusFilter]
+    """Only tasks with this status. `pending` includes paused tasks."""
+    health: NotRequired[Health]
+    """Only tasks with this health."""
+    id_prefix: NotRequired[str]
+    """Only tasks whose id starts with this."""
+    label: NotRequired[Sequence[str] | str]
+    """Only tasks that have all of these labels, each as `name=value`."""
+    target: NotRequired[str]
+    """Only tasks whose callback URL has this scheme, host and port."""
+    flow: NotRequired[str]
+    """Only tasks with this `flow`."""
+    kind: NotRequired[KindFilter]
+    """Only recurring tasks (`periodic`), or only the others (`one_shot`)."""
+    failed: NotRequired[bool]
+    """Only tasks with failed runs that have not been redriven. Must be `true` if given."""
+    order: NotRequired[ListOrder]
+    """The order of the tasks. Defaults to `due` with `due_after` or `due_before`, and otherwise to `id`."""
+    due_after: NotRequired[str | datetime]
+    """Only tasks whose next run is at or after this time."""
+    due_before: NotRequired[str | datetime]
+    """Only tasks whose next run is before this time."""
+    page_size: NotRequired[int]
+    """The maximum number of entries on the page. Defaults to 50."""
+
+
+class BatchResult(TypedDict):
+    """The result of one item of a batch."""
+
+    deleted: NotRequired[bool | None]
+    """`true` after a successful delete."""
+    fired: NotRequired[Fired | None]
+    """After a successful delete: whether it came before the callback."""
+    id: NotRequired[str | None]
+    """The task's id. Absent if the item was invalid."""
+    index: int
+    """The item's position, starting at 0."""
+    notes: NotRequired[list[str]]
+    """When the burst that the task has joined will end, if that takes a second or more. Only some items of a burst
+    have it."""
+    problem: NotRequired[Problem | None]
+    """Why the item failed."""
+    revision: NotRequired[int | None]
+    """The task's revision, after a successful create."""
+    status: int
+    """The HTTP status that the item would have had as a request of its own."""
+
+
+class Task(TypedDict):
+    """A task with its definition, its state and its latest outcomes."""
+
+    callback: Callback
+    """The HTTP request that each run sends."""
+    claimed: ClaimedRun | None
+    """The at-most-once run that is in progress, if any."""
+    consecutive_failures: int
+    """How many of the latest runs have failed in a row. Skipped and cancelled runs neither count nor reset it."""
+    counts: RunCounts
+    """The number of scheduled runs with each verdict."""
+    created_at: str
+    """When the task was created."""
+    delivery: NotRequired[Delivery | None]
+    """`at_least_once` (default) sends a callback again if its result is unknown. `at_most_once` never sends it again
+    once a byte may have been sent, so a run can be lost."""
+    flow: NotRequired[str | None]
+    """The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the
+    callback's target."""
+    health: Health
+    """How the task is doing. Absent from nodes of release 0.1.0."""
+    history: NotRequired[History | None]
+    """How much run history the task keeps."""
+    id: str
+    """The task's id, unique in its namespace."""
+    labels: NotRequired[dict[str, str]]
+    """Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no
+    `=`."""
+    misfire: NotRequired[Misfire | None]
+    """What happens to runs that were missed, for example while the cluster was down."""
+    name: NotRequired[str | None]
+    """A display name of up to 128 characters. It need not be unique."""
+    namespace: str
+    """The task's namespace."""
+    next_due_at: str | None
+    """The next scheduled time that has had no attempt; null if there is none."""
+    next_start_at: NotRequired[str | None]
+    """When the next run starts, if jitter delays it."""
+    outcomes: list[Outcome]
+    """The latest outcomes, oldest first."""
+    overlap: NotRequired[Overlap | None]
+    """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
+    lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
+    paused: Pause | None
+    """The current pause; null if the task is not paused."""
+    queued: list[QueuedRun]
+    """Runs that a client requested and that have had no attempt yet."""
+    retention: NotRequired[str | None]
+    """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
+    retry: NotRequired[RetryPreset | Retry | None]
+    """How a failed run is retried: `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a
+    day), or a policy of your own. Default: the node's `retry` settings."""
+    retrying: list[RetryingRun]
+    """Runs that are waiting for their next attempt."""
+    revision: int
+    """The version of the definition, starting at 1."""
+    running: NotRequired[list[RunningJob]]
+    """Long jobs that are running. Absent if there are none."""
+    schedule: Schedule
+    """When the task runs. A patch replaces the schedule as a whole."""
+    status: TaskStatus
+    """Whether the task has runs left."""
+
+
+class BatchResponse(TypedDict):
+    """The response to a batch that was sent as a JSON array. An NDJSON batch gets one result on each line instead."""
+
+    results: list[BatchResult]
+    """One result for each item, in the order of the items."""
+
+
+class TaskPage(TypedDict):
+    """A page of tasks."""
+
+    incomplete: NotRequired[list[MissingGroup]]
+    """The groups whose tasks are missing from this page."""
+    next_page_token: str | None
+    """The `page_token` of the next page; null on the last one."""
+    tasks: list[Task]
+    """The tasks."""

@@ -1,0 +1,114 @@
+"""A long job as its handler sees it: heartbeats, progress and cancellation."""
+
+import re
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+
+from ._errors import JobCancelledError
+from ._reports import Reporter
+from ._run import Run
+from .types import ReportRequest
+
+MESSAGE_BYTES_MAX = 1 << 10
+OUTPUT_BYTES_MAX = 16 << 10
+# A cancellation arrives only in the response to a heartbeat.
+INTERVAL_MAX = 10.0
+# A node stores one heartbeat a second.
+PROGRESS_INTERVAL = 1.0
+
+
+def clip(text: str, size: int, *, keep_end: bool = False) -> str:
+    """xcron refuses a whole report if one of its texts has too many bytes."""
+    data = text.encode(errors="replace")
+    return (data[-size:] if keep_end else data[:size]).decode(errors="ignore")
+
+
+class Pulse:
+    """Sends a job's heartbeats from a thread, so that they go on while its handler blocks."""
+
+    def __init__(self, reporter: Reporter | None = None, limit: str = "") -> None:
+        """`limit` is the header with the longest time between two reports."""
+        self.reporter = reporter
+        self.cancelled = threading.Event()
+        self.latest: ReportRequest = {"status": "running"}
+        self._interval = min(int(limit) / 3, INTERVAL_MAX) if re.fullmatch(r"[1-9][0-9]{0,8}", limit) else INTERVAL_MAX
+        self._changed = threading.Condition()
+        self._blocks = 0
+        self._has_news = self._has_ended = False
+
+    def update(self, news: ReportRequest, blocks: int = 0) -> None:
+        with self._changed:
+            self.latest = self.latest | news
+            self._blocks += blocks
+            self._has_news |= blocks >= 0
+            self._changed.notify()
+
+    def end(self) -> None:
+        with self._changed:
+            self._has_ended = True
+            self._changed.notify()
+
+    def beat(self) -> None:
+        """Runs until the job ends or is cancelled."""
+        assert self.reporter
+        shortest = min(PROGRESS_INTERVAL, self._interval)
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: self._has_ended or self._has_news or self._blocks)
+                if self._has_ended:
+                    return
+                report, self._has_news = self.latest, False
+            response = self.reporter.heartbeat(report, self._interval)
+            if response and response["cancel"]:
+                self.cancelled.set()
+                return
+            with self._changed:
+                # A heartbeat that has failed is repeated early.
+                self._has_news |= response is None
+                self._changed.wait_for(lambda: self._has_ended, shortest)
+                self._changed.wait_for(lambda: self._has_ended or self._has_news, self._interval - shortest)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Job(Run):
+    """A run that goes on after the response. One that you construct in a unit test reports nothing."""
+
+    _pulse: Pulse = field(default_factory=Pulse, repr=False, compare=False)
+
+    @contextmanager
+    def heartbeat(self) -> Iterator[None]:
+        """Sends heartbeats while the block runs. It never blocks, so `async` handlers use a plain `with` too."""
+        self.raise_if_cancelled()
+        self._pulse.update({"status": "running"}, blocks=1)
+        try:
+            yield
+        finally:
+            self._pulse.update({"status": "running"}, blocks=-1)
+
+    def progress(self, fraction: float | None = None, message: str | None = None) -> None:
+        """Reports how much is done, from 0 to 1, in the background. Raises `JobCancelledError` after a cancel."""
+        news: ReportRequest = {"status": "running"}
+        if fraction is not None:
+            if not 0 <= fraction <= 1:
+                raise ValueError(f"progress must be from 0 to 1, not {fraction}")
+            news["progress"] = float(fraction)
+        if message is not None:
+            news["message"] = clip(message, MESSAGE_BYTES_MAX)
+        self.raise_if_cancelled()
+        self._pulse.update(news)
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether xcron has told the job to stop, in the response to a heartbeat."""
+        return self._pulse.cancelled.is_set()
+
+    def raise_if_cancelled(self) -> None:
+        """Raises `JobCancelledError` if the job should stop."""
+        self.sleep(0)
+
+    def sleep(self, seconds: float) -> None:
+        """Like `time.sleep`, but raises `JobCancelledError` as soon as the job should stop."""
+        if self._pulse.cancelled.wait(seconds):
+            raise JobCancelledError(f"run {self.id} was cancelled, or has timed out")

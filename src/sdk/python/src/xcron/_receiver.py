@@ -1,0 +1,289 @@
+"""The receiver's side, for any web framework: signatures, repeats, fencing, batches and long jobs."""
+
+import asyncio
+import contextvars
+import enum
+import inspect
+import json
+import logging
+import os
+import threading
+import time
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from concurrent import futures
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Final, Self, TypeAlias
+
+import httpx
+
+from ._drivers import tls_context
+from ._errors import JobCancelledError, SignatureError
+from ._job import MESSAGE_BYTES_MAX, OUTPUT_BYTES_MAX, Job, Pulse, clip
+from ._reports import Origins, Reporter, report_path
+from ._run import Run, read_runs
+from ._signature import TOLERANCE, check, parse_secrets
+from ._store import MemoryStore, Store
+from .types import ReportRequest
+
+log = logging.getLogger("xcron")
+
+# The largest batch that xcron sends.
+BODY_BYTES_MAX = 4 << 20
+
+Handler: TypeAlias = Callable[[Run], object]
+JobHandler: TypeAlias = Callable[[Job], object]
+_Loop: TypeAlias = asyncio.AbstractEventLoop | None
+
+
+class Unsigned(enum.Enum):
+    UNSIGNED = enum.auto()
+
+
+UNSIGNED: Final = Unsigned.UNSIGNED
+"""In place of a secret: accept callbacks from anyone who can reach the receiver."""
+
+
+@dataclass(frozen=True)
+class Response:
+    """What to answer. The body is JSON."""
+
+    status: int
+    body: bytes
+
+
+def _respond(status: int, detail: str) -> Response:
+    return Response(status, json.dumps({"detail": detail}).encode())
+
+
+_ACCEPTED = _respond(202, "the job is running")
+# 409 makes xcron retry. So would 429 and 503, but they also slow down the receiver's other tasks.
+_KNOWN = {
+    "done": _respond(200, "already done"),
+    "running": _respond(409, "the run is still in progress"),
+    "stale": _respond(409, "a newer generation has taken over the task"),
+}
+
+
+def _resolve(result: object, loop: _Loop, cancelled: threading.Event | None = None) -> object:
+    """Waits for the result of an `async` handler, which runs on the server's event loop if there is one."""
+    if not inspect.isawaitable(result):
+        return result
+
+    async def supervise(awaitable: Awaitable[object]) -> object:
+        task = asyncio.ensure_future(awaitable)
+        while cancelled and not task.done():
+            await asyncio.wait([task], timeout=0.1)
+            if cancelled.is_set():
+                task.cancel()
+                break
+        # The run counts as ended only once the handler's own cleanup has.
+        return await task
+
+    if loop is None:
+        return asyncio.run(supervise(result))
+    future = asyncio.run_coroutine_threadsafe(supervise(result), loop)
+    while not futures.wait([future], timeout=1).done:
+        if loop.is_closed():
+            raise RuntimeError("the event loop was closed")
+    return future.result()
+
+
+class Receiver:
+    """Calls handlers for authentic callbacks, once for each run. One receiver can serve many routes."""
+
+    def __init__(
+        self,
+        secret: str | Sequence[str] | Unsigned,
+        *,
+        origins: str | Sequence[str] | None = None,
+        store: Store | None = None,
+        tolerance: timedelta = TOLERANCE,
+        max_jobs: int = 100,
+        max_threads: int = 64,
+        ca_file: str | os.PathLike[str] | None = None,
+        transport: httpx.BaseTransport | None = None,
+    ) -> None:
+        """`secret` is the output of `xcron secret NAME`. `origins` are the nodes that long jobs report to.
+
+        `max_threads` limits the callbacks that `handle_async` handles at once. `ca_file` and `transport` are for
+        reports.
+        """
+        if max_jobs < 1 or tolerance <= timedelta(0):
+            raise ValueError("max_jobs and tolerance must be positive")
+        self._keys = None if isinstance(secret, Unsigned) else parse_secrets(secret)
+        self._origins = None
+        if origins is not None:
+            self._origins = Origins(origins, transport or httpx.HTTPTransport(verify=tls_context(ca_file)))
+        self._store = MemoryStore() if store is None else store
+        self._tolerance, self._max_jobs = tolerance, max_jobs
+        # Its own pool: in the loop's, threads that wait for handlers could starve those that the handlers wait for.
+        self._pool = futures.ThreadPoolExecutor(max_threads, "xcron-callback")
+        self._changed = threading.Condition()
+        # The jobs whose handlers are running, and the number of those that have not been reported yet.
+        self._running: dict[str, Pulse] = {}
+        self._unreported = 0
+        self._is_closing = False
+        self._give_up = threading.Event()
+
+    def handle(self, handler: Handler, headers: Mapping[str, str], body: bytes) -> Response:
+        """Calls `handler` for the callback, or for each run of a batch. If it raises, xcron retries that run."""
+        return self._handle(handler, headers, body, None)
+
+    async def handle_async(self, handler: Handler, headers: Mapping[str, str], body: bytes) -> Response:
+        """Like `handle`. An `async` handler runs on this event loop, and any other in a thread."""
+        loop = asyncio.get_running_loop()
+        return await self._in_thread(lambda: self._handle(handler, headers, body, loop))
+
+    def start_job(self, handler: JobHandler, headers: Mapping[str, str], body: bytes) -> Response:
+        """Starts `handler` in a thread, and returns 202. Its result or its exception becomes the final report."""
+        return self._start_job(handler, headers, body, None)
+
+    async def start_job_async(self, handler: JobHandler, headers: Mapping[str, str], body: bytes) -> Response:
+        """Like `start_job`. An `async` handler runs on this event loop, and is cancelled with its run."""
+        loop = asyncio.get_running_loop()
+        return await self._in_thread(lambda: self._start_job(handler, headers, body, loop))
+
+    def close(self, timeout: float | None = 30) -> bool:
+        """Refuses new jobs, and waits for the others to be reported. Returns whether all were.
+
+        Those that are left are cancelled. On an event loop, call it through `asyncio.to_thread`.
+        """
+        with self._changed:
+            self._is_closing = True
+            is_idle = self._changed.wait_for(lambda: not self._unreported, timeout)
+            for pulse in self._running.values():
+                pulse.cancelled.set()
+        self._give_up.set()
+        if is_idle and self._origins:
+            self._origins.close()
+        return is_idle
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def _require_origins(self) -> Origins:
+        if self._origins is None:
+            raise ValueError("long jobs need Receiver(origins=...): the URLs of the nodes to report to")
+        return self._origins
+
+    async def _in_thread(self, work: Callable[[], Response]) -> Response:
+        # A thread cannot be cancelled, so a dropped connection never leaves a run claimed.
+        return await asyncio.wrap_future(self._pool.submit(contextvars.copy_context().run, work))
+
+    def _read(self, headers: Mapping[str, str], body: bytes) -> list[Run] | Response:
+        if len(body) > BODY_BYTES_MAX:
+            return _respond(413, "the body is larger than any that xcron sends")
+        headers = {name.lower(): value for name, value in headers.items()}
+        try:
+            if self._keys is not None:
+                check(self._keys, headers, body, self._tolerance, time.time())
+            return read_runs(headers, body)
+        except SignatureError as error:
+            return _respond(401, str(error))
+        except ValueError as error:
+            return _respond(400, f"not a callback of xcron: {error}")
+
+    def _handle(self, handler: Handler, headers: Mapping[str, str], body: bytes, loop: _Loop) -> Response:
+        runs = self._read(headers, body)
+        if isinstance(runs, Response):
+            return runs
+        if len(runs) == 1 and "xcron-batch" not in runs[0].headers:
+            return self._run(handler, runs[0], loop)
+        failed = [run.id for run in runs if self._run(handler, run, loop).status != 200]
+        return Response(200, json.dumps({"failed": failed}).encode())
+
+    def _run(self, handler: Handler, run: Run, loop: _Loop) -> Response:
+        try:
+            if (claim := self._store.claim(run)) != "new":
+                return _KNOWN[claim]
+            succeeded = False
+            try:
+                _resolve(handler(run), loop)
+                succeeded = True
+            finally:
+                self._finish(run, succeeded)
+        except Exception as error:
+            log.exception("run %s of task %s failed", run.id, run.task)
+            # Only the type: the text may hold secrets, and is in the log.
+            return _respond(500, type(error).__name__)
+        return _respond(200, "done")
+
+    def _finish(self, run: Run, succeeded: bool) -> None:
+        try:
+            self._store.finish(run, succeeded)
+        except Exception:
+            # The outcome stands. Calling work that is done a failure would have it done twice.
+            log.exception("the store did not record the end of run %s", run.id)
+
+    def _start_job(self, handler: JobHandler, headers: Mapping[str, str], body: bytes, loop: _Loop) -> Response:
+        origins = self._require_origins()
+        runs = self._read(headers, body)
+        if isinstance(runs, Response):
+            return runs
+        if len(runs) != 1 or "xcron-batch" in runs[0].headers:
+            return _respond(400, "this route runs long jobs, which cannot be batched")
+        run = runs[0]
+        try:
+            path = report_path(run)
+        except ValueError as error:
+            return _respond(400, str(error))
+        try:
+            claim = self._store.claim(run)
+        except Exception as error:
+            log.exception("the store did not claim run %s", run.id)
+            return _respond(500, type(error).__name__)
+
+        with self._changed:
+            pulse = self._running.get(run.id)
+            if pulse and claim in ("new", "running"):
+                if pulse.cancelled.is_set():
+                    # It is about to fail, which must not be the result of the new attempt.
+                    return _KNOWN["running"]
+                assert pulse.reporter
+                pulse.reporter.redirect(path)
+                return _ACCEPTED
+            if claim != "new":
+                return _KNOWN[claim]
+            if not self._is_closing and self._unreported < self._max_jobs:
+                pulse = Pulse(Reporter(origins, run.id, path), run.headers.get("xcron-job-heartbeat", ""))
+                work = (self._work, handler, Job(**vars(run), _pulse=pulse), loop)
+                try:
+                    # A daemon, so that a job of hours does not keep a stopped server alive. `close` waits for it.
+                    threading.Thread(target=contextvars.copy_context().run, args=work, daemon=True).start()
+                except RuntimeError:
+                    log.exception("no thread could be started for run %s", run.id)
+                else:
+                    self._running[run.id] = pulse
+                    self._unreported += 1
+                    return _ACCEPTED
+        self._finish(run, False)
+        return _respond(429, "the receiver is stopping, or runs too many jobs")
+
+    def _work(self, handler: JobHandler, job: Job, loop: _Loop) -> None:
+        pulse = job._pulse
+        assert pulse.reporter
+        outcome: ReportRequest = {"status": "succeeded"}
+        try:
+            threading.Thread(target=pulse.beat, name="xcron-heartbeat", daemon=True).start()
+            if isinstance(output := _resolve(handler(job), loop, pulse.cancelled), str):
+                outcome["output"] = clip(output, OUTPUT_BYTES_MAX, keep_end=True)
+        except (JobCancelledError, asyncio.CancelledError, futures.CancelledError):
+            outcome = {"status": "failed", "message": "cancelled"}
+        except BaseException as error:  # Even `sys.exit()` must be reported.
+            log.exception("run %s of task %s failed", job.id, job.task)
+            outcome = {"status": "failed", "message": clip(f"{type(error).__name__}: {error}", MESSAGE_BYTES_MAX)}
+        try:
+            # Before the report, which may cause a rerun at once.
+            with self._changed:
+                del self._running[job.id]
+            self._finish(job, outcome["status"] == "succeeded")
+            pulse.end()
+            pulse.reporter.finish(pulse.latest | outcome, self._give_up)
+        finally:
+            with self._changed:
+                self._unreported -= 1
+                self._changed.notify_all()

@@ -1,0 +1,80 @@
+"""A run as a handler sees it, read from a callback or from a batch."""
+
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any
+
+from .types import BatchedRun
+
+
+@dataclass(frozen=True, kw_only=True)
+class Run:
+    """One due time of a task. Outside a batch, the signature covers only `id` and `body`."""
+
+    id: str
+    """The same on every attempt. It is the `webhook-id`, and the API's `fire_id`."""
+    namespace: str
+    task: str
+    due: datetime
+    attempt: int
+    generation: int
+    """The fencing token. Have your database refuse one that is lower than the task's highest."""
+    body: bytes = field(repr=False)
+    headers: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """The request's headers, with lower-case names. The runs of a batch share them."""
+
+    def json(self) -> Any:
+        """The parsed body."""
+        return json.loads(self.body)
+
+
+def _number(value: object) -> int:
+    if not re.fullmatch(r"[0-9]{1,20}", text := str(value)):
+        raise ValueError("not a number")
+    return int(text)
+
+
+def _name(value: str) -> str:
+    # Bounded, because a store keeps it.
+    if not re.fullmatch(r"[!-~]{1,128}", value):
+        raise ValueError("not a name")
+    return value
+
+
+def _read(item: BatchedRun, headers: Mapping[str, str], body: bytes) -> Run:
+    return Run(
+        id=_name(item["id"]),
+        namespace=_name(headers["xcron-namespace"]),
+        task=_name(item["task"]),
+        due=datetime.fromisoformat(item["due"]),
+        attempt=_number(item["attempt"]),
+        generation=_number(item["generation"]),
+        body=body,
+        headers=headers,
+    )
+
+
+def read_runs(headers: Mapping[str, str], body: bytes) -> list[Run]:
+    """The run of a callback, or those of a batch. Raises `ValueError` for any other request."""
+    try:
+        if "xcron-batch" in headers:
+            items = json.loads(body)
+            if not isinstance(items, list):
+                raise ValueError("not an array")
+            return [_read(item, headers, json.dumps(item["body"]).encode()) for item in items]
+        item: BatchedRun = {
+            "id": headers["webhook-id"],
+            "task": headers["xcron-task-id"],
+            "due": headers["xcron-due"],
+            "attempt": _number(headers["xcron-attempt"]),
+            "generation": _number(headers["xcron-generation"]),
+            "body": None,
+        }
+        return [_read(item, headers, body)]
+    except KeyError as error:
+        raise ValueError(f"{error} is missing") from error
+    except (TypeError, RecursionError) as error:
+        raise ValueError("the batch is malformed") from error

@@ -1,0 +1,59 @@
+"""Verifies Standard Webhooks signatures."""
+
+import base64
+import hmac
+import re
+import time
+from collections.abc import Mapping, Sequence
+from datetime import timedelta
+
+from ._errors import SignatureError
+
+TOLERANCE = timedelta(minutes=5)
+
+
+def parse_secrets(secret: str | Sequence[str] | None) -> list[bytes]:
+    """Accepts a list, or one string with white space between the secrets, as `xcron secret` prints them."""
+    texts = secret.split() if isinstance(secret, str) else [text.strip() for text in secret or []]
+    if not texts:
+        raise ValueError("the secret is missing; a receiver accepts unsigned callbacks only with xcron.UNSIGNED")
+    try:
+        keys = [base64.b64decode(text.removeprefix("whsec_"), validate=True) for text in texts]
+    except ValueError:
+        keys = [b""]
+    # The prefix keeps the name in `sign_with` from passing as its secret.
+    if not all(keys) or not all(text.startswith("whsec_") for text in texts):
+        raise ValueError("a secret must be 'whsec_' and base64, as `xcron secret NAME` prints it")
+    return keys
+
+
+def check(keys: Sequence[bytes], headers: Mapping[str, str], body: bytes, tolerance: timedelta, now: float) -> None:
+    """`headers` has lower-case names."""
+    message_id, timestamp = headers.get("webhook-id", ""), headers.get("webhook-timestamp", "")
+    signatures = headers.get("webhook-signature", "")
+    # With a dot in the id, the same signed text could be split into another id, timestamp and body.
+    is_id = message_id and message_id.isascii() and "." not in message_id
+    if not (is_id and signatures and signatures.isascii() and re.fullmatch(r"[0-9]{1,15}", timestamp)):
+        raise SignatureError("webhook-id, webhook-timestamp or webhook-signature is missing or invalid")
+    signed = f"{message_id}.{timestamp}.".encode() + body
+    expected = ["v1," + base64.b64encode(hmac.digest(key, signed, "sha256")).decode() for key in keys]
+    if not any(hmac.compare_digest(given, right) for given in signatures.split() for right in expected):
+        raise SignatureError("no signature matches a secret")
+    if abs(now - int(timestamp)) > tolerance.total_seconds():
+        raise SignatureError("webhook-timestamp is too far from the receiver's clock")
+
+
+def verify_signature(
+    secret: str | Sequence[str],
+    headers: Mapping[str, str],
+    body: bytes,
+    *,
+    tolerance: timedelta = TOLERANCE,
+    now: float | None = None,
+) -> None:
+    """Raises `SignatureError` unless the request was signed with one of the secrets, within `tolerance` of now.
+
+    `body` must be the bytes as received. A `Receiver` does this itself.
+    """
+    lowered = {name.lower(): value for name, value in headers.items()}
+    check(parse_secrets(secret), lowered, body, tolerance, time.time() if now is None else now)

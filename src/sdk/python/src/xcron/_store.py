@@ -1,0 +1,67 @@
+"""What a receiver remembers: which runs it has handled, and each task's highest generation."""
+
+import threading
+from collections import OrderedDict
+from typing import Literal, Protocol, TypeAlias, TypeVar
+
+from ._run import Run
+
+K = TypeVar("K")
+
+Claim: TypeAlias = Literal["done", "stale", "running", "new"]
+
+
+class Store(Protocol):
+    """Implement it on your database to share it between processes. It is called from threads, and may block."""
+
+    def claim(self, run: Run) -> Claim:
+        """Atomically returns the first that applies:
+
+        - `done`: this `run.id` has succeeded.
+        - `stale`: a run of the same namespace and task was claimed with a higher generation.
+        - `running`: it is claimed. A claim that outlives its process must expire.
+        - `new`: the claim and the generation are now recorded.
+        """
+
+    def finish(self, run: Run, succeeded: bool) -> None:
+        """Ends the claim. A run that has not succeeded must be `new` again."""
+
+
+class MemoryStore:
+    """Remembers the latest `capacity` successful runs, and as many tasks, until the process ends."""
+
+    def __init__(self, capacity: int = 100_000) -> None:
+        if capacity < 1:
+            raise ValueError("the capacity must be at least 1")
+        self._capacity = capacity
+        self._lock = threading.Lock()
+        # Apart from the others, so that a run in progress is never evicted.
+        self._running: set[str] = set()
+        self._done: OrderedDict[str, int] = OrderedDict()
+        self._generations: OrderedDict[tuple[str, str], int] = OrderedDict()
+
+    def claim(self, run: Run) -> Claim:
+        task = (run.namespace, run.task)
+        with self._lock:
+            if run.id in self._done:
+                return "done"
+            if run.generation < self._generations.get(task, 0):
+                return "stale"
+            if run.id in self._running:
+                return "running"
+            # Only now: the generation is not signed, so a replay of a known run must not raise it.
+            self._remember(self._generations, task, run.generation)
+            self._running.add(run.id)
+            return "new"
+
+    def finish(self, run: Run, succeeded: bool) -> None:
+        with self._lock:
+            self._running.discard(run.id)
+            if succeeded:
+                self._remember(self._done, run.id, 0)
+
+    def _remember(self, entries: OrderedDict[K, int], key: K, value: int) -> None:
+        entries[key] = value
+        entries.move_to_end(key)
+        if len(entries) > self._capacity:
+            entries.popitem(last=False)

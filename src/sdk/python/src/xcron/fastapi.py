@@ -1,0 +1,43 @@
+"""Turns handlers into FastAPI or Starlette endpoints. Put the decorator below that of the route."""
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import TypeAlias, TypeVar
+
+from starlette.requests import Request
+from starlette.responses import Response
+
+from . import _receiver
+from ._receiver import BODY_BYTES_MAX, Handler, JobHandler, Receiver
+
+__all__ = ["callback", "long_job"]
+
+H = TypeVar("H", bound=Callable[..., object])
+Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
+
+
+def callback(receiver: Receiver) -> Callable[[Handler], Endpoint]:
+    """The handler gets a `Run`, and the response waits for it."""
+    return lambda handler: _endpoint(receiver.handle_async, handler)
+
+
+def long_job(receiver: Receiver) -> Callable[[JobHandler], Endpoint]:
+    """The handler gets a `Job`, and goes on after the response."""
+    receiver._require_origins()
+    return lambda handler: _endpoint(receiver.start_job_async, handler)
+
+
+def _endpoint(handle: Callable[[H, Mapping[str, str], bytes], Awaitable[_receiver.Response]], handler: H) -> Endpoint:
+    async def endpoint(request: Request) -> Response:
+        body = bytearray()
+        async for chunk in request.stream():
+            body += chunk
+            # The sender is not authenticated yet. The receiver refuses what was cut off.
+            if len(body) > BODY_BYTES_MAX:
+                break
+        response = await handle(handler, request.headers, bytes(body))
+        return Response(response.body, response.status, media_type="application/json")
+
+    # Not `functools.wraps`, with which FastAPI would take the handler's parameter for a request body.
+    endpoint.__name__ = getattr(handler, "__name__", endpoint.__name__)
+    endpoint.__doc__ = handler.__doc__
+    return endpoint

@@ -1,0 +1,52 @@
+"""Turns handlers into Flask views. Put the decorator below that of the route."""
+
+from collections.abc import Callable, Mapping
+from typing import TypeAlias
+
+from flask import Response, current_app, request
+
+from . import _receiver
+from ._job import Job
+from ._receiver import BODY_BYTES_MAX, Handler, JobHandler, Receiver
+
+__all__ = ["callback", "long_job"]
+
+View: TypeAlias = Callable[..., Response]
+
+
+def callback(receiver: Receiver) -> Callable[[Handler], View]:
+    """The handler gets a `Run`, and the response waits for it."""
+    return lambda handler: _view(handler, lambda headers, body: receiver.handle(handler, headers, body))
+
+
+def long_job(receiver: Receiver) -> Callable[[JobHandler], View]:
+    """The handler gets a `Job`, and goes on after the response, in an application context of its own."""
+    receiver._require_origins()
+
+    def decorate(handler: JobHandler) -> View:
+        def start(headers: Mapping[str, str], body: bytes) -> _receiver.Response:
+            # The request's context ends with the response, and takes such things as a database session with it.
+            context = current_app.app_context()
+
+            def work(job: Job) -> object:
+                with context:
+                    return _receiver._resolve(handler(job), None, job._pulse.cancelled)
+
+            return receiver.start_job(work, headers, body)
+
+        return _view(handler, start)
+
+    return decorate
+
+
+def _view(handler: object, handle: Callable[[Mapping[str, str], bytes], _receiver.Response]) -> View:
+    def view(**_: object) -> Response:
+        # The sender is not authenticated yet. The receiver refuses what was cut off.
+        request.max_content_length = BODY_BYTES_MAX + 1
+        response = handle(dict(request.headers), request.get_data())
+        return Response(response.body, response.status, mimetype="application/json")
+
+    # Flask names the endpoint after it.
+    view.__name__ = getattr(handler, "__name__", view.__name__)
+    view.__doc__ = handler.__doc__
+    return view

@@ -1,0 +1,202 @@
+"""A real node with a frozen clock, for tests. The pytest fixture `xcron_node` provides one."""
+
+import inspect
+import json
+import os
+import re
+import shutil
+import socket
+import subprocess
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from datetime import datetime, timedelta
+from socketserver import ThreadingMixIn
+from typing import Any, NotRequired, Self, TypedDict
+from wsgiref.simple_server import WSGIRequestHandler, WSGIServer, make_server
+
+import httpx
+
+from ._client import Client
+from ._errors import NoResponseError, XcronError
+from ._exchange import encode, rejection
+
+__all__ = ["ClockAttempt", "DevNode", "serve"]
+
+DEFAULT_CLOCK = "2027-01-01T00:00:00Z"
+_START_SECS = 60
+_STOP_SECS = 10
+
+
+class ClockAttempt(TypedDict):
+    """An attempt that was made while the clock advanced."""
+
+    event: str
+    at: str
+    namespace: str
+    task: str
+    fire_id: str
+    due_at: str
+    attempt: int
+    status: NotRequired[int]
+    """Absent without a response."""
+
+
+class DevNode:
+    """Runs `xcron dev --clock` until it is closed. The binary is `program`, or XCRON_BIN, or `xcron` on the PATH."""
+
+    url: str
+    client: Client
+
+    def __init__(self, clock: str | datetime = DEFAULT_CLOCK, *, program: str | os.PathLike[str] | None = None) -> None:
+        name = os.fspath(program or os.environ.get("XCRON_BIN") or "xcron")
+        if not (path := shutil.which(name)):
+            raise FileNotFoundError(f"{name} was not found: put xcron on the PATH, or set XCRON_BIN")
+        start = clock if isinstance(clock, str) else clock.isoformat()
+        # The developer's settings for a real cluster must not reach the test's node.
+        environment = {key: value for key, value in os.environ.items() if not key.startswith("XCRON_")}
+        with ExitStack() as stack:
+            log = stack.enter_context(tempfile.TemporaryFile())
+            command = [path, "dev", "--clock", start, "--port", "0", "--until-stdin-ends"]
+            process = subprocess.Popen(
+                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, env=environment
+            )
+            stack.callback(_stop, process)
+            line = _first_line(process)
+            if not (listening := re.match(r"xcron listens on (http://127\.0\.0\.1:\d+)", line)):
+                _stop(process)
+                log.seek(0)
+                raise XcronError(f"{path} did not start: {line}{log.read().decode(errors='replace')[-4000:]}")
+            self.url = listening[1]
+            self._transport = httpx.HTTPTransport()
+            self.client = stack.enter_context(Client(self.url, token="", namespace="", transport=self._transport))
+            self._stack = stack.pop_all()
+
+    @property
+    def now(self) -> datetime:
+        """The node's time."""
+        return datetime.fromisoformat(self.client.request("GET", "/v1/clock")["now"])
+
+    def advance(
+        self,
+        by: str | timedelta | None = None,
+        *,
+        to: str | datetime | None = None,
+        wait: str | timedelta | None = None,
+    ) -> list[ClockAttempt]:
+        """Moves the clock, makes every callback on the way, and returns the attempts in order.
+
+        A long job holds the clock until it reports, for at most `wait` of real time.
+        This blocks: if the handlers need your event loop, call it through `asyncio.to_thread`.
+        """
+        if (by is None) == (to is None):
+            raise TypeError("pass either `by` or `to`")
+        fields = {name: value for name, value in {"by": by, "to": to, "wait": wait}.items() if value is not None}
+        # Sent once, because a repeat would move the clock twice. It takes as long as the callbacks do.
+        request = httpx.Request("POST", f"{self.url}/v1/clock/advance", content=encode(fields))
+        try:
+            response = self._transport.handle_request(request)
+            body = response.read()
+        except httpx.RequestError as error:
+            raise NoResponseError(f"the clock did not finish advancing: {error!r}") from error
+        if not response.is_success:
+            raise rejection(response, body)
+        events = [json.loads(line) for line in body.splitlines() if line]
+        if not events or events[-1].get("event") != "done":
+            raise NoResponseError(f"the clock did not finish advancing: {events[-1:]}")
+        return [event for event in events if event.get("event") == "attempt"]
+
+    def serve(self, app: Callable[..., Any]) -> str:
+        """Serves a WSGI or ASGI application until the node is closed, and returns its URL."""
+        return self._stack.enter_context(serve(app))
+
+    def close(self) -> None:
+        """Stops the applications and the node, which removes its data."""
+        self._stack.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+def _first_line(process: subprocess.Popen[bytes]) -> str:
+    """Empty if the process ends or hangs first."""
+    lines: list[bytes] = []
+    has_line = threading.Event()
+
+    def read() -> None:
+        assert process.stdout
+        with process.stdout as output:
+            lines.append(output.readline())
+            has_line.set()
+            # A full pipe would block the node.
+            while output.read(1 << 16):
+                pass
+
+    threading.Thread(target=read, daemon=True).start()
+    return lines[0].decode(errors="replace") if has_line.wait(_START_SECS) else ""
+
+
+def _stop(process: subprocess.Popen[bytes]) -> None:
+    assert process.stdin
+    process.stdin.close()
+    try:
+        process.wait(_STOP_SECS)
+    except subprocess.TimeoutExpired:
+        process.kill()
+        process.wait()
+
+
+@contextmanager
+def serve(app: Callable[..., Any]) -> Iterator[str]:
+    """Serves an application on a free loopback port, in a thread, and yields its URL. ASGI needs uvicorn."""
+    is_asgi = inspect.iscoroutinefunction(app) or inspect.iscoroutinefunction(type(app).__call__)
+    with (_serve_asgi if is_asgi else _serve_wsgi)(app) as port:
+        yield f"http://127.0.0.1:{port}"
+
+
+class _WsgiServer(ThreadingMixIn, WSGIServer):
+    daemon_threads = True
+    # Runs that are due together connect together.
+    request_queue_size = 1024
+
+
+class _QuietHandler(WSGIRequestHandler):
+    def log_message(self, format: str, *args: Any) -> None:
+        pass
+
+
+@contextmanager
+def _serve_wsgi(app: Callable[..., Any]) -> Iterator[int]:
+    with make_server("127.0.0.1", 0, app, _WsgiServer, _QuietHandler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+        try:
+            yield server.server_port
+        finally:
+            server.shutdown()
+
+
+@contextmanager
+def _serve_asgi(app: Callable[..., Any]) -> Iterator[int]:
+    import uvicorn
+
+    server = uvicorn.Server(uvicorn.Config(app, log_config=None, timeout_graceful_shutdown=_STOP_SECS))
+    # asyncio turns off Nagle's algorithm only if the socket names its protocol. It would cost 40 ms a callback.
+    with socket.socket(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP) as listener:
+        listener.bind(("127.0.0.1", 0))
+        thread = threading.Thread(target=server.run, args=([listener],), daemon=True)
+        thread.start()
+        try:
+            deadline = time.monotonic() + _START_SECS
+            while not server.started:
+                if not thread.is_alive() or time.monotonic() > deadline:
+                    raise XcronError("the application did not start")
+                time.sleep(0.01)
+            yield listener.getsockname()[1]
+        finally:
+            server.should_exit = True
+            thread.join(2 * _STOP_SECS)

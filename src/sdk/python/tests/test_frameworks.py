@@ -1,0 +1,119 @@
+"""The adapters in real servers, called by a real node."""
+
+import asyncio
+from types import SimpleNamespace
+
+import fastapi
+import flask
+import httpx
+import pytest
+from support import PATIENCE, eventually
+
+import xcron
+import xcron.fastapi
+import xcron.flask
+from xcron.testing import serve
+
+
+@pytest.fixture(params=["fastapi", "flask"])
+def shop(request, node, namespace):
+    app = fastapi.FastAPI() if request.param == "fastapi" else flask.Flask("shop")
+    adapter = getattr(xcron, request.param)
+    with xcron.Client(node.url, namespace=namespace) as client, serve(app) as url:
+        receiver = xcron.Receiver(client.get_secrets("shop"), origins=node.url)
+
+        def add(decorator, handler, tasks=("a",), retry="none", **callback):
+            """Routes to the handler, and creates tasks that are due."""
+            app.post("/hook")(getattr(adapter, decorator)(receiver)(handler))
+            if decorator == "long_job":
+                callback["completion"] = {"timeout": "1h", "rerun": True}
+            callback = {"url": f"{url}/hook", "sign_with": "shop", **callback}
+            client.batch({"id": id, "schedule": {"after": "1ms"}, "callback": callback, "retry": retry} for id in tasks)
+
+        def ended(task="a"):
+            return eventually(lambda: list(client.task_history(task)))[0]
+
+        yield SimpleNamespace(client=client, receiver=receiver, url=url, add=add, ended=ended, adapter=adapter)
+        assert receiver.close(PATIENCE)
+
+
+QUICKLY = {"max_attempts": 2, "initial_delay": "100ms"}
+
+
+def test_a_signed_body_arrives_intact(shop):
+    runs = []
+    shop.add("callback", runs.append, body_text="größe=1&a= b", content_type="application/x-www-form-urlencoded")
+    assert shop.ended()["fire_id"] == runs[0].id
+    assert runs[0].body.decode() == "größe=1&a= b"
+
+
+@pytest.mark.parametrize("sign_with", ["other", None])
+def test_another_signature_is_refused(shop, sign_with):
+    shop.add("callback", id, sign_with=sign_with)
+    assert shop.ended()["reason"] == "http_401"
+
+
+def test_only_the_failed_run_of_a_batch_is_retried(shop):
+    async def handler(run):
+        assert (run.task, run.attempt) != ("b", 1)
+
+    shop.add("callback", handler, tasks="abc", retry=QUICKLY, batch={}, body={})
+    assert [(run["verdict"], run["attempts"]) for run in map(shop.ended, "abc")] == [
+        ("delivered", 1),
+        ("delivered", 2),
+        ("delivered", 1),
+    ]
+
+
+def test_an_oversized_body_is_refused(shop):
+    shop.add("callback", id, tasks="a")
+    assert httpx.post(f"{shop.url}/hook", content=bytes((4 << 20) + 1), trust_env=False).status_code == 413
+
+
+def test_a_job_reports_its_progress_and_output(shop):
+    def handler(job):
+        job.progress(0.5, "half")
+        eventually(lambda: [run["message"] for run in shop.client.get_task("a").get("running", [])] == ["half"])
+        return "all"
+
+    shop.add("long_job", handler, capture="always")
+    run = shop.ended()
+    assert (run["reason"], run["log"][-1]["report"]["output"]) == ("job_succeeded", "all")
+
+
+def test_a_failed_job_is_rerun(shop):
+    def handler(job):
+        assert job.attempt > 1
+
+    shop.add("long_job", handler, retry=QUICKLY)
+    run = shop.ended()
+    assert (run["reason"], run["attempts"]) == ("job_succeeded", 2)
+
+
+def test_cancel_run_cancels_an_async_job(shop):
+    cancelled = []
+
+    async def handler(job):
+        try:
+            with job.heartbeat():
+                await asyncio.to_thread(eventually, lambda: shop.client.get_task("a").get("running"))
+                await asyncio.to_thread(shop.client.cancel_run, "a")
+                job.progress(0.1)
+                await asyncio.sleep(PATIENCE)
+        finally:
+            cancelled.append(job.cancelled)
+
+    shop.add("long_job", handler)
+    assert eventually(lambda: cancelled) == [True]
+
+
+@pytest.mark.parametrize("shop", ["flask"], indirect=True)
+def test_a_flask_job_has_an_application_context(shop):
+    shop.add("long_job", lambda _: flask.current_app.name, capture="always")
+    assert shop.ended()["log"][-1]["report"]["output"] == "shop"
+
+
+@pytest.mark.parametrize("adapter", [xcron.fastapi, xcron.flask])
+def test_a_job_without_origins_fails_at_startup(adapter):
+    with pytest.raises(ValueError, match="origins"):
+        adapter.long_job(xcron.Receiver(xcron.UNSIGNED))

@@ -1,0 +1,214 @@
+"""Long jobs, against scripted nodes."""
+
+import json
+import logging
+import sys
+import threading
+from datetime import UTC, datetime
+
+import httpx
+import pytest
+from support import PATIENCE, SECRET, eventually, problem, signed
+
+import xcron
+
+
+class Nodes:
+    """Records reports. They are accepted, unless `respond` returns another response."""
+
+    def __init__(self, respond=lambda url, report: None, **options):
+        self.respond, self.reports = respond, []
+        transport = httpx.MockTransport(self.receive)
+        self.receiver = xcron.Receiver(SECRET, origins="http://a.test,http://b.test", transport=transport, **options)
+
+    def receive(self, request):
+        report = json.loads(request.content)
+        self.reports.append((request.url, report))
+        return self.respond(request.url, report) or httpx.Response(200, json={"cancel": False})
+
+    def start(self, handler, id="run1", token="first", url=None):
+        headers = {
+            "xcron-report-url": url or f"http://unlisted.test/v1/reports/{id}.{token}",
+            "xcron-report-origins": "http://unlisted.test",
+            "xcron-job-heartbeat": "1",
+        }
+        return self.receiver.start_job(handler, *signed(id=id, extra=headers)).status
+
+    def finals(self):
+        return [(url, report) for url, report in self.reports if report["status"] != "running"]
+
+    def outcome(self):
+        eventually(self.finals)
+        assert self.receiver.close(PATIENCE)
+        return self.finals()[-1][1]
+
+
+@pytest.fixture
+def gate():
+    """Holds a job until it is set."""
+    event = threading.Event()
+    yield event
+    event.set()
+
+
+def test_a_returned_string_is_the_output():
+    nodes = Nodes()
+    assert nodes.start(lambda job: "done") == 202
+    assert nodes.outcome() == {"status": "succeeded", "output": "done"}
+
+
+@pytest.mark.parametrize(("handler", "error"), [(lambda _: 1 / 0, "ZeroDivisionError"), (sys.exit, "SystemExit")])
+def test_an_exception_is_reported(handler, error):
+    nodes = Nodes()
+    nodes.start(handler)
+    outcome = nodes.outcome()
+    assert (outcome["status"], outcome["message"].partition(":")[0]) == ("failed", error)
+
+
+def test_texts_are_cut_to_the_limits_in_bytes():
+    nodes = Nodes()
+    nodes.start(lambda job: job.progress(message="长" * 1024) or "长" * 16384 + "\ud800end")
+    outcome = nodes.outcome()
+    assert (len(outcome["message"].encode()), len(outcome["output"].encode())) == (1023, 16384)
+    assert outcome["output"].endswith("end")
+
+
+def test_heartbeats_go_on_while_the_handler_blocks():
+    def handler(job):
+        with job.heartbeat():
+            eventually(lambda: len(nodes.reports) >= 3)
+
+    nodes = Nodes()
+    nodes.start(handler)
+    assert nodes.outcome() == {"status": "succeeded"}
+
+
+def test_a_failed_heartbeat_does_not_end_the_job():
+    def handler(job):
+        job.progress(0.5)
+        eventually(lambda: len(nodes.reports) >= 3)
+
+    nodes = Nodes(lambda _, report: report["status"] == "running" and httpx.Response(502))
+    nodes.start(handler)
+    assert nodes.outcome() == {"status": "succeeded", "progress": 0.5}
+
+
+def test_a_cancel_stops_the_handler():
+    def handler(job):
+        with job.heartbeat():
+            job.sleep(PATIENCE)
+
+    nodes = Nodes(lambda *_: httpx.Response(200, json={"cancel": True}))
+    nodes.start(handler)
+    assert nodes.outcome() == {"status": "failed", "message": "cancelled"}
+
+
+def test_the_final_report_is_repeated_until_it_is_accepted():
+    failures = [httpx.Response(502), problem(503, "unavailable", "after"), problem(403, "bad_report_url")]
+    failures.append(httpx.Response(200, json={}))
+    nodes = Nodes(lambda *_: failures and failures.pop())
+    nodes.start(id)
+    nodes.outcome()
+    assert len(nodes.finals()) == 5
+
+
+def test_a_report_that_every_origin_refuses_is_given_up():
+    nodes = Nodes(lambda *_: problem(403, "report_url_expired"))
+    nodes.start(id)
+    nodes.outcome()
+    assert [url.host for url, _ in nodes.reports] == ["a.test", "b.test"]
+
+
+def test_reports_go_only_to_listed_origins():
+    nodes = Nodes()
+    nodes.start(id)
+    nodes.outcome()
+    assert [url for url, _ in nodes.reports] == ["http://a.test/v1/reports/run1.first"]
+
+
+def test_the_report_url_is_not_logged(caplog):
+    caplog.set_level(logging.DEBUG)
+    nodes = Nodes(lambda *_: problem(403, "bad_report_url"))
+    nodes.start(id, token="credential")
+    nodes.outcome()
+    assert "run1" in caplog.text
+    assert "credential" not in caplog.text
+
+
+@pytest.mark.parametrize("path", ["/v1/tasks/a/run", "/v1/reports/run2.x", "/v1/reports/run1.x/../../tasks"])
+def test_a_report_url_of_another_run_or_route_is_refused(path):
+    assert Nodes().start(id, url=f"http://a.test{path}") == 400
+
+
+def test_a_task_without_completion_is_told_so():
+    assert b"callback.completion" in Nodes().receiver.start_job(id, *signed()).body
+
+
+def test_a_repeat_redirects_the_running_job(gate):
+    nodes = Nodes()
+    assert [nodes.start(lambda _: gate.wait(), token=token) for token in ("first", "second")] == [202, 202]
+    gate.set()
+    nodes.outcome()
+    assert [url.path for url, _ in nodes.finals()] == ["/v1/reports/run1.second"]
+
+
+def test_forged_repeats_do_not_lose_the_result(gate):
+    nodes = Nodes(lambda url, _: "forged" in url.path and problem(403, "bad_report_url"))
+    for token in ["first", *(f"forged{n}" for n in range(10))]:
+        nodes.start(lambda _: gate.wait(), token=token)
+    gate.set()
+    nodes.outcome()
+    assert nodes.finals()[-1][0].path == "/v1/reports/run1.first"
+
+
+@pytest.mark.parametrize(("handler", "status"), [(id, 200), (lambda _: 1 / 0, 202)], ids=["succeeded", "failed"])
+def test_only_a_failed_job_runs_again(handler, status):
+    nodes = Nodes()
+    nodes.start(handler)
+    eventually(nodes.finals)
+    assert nodes.start(id, token="second") == status
+
+
+def test_a_job_of_another_process_is_not_acknowledged(gate):
+    store = xcron.MemoryStore()
+    Nodes(store=store).start(lambda _: gate.wait())
+    assert Nodes(store=store).start(id) == 409
+
+
+def test_a_job_beyond_the_limit_runs_later(gate):
+    nodes = Nodes(max_jobs=1)
+    nodes.start(lambda _: gate.wait())
+    assert nodes.start(id, id="run2") == 429
+    gate.set()
+    eventually(lambda: nodes.start(id, id="run2") == 202)
+
+
+def test_closing_cancels_the_jobs_that_outlast_it():
+    nodes = Nodes()
+    nodes.start(lambda job: job.sleep(PATIENCE))
+    assert not nodes.receiver.close(0)
+    assert nodes.outcome()["message"] == "cancelled"
+
+
+def test_a_closed_receiver_starts_no_job():
+    nodes = Nodes()
+    nodes.receiver.close()
+    assert nodes.start(id) == 429
+
+
+@pytest.fixture
+def job():
+    due = datetime(2027, 1, 1, tzinfo=UTC)
+    return xcron.Job(id="a", namespace="default", task="a", due=due, attempt=1, generation=1, body=b"")
+
+
+def test_a_job_can_be_constructed_for_a_unit_test(job):
+    with job.heartbeat():
+        job.progress(1)
+    assert not job.cancelled
+
+
+@pytest.mark.parametrize("fraction", [-0.1, 40, float("nan")])
+def test_progress_is_a_fraction(job, fraction):
+    with pytest.raises(ValueError, match="from 0 to 1"):
+        job.progress(fraction)

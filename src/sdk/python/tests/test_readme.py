@@ -1,0 +1,98 @@
+"""Runs the README's examples, among them the three stories on the test clock."""
+
+import re
+from datetime import datetime
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock, call
+
+import pytest
+from support import signed
+
+README = (Path(__file__).parent.parent / "README.md").read_text(encoding="utf-8")
+EXAMPLES = {
+    section.partition("\n")[0]: code
+    for section in re.split(r"^#+ ", README, flags=re.MULTILINE)
+    for code in re.findall(r"```python\n(.*?)```", section, re.DOTALL)
+}
+
+
+@pytest.fixture
+def shop(xcron_node, monkeypatch):
+    """The names of the stories' application, which is being served."""
+    monkeypatch.setenv("XCRON_API", xcron_node.url)
+    monkeypatch.setenv("WEBHOOK_SECRET", *xcron_node.client.get_secrets("shop"))
+    names = {"ledger": Mock(), "stock": Mock(), "catalog": Mock(set_price=AsyncMock())}
+    exec(EXAMPLES["Receive"], names)
+    names["SHOP"] = xcron_node.serve(names["app"])
+    exec(EXAMPLES["Schedule"], names)
+    with names["client"], names["receiver"]:
+        yield names
+
+
+def test_every_example_has_a_test():
+    assert len(EXAMPLES) == README.count("```python") == Path(__file__).read_text().count("EXAMPLES" + "[")
+
+
+def test_the_first_example(node, namespace, sink, monkeypatch, capsys):
+    monkeypatch.setenv("XCRON_API", node.url)
+    monkeypatch.setenv("XCRON_NAMESPACE", namespace)
+    names = {}
+    exec(EXAMPLES["xcron for Python"].replace("http://127.0.0.1:9000", sink), names)
+    with names["client"] as client:
+        assert client.get_task("hello")["namespace"] == namespace
+    assert capsys.readouterr().out
+
+
+def test_payments_are_cleared_on_business_days(xcron_node, shop):
+    # The clock starts after the run of 1 January was due, so add a holiday that is still ahead.
+    shop["client"].put_calendar("bank", holidays=["2027-01-01", "2027-01-06"])
+    xcron_node.advance(to="2027-01-11T12:00:00Z", wait="60s")
+    days = [datetime.fromisoformat(f"2027-01-{day:02}T01:00:00+01:00") for day in (4, 5, 7, 8, 11)]
+    assert shop["ledger"].clear.call_args_list == [call(day) for day in days]
+    assert [run["reason"] for run in shop["client"].task_history("clearing")] == ["job_succeeded"] * 5
+
+
+def test_the_price_changes_at_eight_sharp(xcron_node, shop):
+    xcron_node.advance(to="2027-01-04T07:59:59.999+01:00", wait="60s")
+    shop["catalog"].set_price.assert_not_awaited()
+    xcron_node.advance("1ms")
+    shop["catalog"].set_price.assert_awaited_once_with(sku=4711, cents=999)
+
+
+def test_only_the_unpaid_order_is_released(xcron_node, shop):
+    shop["on_order"](1)
+    shop["on_order"](2)
+    xcron_node.advance("29m")
+    assert shop["on_payment"](1)
+    xcron_node.advance("1m")
+    shop["stock"].release_if_unpaid.assert_called_once_with(2)
+    assert not shop["on_payment"](2)
+
+
+def test_the_asyncio_example(shop):
+    shop["on_order"](1)
+    exec(EXAMPLES["Lists and asyncio"], {})
+    assert shop["client"].get_task("order-1")["paused"]["note"] == "stocktaking"
+
+
+def test_the_example_for_other_frameworks(shop):
+    shop["HttpResponse"] = lambda body, status, content_type: status
+    exec(EXAMPLES["Other frameworks"], shop)
+    headers, body = signed(b'{"order":7}', secret=shop["client"].get_secrets("shop")[0])
+    assert shop["release_view"](SimpleNamespace(headers=headers, body=body)) == 200
+    shop["stock"].release_if_unpaid.assert_called_once_with(7)
+
+
+def test_the_long_job_example(xcron_node, shop):
+    exec(EXAMPLES["Long jobs"], shop)
+    callback = {"url": shop["SHOP"] + "/reindex", "sign_with": "shop", "capture": "always"}
+    callback |= {"body": {"shards": ["a", "b"]}, "completion": {"timeout": "1h"}}
+    shop["client"].put_task("reindex", schedule={"after": "1m"}, callback=callback)
+    xcron_node.advance("2m", wait="60s")
+    (run,) = shop["client"].task_history("reindex")
+    assert run["log"][-1]["report"]["output"] == "2 shards"
+
+
+# It defines a test, which pytest collects from here.
+exec(EXAMPLES["Testing"])

@@ -1,0 +1,174 @@
+"""Writes `xcron/_generated` from the OpenAPI document that an xcron binary serves.
+
+Usage: generate.py PROGRAM FOLDER. `scripts/sdk-python.sh` runs it, and formats the result.
+"""
+
+import json
+import keyword
+import os
+import re
+import subprocess
+import sys
+import tempfile
+import textwrap
+import time
+import urllib.request
+from collections.abc import Iterable, Iterator
+from graphlib import TopologicalSorter
+from pathlib import Path
+from typing import Any
+
+Schema = dict[str, Any]
+
+HEADER = "# Generated from xcron's OpenAPI document. To renew it: scripts/sdk-python.sh --renew PROGRAM\n"
+# The modules, and the schemas that typed calls use. One that they refer to goes into the first module that needs it.
+MODULES = {
+    "schedules": "PreviewRequest Preview",
+    "definitions": "BatchItem Definition DefinitionPatch",
+    "tasks": """BackfillRequest BackfillResponse BatchResponse CancelRunRequest ExplainQuery Explanation RunTaskResponse
+        TaskDeleted TaskPage TaskQuery TaskRevision TouchRequest""",
+    "runs": "FailedPage FailedQuery FirePage RedriveRequest RedriveResponse RunPage RunQuery",
+    "callbacks": "BatchedRun ReportRequest ReportResponse ResultNotification",
+    "resources": """AlertDefinition AlertList CalendarDefinition CalendarList ChannelDefinition ChannelList ChannelTest
+        FlowLimits FlowList PauseFlow Removed""",
+}
+# Operations whose query parameters become a type.
+QUERIES = {"listTasks": "TaskQuery", "listRuns": "RunQuery", "listFailed": "FailedQuery", "explain": "ExplainQuery"}
+IMPORTS = """from collections.abc import Mapping, Sequence
+from datetime import date, datetime, timedelta
+from typing import Any, Literal, NotRequired, TypeAlias, TypedDict"""
+SCALARS = {"string": "str", "integer": "int", "number": "float", "boolean": "bool", "null": "None"}
+
+
+def fetch_document(program: str) -> Schema:
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("XCRON_")}
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with tempfile.TemporaryDirectory() as folder:
+        log = Path(folder, "log")
+        command = [program, "serve", "--data", f"{folder}/data", "--listen", "127.0.0.1:0", "--groups", "1"]
+        with (
+            log.open("w") as output,
+            subprocess.Popen(
+                [*command, "--until-stdin-ends"], stdin=subprocess.PIPE, stdout=output, stderr=output, env=environment
+            ) as node,
+        ):
+            deadline = time.monotonic() + 60
+            while not (url := re.search(r"http://127\.0\.0\.1:[1-9]\d*(?=\D)", log.read_text())):
+                if node.poll() is not None or time.monotonic() > deadline:
+                    node.kill()
+                    sys.exit(f"{program} did not start:\n{log.read_text()}")
+                time.sleep(0.05)
+            with direct.open(f"{url[0]}/openapi.json", timeout=30) as response:
+                document: Schema = json.load(response)
+                return document
+
+
+def references(schema: Schema) -> list[str]:
+    return sorted(set(re.findall(r'"#/components/schemas/(\w+)"', json.dumps(schema))))
+
+
+def reachable(roots: Iterable[str], schemas: dict[str, Schema]) -> list[str]:
+    """The roots and all that they refer to, each after its own references."""
+    graph: dict[str, list[str]] = {}
+    pending = list(roots)
+    while pending:
+        if (name := pending.pop()) not in graph:
+            graph[name] = references(schemas[name])
+            pending += graph[name]
+    return list(TopologicalSorter(dict(sorted(graph.items()))).static_order())
+
+
+def annotation(schema: Schema, is_request: bool) -> str:
+    """In a request, it also allows the Python values that the client converts."""
+    if unknown := schema.keys() & {"allOf", "const", "not", "prefixItems", "properties"}:
+        raise NotImplementedError(f"{unknown} in {schema}")
+    if "$ref" in schema:
+        return str(schema["$ref"]).rpartition("/")[2]
+    if "enum" in schema:
+        return f"Literal{schema['enum']!r}"
+    if options := schema.get("anyOf") or schema.get("oneOf"):
+        return " | ".join(dict.fromkeys(annotation(option, is_request) for option in options))
+    match schema.get("type"):
+        case None:
+            return "Any"
+        case list(kinds):
+            return " | ".join(annotation({**schema, "type": kind}, is_request) for kind in kinds)
+        case "array":
+            return f"{'Sequence' if is_request else 'list'}[{annotation(schema['items'], is_request)}]"
+        case "object":
+            values = annotation(schema.get("additionalProperties") or {}, is_request)
+            return f"{'Mapping' if is_request else 'dict'}[str, {values}]"
+        case "string" if is_request and schema.get("format") == "date-time":
+            return "str | datetime"
+        case "string" if is_request and schema.get("format") == "date":
+            return "str | date"
+        # The document has no format for durations, but gives them all the same examples.
+        case "string" if is_request and "1h30m" in schema.get("examples", []):
+            return "str | timedelta"
+        case kind:
+            return SCALARS[kind]
+
+
+def docstring(schema: Schema, indent: str) -> Iterator[str]:
+    if text := schema.get("description", "").replace("\\", "\\\\"):
+        text = re.sub(r'"(?="|$)', r"\"", text)
+        lines = textwrap.wrap(text, 110, break_long_words=False, break_on_hyphens=False)
+        yield indent + '"""' + f"\n{indent}".join(lines) + '"""'
+
+
+def definition(name: str, schema: Schema, is_request: bool) -> Iterator[str]:
+    if "properties" not in schema:
+        yield f"{name}: TypeAlias = {annotation(schema, is_request)}"
+        yield from docstring(schema, "")
+        return
+    fields = {}
+    for key, field in schema["properties"].items():
+        kind = annotation(field, is_request)
+        fields[key] = kind if key in schema.get("required", []) else f"NotRequired[{kind}]"
+    if any(keyword.iskeyword(key) for key in fields):
+        yield f"{name} = TypedDict({name!r}, {{{', '.join(f'{key!r}: {kind}' for key, kind in fields.items())}}})"
+        yield from docstring(schema, "")
+        return
+    yield f"class {name}(TypedDict):"
+    yield from docstring(schema, "    ")
+    for key, kind in fields.items():
+        yield f"    {key}: {kind}"
+        yield from docstring(schema["properties"][key], "    ")
+
+
+def generate(document: Schema) -> dict[str, str]:
+    schemas: dict[str, Schema] = document["components"]["schemas"]
+    unscoped, sent = [], list(QUERIES.values())
+    for path, operations in document["paths"].items():
+        for method, operation in operations.items():
+            sent += references(operation.get("requestBody", {}))
+            query = {
+                parameter["name"]: {**parameter["schema"], "description": parameter["description"]}
+                for parameter in operation.get("parameters", [])
+                if parameter["in"] == "query"
+            }
+            if query.pop("namespace", None) is None:
+                unscoped.append(f"{method.upper()} " + re.sub(r"\{\w+\}", "[^/]+", path.replace(".", "[.]")))
+            if name := QUERIES.get(operation["operationId"]):
+                query.pop("page_token", None)
+                schemas[name] = {"description": f"The parameters of `GET {path}`.", "properties": query}
+    requests = set(reachable(sent, schemas))
+    files = {"routes.py": f"# Patterns of the routes that take no `namespace`.\nUNSCOPED = {sorted(unscoped)!r}\n"}
+    imports: dict[str, str] = {}
+    for module, roots in MODULES.items():
+        # Ruff removes the imports that are not needed.
+        lines = [IMPORTS, *imports.values()]
+        for name in reachable(roots.split(), schemas):
+            if name not in imports:
+                lines += definition(name, schemas[name], name in requests)
+                imports[name] = f"from .{module} import {name}"
+        files[f"{module}.py"] = "\n".join(lines) + "\n"
+    files["__init__.py"] = "\n".join([*imports.values(), f"__all__ = {sorted(imports)!r}\n"])
+    return files
+
+
+if __name__ == "__main__":
+    _, program, folder = sys.argv
+    Path(folder).mkdir(parents=True, exist_ok=True)
+    for file, text in generate(fetch_document(program)).items():
+        Path(folder, file).write_text(HEADER + text, encoding="utf-8")
