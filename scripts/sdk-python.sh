@@ -25,6 +25,7 @@ not_run() {
 }
 python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null ||
     not_run 'the Python SDK needs python3, 3.11 or newer, with venv'
+export PYTHONPYCACHEPREFIX=$tools/pycache RUFF_NO_CACHE=true PIP_ROOT_USER_ACTION=ignore
 pip() { timeout 240 "$tools/venv/bin/python" -m pip --disable-pip-version-check --quiet "$@"; }
 wanted=$(python3 -VV && echo "$tools" && cat tools/requirements.txt)
 if [ "$wanted" != "$(cat "$tools/venv/installed" 2>/dev/null)" ]; then
@@ -37,9 +38,8 @@ if [ "$wanted" != "$(cat "$tools/venv/installed" 2>/dev/null)" ]; then
     echo "$wanted" >"$tools/venv/installed"
 fi
 PATH=$tools/venv/bin:$PATH
-export PYTHONPYCACHEPREFIX=$tools/pycache RUFF_NO_CACHE=true
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+work=$(mktemp -d) kills=''
+trap '[ -z "$kills" ] || kill "$kills" 2>/dev/null || true; wait; rm -rf "$work" "$PYTHONPYCACHEPREFIX$work"' EXIT
 
 generated=src/xcron/_generated
 python tools/generate.py "$program" "$work/generated"
@@ -55,12 +55,23 @@ diff -ru --exclude __pycache__ "$generated" "$work/generated" ||
 
 ruff check --quiet
 ruff format --quiet --diff
-mypy --strict --cache-dir "$tools/mypy"
 
-pip wheel --no-build-isolation --no-deps --no-index --wheel-dir "$work" .
-pip install --no-deps --no-index --no-compile --root-user-action ignore --target "$work/site" "$work"/xcron-*.whl
+pip wheel --no-build-isolation --no-deps --no-index --no-cache-dir --wheel-dir "$work" .
+pip install --no-deps --no-index --no-compile --target "$work/site" "$work"/xcron-*.whl
 cp -r tests README.md pyproject.toml "$work"
-cd "$work"
-# The bytecode of a temporary folder would pile up in the cache.
-trap 'rm -rf "$work" "$PYTHONPYCACHEPREFIX$work"' EXIT
-XCRON_BIN=$program PYTHONPATH=$work/site timeout 600 python -m pytest -q -p no:cacheprovider --basetemp "$work/tmp" tests
+# Usage: run_tests NAME ARGUMENT... It replaces its shell, so that its pid is that of the job.
+run_tests() {
+    cd "$work"
+    XCRON_BIN=$program PYTHONPATH=$work/site exec timeout 600 \
+        python -m pytest -q -p no:cacheprovider --basetemp "$work/$1" "${@:2}"
+}
+# The kill test mostly waits for elections, so it runs alongside the rest.
+run_tests kills tests/test_kills.py >"$work/kills.log" 2>&1 &
+kills=$!
+mypy --strict --cache-dir "$tools/mypy"
+(run_tests others --ignore tests/test_kills.py tests)
+status=0
+wait "$kills" || status=$?
+kills=''
+cat "$work/kills.log"
+exit "$status"

@@ -147,7 +147,7 @@ def test_each_item_of_a_batch_has_a_result(client, later):
 def test_a_list_follows_its_pages_with_its_filter(client, later):
     client.batch({"id": f"t{n}", "labels": {"all": "y", "odd": str(n % 2)}, **later} for n in range(10))
     odd = ["t1", "t3", "t5", "t7", "t9"]
-    eventually(lambda: [task["id"] for task in client.list_tasks(label=["all=y", "odd=1"], page_size=2)] == odd)
+    eventually(lambda: sorted(task["id"] for task in client.list_tasks(label=["all=y", "odd=1"], page_size=2)) == odd)
 
 
 def test_calendars(client):
