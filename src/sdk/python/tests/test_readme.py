@@ -45,8 +45,6 @@ def test_the_first_example(node, namespace, sink, monkeypatch, capsys):
 
 
 def test_payments_are_cleared_on_business_days(xcron_node, shop):
-    # The clock starts after the run of 1 January was due, so add a holiday that is still ahead.
-    shop["client"].put_calendar("bank", holidays=["2027-01-01", "2027-01-06"])
     xcron_node.advance(to="2027-01-11T12:00:00Z", wait="60s")
     days = [datetime.fromisoformat(f"2027-01-{day:02}T01:00:00+01:00") for day in (4, 5, 7, 8, 11)]
     assert shop["ledger"].clear.call_args_list == [call(day) for day in days]

@@ -303,6 +303,8 @@ class Definition(TypedDict):
     overlap: NotRequired[Overlap | None]
     """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
     lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
+    owner: NotRequired[str | None]
+    """What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner."""
     retention: NotRequired[str | timedelta | None]
     """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
     retry: NotRequired[RetryPreset | Retry | None]
@@ -340,6 +342,8 @@ class NewTask(TypedDict):
     overlap: NotRequired[Overlap | None]
     """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
     lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
+    owner: NotRequired[str | None]
+    """What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner."""
     paused: NotRequired[PauseRequest | None]
     """Create the task paused. `true` is short for `{}`."""
     progress: NotRequired[Progress | None]
@@ -379,6 +383,8 @@ class DefinitionPatch(TypedDict):
     overlap: NotRequired[Overlap | None]
     """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
     lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
+    owner: NotRequired[str | None]
+    """What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner."""
     retention: NotRequired[str | timedelta | None]
     """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
     retry: NotRequired[RetryPreset | RetryPatch | None]

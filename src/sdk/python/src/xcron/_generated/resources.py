@@ -134,6 +134,7 @@ class AlertWhen(TypedDict):
 Channel = TypedDict(
     "Channel",
     {
+        "changed": NotRequired[bool | None],
         "failing": ChannelFailure | None,
         "from": NotRequired[str | None],
         "kind": ChannelKind,

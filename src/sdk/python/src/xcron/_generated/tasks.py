@@ -1,7 +1,7 @@
 # Generated from xcron's OpenAPI document. To renew it: scripts/sdk-python.sh --renew PROGRAM
 from collections.abc import Sequence
 from datetime import datetime, timedelta
-from typing import Literal, NotRequired, TypeAlias, TypedDict
+from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 
 from .definitions import (
     Callback,
@@ -73,6 +73,10 @@ class RenderedRequest(TypedDict):
     """The task's own headers."""
     url: str
     """The URL."""
+
+
+FieldChange = TypedDict("FieldChange", {"field": str, "from": NotRequired[Any], "to": NotRequired[Any]})
+"""One value that a write would change."""
 
 
 class FieldError(TypedDict):
@@ -212,19 +216,13 @@ class ExplainQuery(TypedDict):
     """The language of the text. Defaults to `en`."""
 
 
-class Explanation(TypedDict):
-    """When a task runs, what it is waiting for, and how its latest runs ended."""
+class TaskDiff(TypedDict):
+    """How a write would change a task."""
 
-    id: str | None
-    """The task's id. Null only in a dry run of a task without one."""
-    next: list[ScheduledRun]
-    """The next runs."""
-    notes: NotRequired[list[str]]
-    """Clock changes that affect the schedule, and what people often mean otherwise."""
-    request: NotRequired[RenderedRequest | None]
-    """In a dry run of a task with placeholders: the request of its next run."""
-    text: list[str]
-    """The explanation, sentence by sentence. The wording may change."""
+    changes: list[FieldChange]
+    """Empty if the write would change nothing. Secrets are compared too."""
+    revision: int
+    """The revision that it was compared with, for `If-Match`."""
 
 
 class QueuedRun(TypedDict):
@@ -339,6 +337,8 @@ class TaskQuery(TypedDict):
     """Only tasks whose callback URL has this scheme, host and port."""
     flow: NotRequired[str]
     """Only tasks with this `flow`."""
+    owner: NotRequired[str]
+    """Only tasks with this `owner`."""
     kind: NotRequired[KindFilter]
     """Only recurring tasks (`periodic`), or only the others (`one_shot`)."""
     failed: NotRequired[bool]
@@ -351,6 +351,23 @@ class TaskQuery(TypedDict):
     """Only tasks whose next run is before this time."""
     page_size: NotRequired[int]
     """The maximum number of entries on the page. Defaults to 50."""
+
+
+class Explanation(TypedDict):
+    """When a task runs, what it is waiting for, and how its latest runs ended."""
+
+    diff: NotRequired[TaskDiff | None]
+    """In a dry run of a write to a task that exists: what would change."""
+    id: str | None
+    """The task's id. Null only in a dry run of a task without one."""
+    next: list[ScheduledRun]
+    """The next runs."""
+    notes: NotRequired[list[str]]
+    """Clock changes that affect the schedule, and what people often mean otherwise."""
+    request: NotRequired[RenderedRequest | None]
+    """In a dry run of a task with placeholders: the request of its next run."""
+    text: list[str]
+    """The explanation, sentence by sentence. The wording may change."""
 
 
 class BatchResult(TypedDict):
@@ -418,6 +435,8 @@ class Task(TypedDict):
     overlap: NotRequired[Overlap | None]
     """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
     lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
+    owner: NotRequired[str | None]
+    """What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner."""
     paused: Pause | None
     """The current pause; null if the task is not paused."""
     queued: list[QueuedRun]
