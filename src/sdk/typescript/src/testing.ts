@@ -19,7 +19,7 @@ export interface TestNodeOptions {
 
 export interface AdvanceOptions {
   /** The real time for which a long job may hold the clock. Default: `10s`. */
-  wait?: string | undefined;
+  wait?: string;
 }
 
 /** A callback that was made while the clock advanced. */
@@ -74,7 +74,7 @@ export class TestNode extends Xcron {
   }
 
   async now(): Promise<Date> {
-    return new Date((await this.request<{ now: string }>("GET", "/v1/clock")).now);
+    return new Date((await this.request<Schemas["ClockReading"]>("GET", "/v1/clock")).now);
   }
 
   /** Moves the clock by a duration such as `30m`, and returns the callbacks that were made on the way. */
@@ -107,7 +107,7 @@ export class TestNode extends Xcron {
     for (const server of this.#servers.splice(0)) server.close().closeAllConnections();
   }
 
-  async #advance(body: object): Promise<Attempt[]> {
+  async #advance(body: Schemas["AdvanceRequest"]): Promise<Attempt[]> {
     const options = { body, timeoutMs: Infinity, responseType: "text" } as const;
     const lines = (await this.request<string>("POST", "/v1/clock/advance", options)).split("\n").filter(Boolean);
     const attempts: Attempt[] = [];

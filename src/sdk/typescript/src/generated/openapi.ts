@@ -346,6 +346,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/clock": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Read this node's clock */
+        get: operations["clock"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/clock/accept": {
         parameters: {
             query?: never;
@@ -360,6 +377,26 @@ export interface paths {
          * @description Trusts the wall clock again after a large jump. Affects only this node.
          */
         post: operations["acceptClock"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/clock/advance": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Advance the test clock
+         * @description Only on a node of `xcron dev --clock`. Makes every callback on the way, in the order of time, and streams a line for each attempt: `event` is `attempt`, with `at`, `namespace`, `task`, `fire_id`, `due_at`, `attempt` and, if there was a response, `status`. The last line has the `event` `done`, and `at`. Closing the connection stops the clock where it is.
+         */
+        post: operations["advanceClock"];
         delete?: never;
         options?: never;
         head?: never;
@@ -1441,6 +1478,26 @@ export interface components {
             /** @description The number of runs that are due and waiting to start. Counts only those in memory. */
             waiting: number;
         };
+        /** @description How far the test clock moves. Set exactly one of `by` and `to`. */
+        AdvanceRequest: {
+            /**
+             * @description Move it by this long.
+             * @example 90s
+             * @example 1h30m
+             */
+            by?: string | null;
+            /**
+             * Format: date-time
+             * @description Move it to this time. What is due exactly then runs too.
+             */
+            to?: string | null;
+            /**
+             * @description How long each long job may hold the clock until it reports its result, in real time. Default: `10s`.
+             * @example 90s
+             * @example 1h30m
+             */
+            wait?: string | null;
+        };
         /** @description An alert rule. */
         Alert: {
             /** @description The names of 1 to 8 channels of the namespace. */
@@ -2004,6 +2061,8 @@ export interface components {
         Certainty: "not_done" | "unknown";
         /** @description A channel, without its secrets. */
         Channel: {
+            /** @description In a dry run: whether the write would change anything, including a secret. */
+            changed?: boolean | null;
             /** @description Null unless the latest attempt to send an alert to it failed. */
             failing: components["schemas"]["ChannelFailure"] | null;
             /** @description Required for `email`: the sender's address. */
@@ -2107,6 +2166,16 @@ export interface components {
              * @description How far the clock jumped, in milliseconds.
              */
             moved_ms: number;
+        };
+        /** @description A node's wall clock. */
+        ClockReading: {
+            /** @description It is the test clock, which moves only when it is advanced. */
+            frozen: boolean;
+            /**
+             * Format: date-time
+             * @description Its time.
+             */
+            now: string;
         };
         /** @description A change in a node's liveness, leaderships or replicas. */
         ClusterChange: {
@@ -2288,6 +2357,8 @@ export interface components {
             name?: string | null;
             /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
             overlap?: components["schemas"]["Overlap"] | null;
+            /** @description What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
+            owner?: string | null;
             /**
              * @description How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`.
              * @example 90s
@@ -2321,6 +2392,8 @@ export interface components {
             namespace?: string | null;
             /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
             overlap?: components["schemas"]["Overlap"] | null;
+            /** @description What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
+            owner?: string | null;
             /**
              * @description How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`.
              * @example 90s
@@ -2393,6 +2466,8 @@ export interface components {
         };
         /** @description When a task runs, what it is waiting for, and how its latest runs ended. */
         Explanation: {
+            /** @description In a dry run of a write to a task that exists: what would change. */
+            diff?: components["schemas"]["TaskDiff"] | null;
             /** @description The task's id. Null only in a dry run of a task without one. */
             id: string | null;
             /** @description The next runs. */
@@ -2455,6 +2530,15 @@ export interface components {
          * @enum {string}
          */
         FailedVerdict: "failed";
+        /** @description One value that a write would change. */
+        FieldChange: {
+            /** @description Its path, such as `schedule.cron`. */
+            field: string;
+            /** @description The stored value; absent if there is none. A secret is `***`. */
+            from?: unknown;
+            /** @description The new value; absent if there is none. */
+            to?: unknown;
+        };
         /** @description An invalid field of a request. */
         FieldError: {
             /** @description What is wrong with it. */
@@ -2513,6 +2597,11 @@ export interface components {
              * @example due
              */
             order?: components["schemas"]["ListOrder"] | null;
+            /**
+             * @description Only tasks with this `owner`.
+             * @example billing-repo
+             */
+            owner?: string | null;
             /**
              * @description Only tasks with this status. `pending` includes paused tasks.
              * @example pending
@@ -2829,6 +2918,8 @@ export interface components {
             namespace?: string | null;
             /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
             overlap?: components["schemas"]["Overlap"] | null;
+            /** @description What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
+            owner?: string | null;
             /** @description Create the task paused. `true` is short for `{}`. */
             paused?: components["schemas"]["PauseRequest"] | null;
             /** @description How far the task had come in another cluster. `xcron import` sets it. */
@@ -3951,6 +4042,8 @@ export interface components {
             outcomes: components["schemas"]["Outcome"][];
             /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
             overlap?: components["schemas"]["Overlap"] | null;
+            /** @description What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
+            owner?: string | null;
             /** @description The current pause; null if the task is not paused. */
             paused: components["schemas"]["Pause"] | null;
             /** @description Runs that a client requested and that have had no attempt yet. */
@@ -3980,6 +4073,13 @@ export interface components {
             deleted: boolean;
             /** @description Whether the delete came before the callback. Absent if the task was deleted while the cluster had to stay compatible with release 0.1.0: treat that as `maybe`. */
             fired?: components["schemas"]["Fired"] | null;
+        };
+        /** @description How a write would change a task. */
+        TaskDiff: {
+            /** @description Empty if the write would change nothing. Secrets are compared too. */
+            changes: components["schemas"]["FieldChange"][];
+            /** @description The revision that it was compared with, for `If-Match`. */
+            revision: number;
         };
         TaskId: {
             /** @description The task id. */
@@ -4101,6 +4201,8 @@ export interface components {
          *     A client that knows which of the two it requested can read it as a `TaskRevision` or an `Explanation`.
          */
         WriteResponse: {
+            /** @description In a dry run of a write to a task that exists: what would change. */
+            diff?: components["schemas"]["TaskDiff"] | null;
             /** @description The task's id. Null only in a dry run of a task without one. */
             id: string | null;
             /** @description Dry run only: the next runs. */
@@ -5337,6 +5439,11 @@ export interface operations {
                  * @example default
                  */
                 namespace?: string;
+                /**
+                 * @description Only validate the channel, and compare it with the stored one. Defaults to `false`.
+                 * @example true
+                 */
+                dry_run?: boolean;
             };
             header?: never;
             path: {
@@ -5575,6 +5682,41 @@ export interface operations {
             503: components["responses"]["Problem503"];
         };
     };
+    clock: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ClockReading"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
     acceptClock: {
         parameters: {
             query?: never;
@@ -5600,6 +5742,82 @@ export interface operations {
             405: components["responses"]["Problem405"];
             /** @description `clock_not_held`: No clock jump to accept */
             409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+        };
+    };
+    advanceClock: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["AdvanceRequest"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/x-ndjson": string;
+                    "text/*": string;
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `clock_not_frozen`: Not a test clock */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `past`: Time is in the past */
+            422: {
                 headers: {
                     [name: string]: unknown;
                 };
@@ -7582,6 +7800,11 @@ export interface operations {
                  * @example billing-api
                  */
                 flow?: string;
+                /**
+                 * @description Only tasks with this `owner`.
+                 * @example billing-repo
+                 */
+                owner?: string;
                 /**
                  * @description Only recurring tasks (`periodic`), or only the others (`one_shot`).
                  * @example periodic
