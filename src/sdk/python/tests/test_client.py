@@ -139,6 +139,13 @@ def test_previews_store_nothing(client, later):
     assert refusal(client.get_task, "a").code == "task_not_found"
 
 
+def test_previews_of_an_update_show_the_change_without_making_it(client, later):
+    client.put_task("a", **later)
+    for preview in client.preview_put("a", name="new", **later), client.preview_patch("a", name="new"):
+        assert [change["field"] for change in preview["diff"]["changes"]] == ["name"]
+    assert client.get_task("a")["revision"] == 1
+
+
 def test_each_item_of_a_batch_has_a_result(client, later):
     results = client.batch(iter([{"id": "a", **later}, {"delete": "a"}, {"delete": "b"}]))
     assert [result["status"] for result in results] == [201, 200, 404]

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock, call
 
 import pytest
-from support import signed
+from support import eventually, signed
 
 README = (Path(__file__).parent.parent / "README.md").read_text(encoding="utf-8")
 EXAMPLES = {
@@ -70,6 +70,8 @@ def test_only_the_unpaid_order_is_released(xcron_node, shop):
 
 def test_the_asyncio_example(shop):
     shop["on_order"](1)
+    # Lists can lag writes.
+    eventually(lambda: list(shop["client"].list_tasks(id_prefix="order-")))
     exec(EXAMPLES["Lists and asyncio"], {})
     assert shop["client"].get_task("order-1")["paused"]["note"] == "stocktaking"
 

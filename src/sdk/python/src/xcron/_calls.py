@@ -197,6 +197,16 @@ def preview_task(**task: Unpack[t.NewTask]) -> Call[t.Explanation]:
     return Call("POST", "/v1/tasks", READ, task, {"dry_run": True})
 
 
+def preview_put(task_id: str, /, **definition: Unpack[t.Definition]) -> Call[t.Explanation]:
+    """Validates and explains a `put_task` without applying it. If the task exists, `diff` says what would change."""
+    return Call("PUT", _path("tasks", task_id), READ, definition, {"dry_run": True})
+
+
+def preview_patch(task_id: str, /, **patch: Unpack[t.DefinitionPatch]) -> Call[t.Explanation]:
+    """Validates and explains a `patch_task` without applying it. `diff` says what would change."""
+    return Call("PATCH", _path("tasks", task_id), READ, patch, {"dry_run": True})
+
+
 def preview_schedule(**preview: Unpack[t.PreviewRequest]) -> Call[t.Preview]:
     """Shows the next runs of a schedule."""
     return Call("POST", "/v1/schedules:preview", READ, preview)
