@@ -100,10 +100,11 @@ def test_touch_moves_the_next_run(client, later):
     assert client.get_task("a")["next_due_at"] == "2099-01-02T08:00:00.000Z"
 
 
-def test_a_skipped_run_is_listed(client, later):
-    client.put_task("a", **later)
-    client.skip_next("a")
-    assert eventually(lambda: list(client.list_runs(task="a", verdict="skipped")))[0]["reason"] == "asked"
+def test_a_skipped_run_is_listed(client, sink):
+    client.put_task("a", schedule={"cron": "0 0 * * *", "start_at": FUTURE}, callback={"url": sink})
+    # Again and again, because a new node does not list the runs of its first second.
+    runs = eventually(lambda: client.skip_next("a") and list(client.list_runs(task="a", verdict="skipped")))
+    assert runs[0]["reason"] == "asked"
 
 
 def test_a_manual_run_enters_the_history(client, later):
