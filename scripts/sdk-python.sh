@@ -25,7 +25,7 @@ not_run() {
 }
 python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null ||
     not_run 'the Python SDK needs python3, 3.11 or newer, with venv'
-export PYTHONPYCACHEPREFIX=$tools/pycache RUFF_NO_CACHE=true PIP_ROOT_USER_ACTION=ignore
+export RUFF_NO_CACHE=true PIP_ROOT_USER_ACTION=ignore
 pip() { timeout 240 "$tools/venv/bin/python" -m pip --disable-pip-version-check --quiet "$@"; }
 wanted=$(python3 -VV && echo "$tools" && cat tools/requirements.txt)
 if [ "$wanted" != "$(cat "$tools/venv/installed" 2>/dev/null)" ]; then
@@ -39,7 +39,7 @@ if [ "$wanted" != "$(cat "$tools/venv/installed" 2>/dev/null)" ]; then
 fi
 PATH=$tools/venv/bin:$PATH
 work=$(mktemp -d) kills=''
-trap '[ -z "$kills" ] || kill "$kills" 2>/dev/null || true; wait; rm -rf "$work" "$PYTHONPYCACHEPREFIX$work"' EXIT
+trap '[ -z "$kills" ] || kill "$kills" 2>/dev/null || true; wait; rm -rf "$work"' EXIT
 
 generated=src/xcron/_generated
 python tools/generate.py "$program" "$work/generated"

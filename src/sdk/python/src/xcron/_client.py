@@ -99,7 +99,9 @@ class _BaseClient(Generic[Transport]):
             retries=retries,
             max_response_bytes=max_response_bytes,
         )
-        self._transport = self._default_transport(tls_context(ca_file)) if transport is None else transport
+        if transport is None:
+            transport = self._default_transport(tls_context(self._settings.endpoints, ca_file))
+        self._transport: Transport = transport
 
     def _default_transport(self, tls: ssl.SSLContext) -> Transport:
         raise NotImplementedError

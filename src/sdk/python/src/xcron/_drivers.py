@@ -7,6 +7,7 @@ import asyncio
 import os
 import ssl
 import time
+from collections.abc import Sequence
 from contextlib import aclosing, closing
 from typing import TypeVar
 
@@ -20,7 +21,10 @@ T = TypeVar("T")
 _FAILURES = (XcronError, httpx.RequestError, TimeoutError)
 
 
-def tls_context(ca_file: str | os.PathLike[str] | None) -> ssl.SSLContext:
+def tls_context(urls: Sequence[str], ca_file: str | os.PathLike[str] | None = None) -> ssl.SSLContext:
+    if not any(url.startswith("https:") for url in urls):
+        # It trusts nobody. Loading the certificates would be most of the cost of creating a client.
+        return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context = httpx.create_ssl_context()
     if ca_file := ca_file or os.environ.get("XCRON_CA_FILE"):
         context.load_verify_locations(ca_file)

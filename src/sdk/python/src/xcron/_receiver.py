@@ -19,6 +19,7 @@ import httpx
 
 from ._drivers import tls_context
 from ._errors import JobCancelledError, SignatureError
+from ._exchange import parse_endpoints
 from ._job import MESSAGE_BYTES_MAX, OUTPUT_BYTES_MAX, Job, Pulse, clip
 from ._reports import Origins, Reporter, report_path
 from ._run import Run, read_runs
@@ -114,7 +115,8 @@ class Receiver:
         self._keys = None if isinstance(secret, Unsigned) else parse_secrets(secret)
         self._origins = None
         if origins is not None:
-            self._origins = Origins(origins, transport or httpx.HTTPTransport(verify=tls_context(ca_file)))
+            urls = parse_endpoints(origins)
+            self._origins = Origins(urls, transport or httpx.HTTPTransport(verify=tls_context(urls, ca_file)))
         self._store = MemoryStore() if store is None else store
         self._tolerance, self._max_jobs = tolerance, max_jobs
         # Its own pool: in the loop's, threads that wait for handlers could starve those that the handlers wait for.

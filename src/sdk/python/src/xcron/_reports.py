@@ -10,7 +10,7 @@ import httpx
 
 from ._drivers import send
 from ._errors import RejectedError, UnexpectedResponseError, XcronError
-from ._exchange import Call, Effect, Settings, backoff, parse_endpoints
+from ._exchange import Call, Effect, Settings, backoff
 from ._run import Run
 from .types import ReportRequest, ReportResponse
 
@@ -44,8 +44,8 @@ def _is_permanent(error: XcronError) -> bool:
 class Origins:
     """The nodes that take reports. All jobs of a receiver share them."""
 
-    def __init__(self, origins: str | Sequence[str], transport: httpx.BaseTransport) -> None:
-        self._urls = parse_endpoints(origins)
+    def __init__(self, urls: Sequence[str], transport: httpx.BaseTransport) -> None:
+        self._urls = urls
         self._transport = transport
         self._current = 0
 

@@ -20,6 +20,7 @@ from wsgiref.simple_server import WSGIRequestHandler, WSGIServer, make_server
 import httpx
 
 from ._client import Client
+from ._drivers import tls_context
 from ._errors import NoResponseError, XcronError
 from ._exchange import encode, rejection
 
@@ -70,7 +71,7 @@ class DevNode:
                 log.seek(0)
                 raise XcronError(f"{path} did not start: {line}{log.read().decode(errors='replace')[-4000:]}")
             self.url = listening[1]
-            self._transport = httpx.HTTPTransport()
+            self._transport = httpx.HTTPTransport(verify=tls_context([self.url]))
             self.client = stack.enter_context(Client(self.url, token="", namespace="", transport=self._transport))
             self._stack = stack.pop_all()
 
