@@ -58,7 +58,7 @@ ruff format --quiet --diff
 
 pip wheel --no-build-isolation --no-deps --no-index --no-cache-dir --wheel-dir "$work" .
 pip install --no-deps --no-index --no-compile --target "$work/site" "$work"/xcron-*.whl
-cp -r tests README.md pyproject.toml "$work"
+cp -r tests README.md pyproject.toml ../../../doc/tutorial.md "$work"
 # Usage: run_tests NAME ARGUMENT... It replaces its shell, so that its pid is that of the job.
 run_tests() {
     cd "$work"

@@ -80,6 +80,8 @@ wait $compiling || { cat "$log" && exit 1; }
 cat "$log"
 
 step 'generated clients' scripts/clients.sh "$CARGO_TARGET_DIR/debug/xcron"
+step 'Python SDK' scripts/sdk-python.sh "$CARGO_TARGET_DIR/debug/xcron"
+step 'TypeScript SDK' scripts/sdk-typescript.sh "$CARGO_TARGET_DIR/debug/xcron"
 
 sim=$CARGO_TARGET_DIR/debug/xcron-sim
 # This check comes first: without reproducible runs, a seed is useless.

@@ -1,7 +1,7 @@
 // Receives callbacks of xcron: java Receiver.java 9000
 //
-// Drops repeats and requests of replaced nodes, and answers before it works. It remembers in memory: receiver.py shows the same
-// with a database, which outlives a restart.
+// Drops repeats and requests of replaced nodes, and answers before it works. It remembers in memory: to outlive a
+// restart, use a database.
 // With a secret of `xcron secret` in WEBHOOK_SECRET it refuses what xcron has not signed.
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;

@@ -129,6 +129,8 @@ impl Client {
     }
 
     /// Creates and deletes many tasks. Each item has its own result, and is not retried: check `problem`.
+    ///
+    /// If the request was repeated, the `certainty` of an item is that of the last attempt only. Give items ids, so that sending one again is safe.
     pub fn batch(&self, items: &[BatchItem]) -> Request<BatchResponse> {
         (self.scoped(Method::POST, "/v1/tasks:batch").body(items)).repeat(Repeat::WithKey)
     }

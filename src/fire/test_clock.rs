@@ -22,7 +22,7 @@ use xcron_types::json::Timestamp;
 
 mod observed;
 
-pub use observed::Observed;
+pub use observed::ObservedDeliver;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// What stays due for this long on an idle node waits for something else, such as a paused flow. Some loops look only once a second.
@@ -37,7 +37,7 @@ pub struct TestClock {
     pub groups: Groups,
     pub windows: Windows,
     pub dispatcher: Dispatcher,
-    pub observed: Arc<Observed>,
+    pub observed: Arc<ObservedDeliver>,
     /// The timers that no advance waits for again. Its lock lets one advance run at a time.
     pub stuck: Mutex<BTreeSet<Timer>>,
 }

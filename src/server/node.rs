@@ -46,7 +46,7 @@ use xcron_cluster::raft::Groups;
 use xcron_cluster::router::{DirectoryFollower, Router};
 use xcron_fire::dispatch::Dispatcher;
 use xcron_fire::firing::Firing;
-use xcron_fire::test_clock::{Observed, TestClock};
+use xcron_fire::test_clock::{ObservedDeliver, TestClock};
 use xcron_fire::windows::Windows;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
@@ -230,7 +230,7 @@ struct Node {
     dispatcher: Dispatcher,
     firing: Firing,
     /// Only on the test clock.
-    observed: Option<Arc<Observed>>,
+    observed: Option<Arc<ObservedDeliver>>,
     view: watch::Receiver<Arc<ClusterView>>,
     /// It has no peers.
     is_alone: bool,

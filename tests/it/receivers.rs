@@ -18,14 +18,8 @@ use crate::harness::node::Place;
 
 /// A language, and the command that starts its receiver on a free port. `{}` is the folder of the examples.
 const RECEIVERS: &[(&str, &str)] = &[
-    ("python3", "exec python3 {}/receiver.py 0 receiver.db"),
-    ("node", "exec node {}/receiver.mjs 0"),
     ("java", "exec java {}/Receiver.java 0"),
     ("go", "go build -o receiver-go {}/receiver.go && exec ./receiver-go 0"),
-    (
-        "rustc",
-        "rustc --edition 2024 -o receiver {}/receiver.rs && exec ./receiver 0",
-    ),
 ];
 
 /// A running receiver. It is killed when it is dropped.

@@ -83,7 +83,7 @@ pub const ONLY: &[Only] = &[
     },
     Only {
         path: "schemars",
-        within: &["src/server/", "src/types/"],
+        within: &["src/cli/apply/manifest", "src/server/", "src/types/"],
     },
     Only {
         path: "reqwest",
@@ -142,6 +142,7 @@ pub const ONLY: &[Only] = &[
     Only {
         path: "toml",
         within: &[
+            "src/cli/apply/document",
             "src/cli/import/worker",
             "src/cli/worker/config",
             "src/server/config",

@@ -350,6 +350,8 @@ pub(super) fn schema() -> serde_json::Value {
             object["additionalProperties"] = json!(false);
         }
     }
+    schema["definitions"]["NewTask"]["properties"]["paused"] =
+        json!({"type": ["boolean", "object"], "description": "Create the task paused."});
     loosen(&mut schema);
     json!({
         "$schema": schema["$schema"],

@@ -42,6 +42,7 @@ async fn call_all(client: &Client) {
         list_tasks(&any()) batch(&[]) bulk(&BulkRequest::new(Filter::default(), BulkAction::Run))
         list_operations() get_operation("X") cancel_operation("X") list_failed(&any()) redrive(&any()) forecast()
         list_runs(&any()) stats(&any())
+        list_calendars() get_calendar("X") put_calendar("X", &any()) delete_calendar("X") clock()
         list_flows() get_flow("X") put_flow("X", &any()) pause_flow("X", &any()) resume_flow("X")
         list_channels() get_channel("X") put_channel("X", &channel) delete_channel("X") test_channel("X")
         list_alerts() get_alert("X") put_alert("X", &any()) delete_alert("X")
@@ -51,6 +52,7 @@ async fn call_all(client: &Client) {
         resume_firing() verify_cluster() accept_clock() export(false) export_limits() backup_group(0) complete_backup()
     }
     drop(client.events(&any()).await.expect("sent"));
+    drop(client.advance_clock(&any()).await.expect("sent"));
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ type Record = Arc<Mutex<Option<Vec<ClockAttempt>>>>;
 
 /// It opens no connection in advance, because a due time may stay a second away for ever.
 #[derive(Debug)]
-pub struct Observed {
+pub struct ObservedDeliver {
     deliver: Arc<dyn Deliver>,
     clock: Arc<dyn Clock>,
     record: Record,
@@ -30,7 +30,7 @@ impl Drop for Recording {
     }
 }
 
-impl Observed {
+impl ObservedDeliver {
     pub fn new(deliver: Arc<dyn Deliver>, clock: Arc<dyn Clock>) -> Self {
         Self {
             deliver,
@@ -49,7 +49,7 @@ impl Observed {
     }
 }
 
-impl Deliver for Observed {
+impl Deliver for ObservedDeliver {
     fn is_ready(&self, url: &Arc<str>) -> Ready {
         self.deliver.is_ready(url)
     }

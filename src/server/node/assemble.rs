@@ -28,7 +28,7 @@ use xcron_fire::dispatch::{self, Dispatcher};
 use xcron_fire::firing::{self, Firing};
 use xcron_fire::flows::{FlowParts, keep_flows};
 use xcron_fire::queues::QueueLimits;
-use xcron_fire::test_clock::Observed;
+use xcron_fire::test_clock::ObservedDeliver;
 use xcron_fire::windows::Windows;
 use xcron_runtime::disk::Space;
 use xcron_runtime::failure::Failure;
@@ -116,9 +116,9 @@ impl Node {
 }
 
 /// On the test clock, puts an observer in front of the callbacks.
-fn observe<P>(world: &mut World<P>) -> Option<Arc<Observed>> {
+fn observe<P>(world: &mut World<P>) -> Option<Arc<ObservedDeliver>> {
     world.clock.frozen()?;
-    let observed = Arc::new(Observed::new(world.deliver.clone(), world.clock.clone()));
+    let observed = Arc::new(ObservedDeliver::new(world.deliver.clone(), world.clock.clone()));
     world.deliver = observed.clone();
     Some(observed)
 }

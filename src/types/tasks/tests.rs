@@ -20,7 +20,7 @@ fn a_task_keeps_its_field_order_and_the_bytes_of_its_body() {
 
 #[test]
 fn a_task_from_a_later_release_is_read() {
-    let later = TASK.replace(r#""status":"pending""#, r#""status":"archived","owner":{"name":"x"}"#);
+    let later = TASK.replace(r#""status":"pending""#, r#""status":"archived","archive":{"name":"x"}"#);
     let task: Task = serde_json::from_str(&later).expect("a task");
     assert_eq!((task.status, task.status.name()), (TaskStatus::Unknown, "unknown"));
 }

@@ -1,4 +1,4 @@
-//! The three stories of doc/tutorial.md on three nodes: clearing at night, a price at a sharp instant, and orders of which most
+//! The three stories from the command line, on three nodes: clearing at night, a price at a sharp instant, and orders of which most
 //! are paid in time.
 
 use hyper::{Method, StatusCode};

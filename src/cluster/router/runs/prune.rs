@@ -74,7 +74,14 @@ impl Bound {
 pub(in crate::router) async fn keep_runs(groups: &Groups, hints: &dyn LeaderHints, clock: &dyn Clock) -> StoreError {
     let mut next_look = BTreeMap::new();
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        // A test does not wait a second before its first run.
+        let is_starting = clock.frozen().is_some() && next_look.is_empty();
+        tokio::time::sleep(if is_starting {
+            POLL_INTERVAL / 500
+        } else {
+            POLL_INTERVAL
+        })
+        .await;
         let now = clock.monotonic();
         let is_due = |group: &Group| next_look.get(&group.id()).is_none_or(|at| *at <= now) && group.may_act();
         let due = groups

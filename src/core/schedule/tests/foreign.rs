@@ -56,6 +56,8 @@ fn a_refusal_by_linux_says_what_the_other_dialects_mean() {
         "{refusal}"
     );
     assert!(!refusal.contains("write *"), "{refusal}");
+    let of_five = read("0 9 * * ?", Linux).expect_err("it has ?").to_string();
+    assert!(of_five.contains("Kubernetes"), "{of_five}");
 }
 
 #[test]

@@ -30,7 +30,6 @@ fn refusals_name_the_field_the_fault_and_the_allowed_values() {
         ("* 1-5/ * * *", Field::Hour, "not a number"),
         ("* * 0 * *", Field::DayOfMonth, "is out of range"),
         ("* * 32 * *", Field::DayOfMonth, "is out of range"),
-        ("* * ? * *", Field::DayOfMonth, "only in the dialects"),
         ("* * L,15 * *", Field::DayOfMonth, "stand alone"),
         ("* * L-31 * *", Field::DayOfMonth, "is out of range"),
         ("* * L-0 * *", Field::DayOfMonth, "is out of range"),
