@@ -126,6 +126,9 @@ fn advice(error: &Error) -> Option<String> {
             ));
         }
         Error::Unknown { source, .. } => return advice(source),
+        Error::Rejected { problem, .. } if problem.code == Code::Past && problem.detail.starts_with("`to`") => {
+            return None;
+        }
         Error::Rejected { problem, .. } if problem.code == Code::IdTaken && problem.detail.contains("revive=true") => {
             problem_advice(&Code::Deleted)?
         }

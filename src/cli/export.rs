@@ -43,9 +43,12 @@ pub(super) struct Args {
     /// Include flows, their pauses, quotas, calendars, channels with their secrets, and alert rules. Tokens are never exported
     #[arg(long)]
     all: bool,
-    /// Write one namespace as a file for 'xcron apply', without secrets or progress
+    /// Write one namespace as a file for 'xcron apply', without progress, and with *** for known secrets
     #[arg(long = "as", value_name = "FORMAT", value_parser = ["yaml"], conflicts_with_all = ["data", "finished", "all", "curl"])]
     form: Option<String>,
+    /// With --as: only the tasks of this owner
+    #[arg(long, value_name = "NAME", requires = "form")]
+    owner: Option<String>,
     /// Export only these groups, such as 0-3,7 or 'none'; 'xcron recover' lists the missing ones
     #[arg(long, value_name = "LIST", requires = "data")]
     only_groups: Option<GroupSet>,
@@ -57,9 +60,9 @@ pub(super) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let mut out = BufWriter::new(super::terminal::exact());
     let exported = match args.data.take() {
         Some(data) => runtime.block_on(of_directory(data, &args, &mut out)),
-        None if args.form.is_some() => {
-            runtime.block_on(async { super::apply::export::write(&args.online.api()?, &mut out).await })
-        }
+        None if args.form.is_some() => runtime.block_on(async {
+            super::apply::export::write(&args.online.api()?, args.owner.as_deref(), &mut out).await
+        }),
         None => runtime.block_on(of_cluster(&args, &mut out)),
     };
     let flushed = out.flush();

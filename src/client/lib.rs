@@ -26,7 +26,7 @@ mod transport;
 pub use builder::{Builder, endpoint_url};
 pub use client::Client;
 pub use error::{BoxError, Error, Result};
-pub use receiver::{Receiver, Run};
+pub use receiver::{ReceivedRun, Receiver};
 pub use reporter::{JobHeaders, Reporter};
 pub use request::{JsonLines, Request, Response};
 pub use signature::{SignatureError, verify_callback};

@@ -17,7 +17,7 @@ const REMEMBERED_MAX: usize = 100_000;
 
 /// One run of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Run {
+pub struct ReceivedRun {
     /// Its `webhook-id`, which is the same in every attempt.
     pub id: String,
     pub task: String,
@@ -29,7 +29,7 @@ pub struct Run {
 
 /// Checks signatures, drops repeats, refuses the requests of replaced nodes, and unpacks batches.
 ///
-/// It remembers in memory. To survive a restart, also store [`Run::id`] in the transaction that does the work.
+/// It remembers in memory. To survive a restart, also store [`ReceivedRun::id`] in the transaction that does the work.
 #[derive(Debug)]
 pub struct Receiver {
     secrets: Option<Vec<SigningSecret>>,
@@ -99,7 +99,7 @@ impl Receiver {
         headers: &HeaderMap,
         body: Bytes,
         now: SystemTime,
-        handle: impl Fn(Run) -> F,
+        handle: impl Fn(ReceivedRun) -> F,
     ) -> Response<String>
     where
         F: Future<Output = Result<(), E>>,
@@ -139,7 +139,7 @@ impl Receiver {
     }
 
     /// The error is the status for a run that must not be handled now.
-    fn claim(&self, namespace: &str, run: &Run) -> Result<Claim<'_>, StatusCode> {
+    fn claim(&self, namespace: &str, run: &ReceivedRun) -> Result<Claim<'_>, StatusCode> {
         let mut memory = self.memory();
         let highest = memory.generations.of(&format!("{namespace}/{}", run.task));
         *highest = run.generation.max(*highest);
@@ -168,7 +168,7 @@ fn header<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     headers.get(name)?.to_str().ok()
 }
 
-fn runs(headers: &HeaderMap, body: Bytes) -> Option<Vec<Run>> {
+fn runs(headers: &HeaderMap, body: Bytes) -> Option<Vec<ReceivedRun>> {
     if headers.contains_key(webhook::BATCH) {
         let run = |BatchedRun {
                        id,
@@ -177,7 +177,7 @@ fn runs(headers: &HeaderMap, body: Bytes) -> Option<Vec<Run>> {
                        generation,
                        body,
                        ..
-                   }| Run {
+                   }| ReceivedRun {
             id,
             task,
             due,
@@ -192,7 +192,7 @@ fn runs(headers: &HeaderMap, body: Bytes) -> Option<Vec<Run>> {
                 .collect(),
         );
     }
-    Some(vec![Run {
+    Some(vec![ReceivedRun {
         id: header(headers, webhook::ID)?.to_owned(),
         task: header(headers, webhook::TASK_ID)?.to_owned(),
         due: header(headers, webhook::DUE)?.parse().ok()?,
@@ -275,7 +275,7 @@ mod tests {
             headers(&[(webhook::BATCH, "2")]),
             json!([run("a"), run("b")]).to_string(),
         );
-        let handle = |run: Run| ready((run.body == r#""a""#).then_some(()).ok_or(()));
+        let handle = |run: ReceivedRun| ready((run.body == r#""a""#).then_some(()).ok_or(()));
         let response = Receiver::unsigned()
             .receive(&headers, body.into(), SystemTime::UNIX_EPOCH, handle)
             .await;

@@ -87,7 +87,7 @@ fn a_plan_shows_the_fields_and_runs_that_change_and_changes_nothing() {
         r#"schedule.cron: "0 1 * * MON" -> "0 2 * * MON""#,
     );
     assert!(
-        plan.contains("runs that move: 4\n      2027-01-05 01:00:00 +08:00 Tue -> 2027-01-05 02:00:00"),
+        plan.contains("runs that move: 4\n      2027-01-05 01:00:00 +08:00 (Asia/Shanghai) -> 2027-01-05 02:00:00"),
         "{plan}"
     );
     setup.ends("plan --exit-code", CLEARING, 0, "no changes; unchanged: 5");
@@ -158,6 +158,53 @@ fn a_task_that_is_over_never_runs_again() {
         setup.types(&format!("clock advance --by {by}"), 0, "");
         setup.ends("plan --exit-code", &text, 0, "no changes");
     }
+}
+
+#[test]
+fn a_past_time_does_not_leave_the_stored_task_to_run() {
+    let setup = Setup::new();
+    setup.ends("apply --yes", &format!("tasks:{}", task("a", "{every: 1h}")), 0, "");
+    for past in [
+        "{at: 2026-01-01T00:00:00Z}",
+        "{every: 1h, end_at: 2026-01-01T00:00:00Z}",
+    ] {
+        setup.ends(
+            "apply --yes",
+            &format!("tasks:{}", task("a", past)),
+            2,
+            "the stored task runs at 2027-01-01T01:00",
+        );
+    }
+}
+
+#[test]
+fn neither_a_renamed_field_nor_an_error_shows_a_variable() {
+    let setup = Setup::new();
+    let with = |callback: &str| {
+        format!("tasks: [{{id: a, schedule: {{every: 1h}}, callback: {{url: 'http://127.0.0.1:9/', {callback}}}}}]")
+    };
+    setup.ends("apply --yes", &with("body: {old: '${KEY}'}"), 0, "");
+    let renamed = setup.ends("plan", &with("body: {}"), 0, "callback.body.old");
+    let refused = setup.ends(
+        "plan",
+        &with("body: {}").replace("every: 1h", "every: 1h, timezone: '${KEY}'"),
+        2,
+        "${KEY}",
+    );
+    assert!(!(renamed + &refused).contains("first-secret"));
+}
+
+#[test]
+fn a_plan_says_that_it_cancels_an_open_run() {
+    let setup = Setup::new();
+    setup.ends("apply --yes", &format!("tasks:{}", task("a", "{every: 1h}")), 0, "");
+    setup.types("clock advance --by 1h", 0, "no response");
+    setup.ends(
+        "plan",
+        &format!("tasks:{}", task("a", "{every: 2h}")),
+        0,
+        "that this cancels: 1",
+    );
 }
 
 #[test]

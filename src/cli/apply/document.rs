@@ -178,7 +178,10 @@ pub(super) fn of_yaml(text: &str) -> Result<Vec<Node>, Mistake> {
         Ok((event, span)) => Ok((event, span.start.line())),
         Err(error) => Err((
             error.marker().line(),
-            format!("{}; a value that begins with *, @ or {{{{ needs quotes", error.info()),
+            format!(
+                "{}; quote a value that begins with * or @, or that has braces or commas within {{ }} or [ ]",
+                error.info()
+            ),
         )),
     });
     let (mut reader, mut documents) = (

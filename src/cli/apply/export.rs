@@ -27,9 +27,9 @@ struct File {
     tasks: Vec<Box<RawValue>>,
 }
 
-pub(in crate::cli) async fn write(api: &Api, out: &mut impl Write) -> anyhow::Result<()> {
+pub(in crate::cli) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) -> anyhow::Result<()> {
     let client = api.lookup();
-    let (tasks, countdowns) = tasks(client).await?;
+    let (tasks, countdowns) = tasks(client, owner).await?;
     let flows = client.list_flows().await?.flows.into_iter();
     let flows = flows.map(|flow| {
         (
@@ -78,6 +78,9 @@ pub(in crate::cli) async fn write(api: &Api, out: &mut impl Write) -> anyhow::Re
             "not exported: tasks with `after` ({countdowns}), which a file cannot hold"
         ));
     }
+    complain(
+        "note: bodies, and headers and URL parameters that are not known as secret, are written as stored: check them before you commit",
+    );
     if text.contains(HIDDEN) {
         complain(&format!(
             "note: {HIDDEN} keeps a stored secret; for another cluster, replace it with a variable such as ${{TOKEN}}"
@@ -87,9 +90,10 @@ pub(in crate::cli) async fn write(api: &Api, out: &mut impl Write) -> anyhow::Re
 }
 
 /// The pending tasks by id, and the number of those that are left out because they have `after`.
-async fn tasks(client: &Client) -> anyhow::Result<(Vec<(String, Definition)>, u64)> {
+async fn tasks(client: &Client, owner: Option<&str>) -> anyhow::Result<(Vec<(String, Definition)>, u64)> {
     let filter = Filter {
         status: Some(StatusFilter::Pending),
+        owner: owner.map(str::to_owned),
         ..Filter::default()
     };
     let (mut pages, mut tasks, mut countdowns) =

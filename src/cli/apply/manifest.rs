@@ -1,5 +1,6 @@
 //! The items of the files: their lists, names and variables, and all that can be checked without a node.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io;
@@ -79,10 +80,17 @@ struct Place {
     node: Node,
     /// Such as `task clearing`.
     subject: String,
+    /// The name and the value of each variable that it uses.
+    variables: Vec<(String, String)>,
 }
 
 impl Place {
     fn error(&self, field: Option<&str>, message: impl Display) -> String {
+        // A shorter value is no secret, and may be part of any word.
+        let secrets = self.variables.iter().filter(|(_, value)| value.len() >= 6);
+        let message = secrets.fold(message.to_string(), |text, (name, value)| {
+            text.replace(value, &format!("${{{name}}}"))
+        });
         format!(
             "{}, line {}: {}: {message}",
             self.file,
@@ -128,7 +136,19 @@ pub(super) fn read(files: &[(String, String)], variables: Variables<'_>) -> Resu
     let (mut items, mut errors) = (BTreeMap::<_, Item>::new(), Vec::new());
     for (text, file) in files {
         let entries = entries(text, file).unwrap_or_else(|(line, why)| {
-            errors.push(format!("{file}, line {line}: {why}"));
+            let mut near = text
+                .lines()
+                .take(line)
+                .skip(line.saturating_sub(2))
+                .flat_map(str::chars);
+            let odd_space = near.find(|c| c.is_whitespace() && !c.is_ascii());
+            let hint = odd_space.map_or(String::new(), |space| {
+                format!(
+                    "; replace the special space U+{:04X} with a plain one",
+                    u32::from(space)
+                )
+            });
+            errors.push(format!("{file}, line {line}: {why}{hint}"));
             Vec::new()
         });
         for (kind, node) in entries {
@@ -192,10 +212,13 @@ fn entries(text: &str, file: &str) -> Result<Vec<(Kind, Node)>, Mistake> {
 
 fn item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) -> Result<Item, String> {
     let (mut hidden, key) = (BTreeMap::new(), kind.key());
-    let substituted = substitute(&mut node, "", variables, &mut hidden);
+    let used = RefCell::new(Vec::new());
+    let variable =
+        |name: &str| variables(name).inspect(|value| used.borrow_mut().push((name.to_owned(), value.clone())));
+    let substituted = substitute(&mut node, "", &variable, &mut hidden);
     substituted.map_err(|(line, why)| format!("{file}, line {line}: {why}"))?;
     let name = match node.get(key).map(|name| &name.value) {
-        Some(Value::Text(name)) => name.clone(),
+        Some(Value::Text(name)) if !name.is_empty() => name.clone(),
         Some(Value::Literal(name)) if name.bytes().all(|byte| byte.is_ascii_digit()) => name.clone(),
         _ => {
             return Err(format!(
@@ -214,9 +237,24 @@ fn item(kind: Kind, mut node: Node, file: &str, variables: Variables<'_>) -> Res
             file: file.to_owned(),
             node,
             subject: format!("{} {name}", kind.word()),
+            variables: used.into_inner(),
         },
     );
-    let body = body(kind, json.as_bytes()).map_err(|invalid| place.error(invalid.field(), &invalid))?;
+    let body = body(kind, json.as_bytes()).map_err(|invalid| {
+        // YAML ends an unquoted value at a comma, and reads the rest as a key.
+        let is_split = invalid.field().is_some_and(|field| field.contains(' '));
+        place.error(
+            invalid.field(),
+            format!(
+                "{invalid}{}",
+                if is_split {
+                    "; within { }, a value with a comma needs quotes"
+                } else {
+                    ""
+                }
+            ),
+        )
+    })?;
     if let Body::Task(task) = &body {
         let refused = [
             (
@@ -283,7 +321,9 @@ fn substitute(
                 let malformed = || {
                     (
                         node.line,
-                        format!("`{field}`: write ${{NAME}} for a variable, or $${{ for these two characters"),
+                        format!(
+                            "`{field}`: write ${{NAME}} for a variable, without a default, or $${{ for a literal ${{"
+                        ),
                     )
                 };
                 let (name, after) = after

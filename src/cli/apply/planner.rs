@@ -164,9 +164,15 @@ pub(super) async fn plan(client: &Client, items: &[Item], options: Options<'_>) 
     Ok(plan)
 }
 
-/// A value from a variable may be a secret, and so may the one that it replaces.
+/// A value from a variable may be a secret. So may any text in the stored request, because nothing says where that came from.
 fn without_variables(mut change: FieldChange, item: &Item) -> FieldChange {
     let field = change.field.to_lowercase();
+    let is_request = ["url", "headers", "body", "on_result"]
+        .iter()
+        .any(|part| field.starts_with(&format!("callback.{part}")));
+    if is_request && change.from.as_ref().is_some_and(|from| from.as_str().contains('"')) {
+        change.from = RawJson::of(&HIDDEN).ok();
+    }
     let is_within = |inner: &str, outer: &str| {
         inner
             .strip_prefix(outer)
@@ -301,12 +307,7 @@ impl Planner<'_> {
                 Some((code, detail))
                     if [Code::Past, Code::Finished].contains(code) || has_ended(task, self.options.now, detail) =>
                 {
-                    let notes = vec!["it is skipped, because its time has passed".to_owned()];
-                    return Ok(Comparison {
-                        changes: Some(Vec::new()),
-                        notes,
-                        ..Comparison::default()
-                    });
+                    return self.skip_past(id).await;
                 }
                 _ => return Err(error.into()),
             },
@@ -337,6 +338,23 @@ impl Planner<'_> {
         Ok(Comparison {
             changes,
             revision,
+            notes,
+            ..Comparison::default()
+        })
+    }
+
+    /// A task whose time has passed is left out, unless that would leave a stored one to run.
+    async fn skip_past(&self, id: &str) -> Result<Comparison, Failure> {
+        let next = found(self.client.get_task(id).await)?.and_then(|task| task.next_due_at);
+        if let Some(next) = next.filter(|next| *next > self.options.now) {
+            let why = format!(
+                "`schedule` has no future run, but the stored task runs at {next}: correct the time, or remove the task and prune"
+            );
+            return Err(Failure::Wrong(Some("schedule".to_owned()), why));
+        }
+        let notes = vec!["skipped: its time has passed".to_owned()];
+        Ok(Comparison {
+            changes: Some(Vec::new()),
             notes,
             ..Comparison::default()
         })
@@ -427,17 +445,27 @@ impl Planner<'_> {
                 && (step.action != Action::Update
                     || step.changes.iter().any(|change| change.field.starts_with("schedule")))
         };
+        let calendars = plan.steps.iter().filter(|step| step.kind == Kind::Calendar);
+        let calendars: BTreeSet<String> = calendars.map(|step| step.name.clone()).collect();
         let mut steps = plan.steps.iter_mut().filter(moves_runs);
         let listed = stream::iter(steps.by_ref().take(RUNS_OF_MAX)).map(async |step| {
-            let old = OptionFuture::from(step.revision.map(|_| self.client.get_task(&step.name).into_future()))
-                .await
-                .transpose()?;
+            let old = step.revision.map(|_| self.client.get_task(&step.name).into_future());
+            let old = OptionFuture::from(old).await.transpose()?;
             let new = if let Some(Body::Task(task)) = &step.body {
                 Some(&task.schedule)
             } else {
                 None
             };
-            step.runs = runs::of_task(self.client, &step.name, old.as_ref(), new, self.options.now).await?;
+            let calendar = new.and_then(|new| new.calendar.as_ref()?.name.as_ref());
+            step.runs = if calendar.is_some_and(|name| calendars.contains(name)) {
+                Runs {
+                    unknown: true,
+                    ..Runs::default()
+                }
+            } else {
+                runs::of_task(self.client, &step.name, old.as_ref(), new, self.options.now).await?
+            };
+            step.runs.cancelled = old.map_or(0, |old| old.running.len() + old.retrying.len());
             anyhow::Ok(())
         });
         listed.buffer_unordered(AT_ONCE).try_collect::<()>().await?;

@@ -2,6 +2,7 @@
 
 use crate::cli::apply::planner::{Action, Plan, Step};
 use crate::cli::apply::runs::{RunChange, Runs};
+use xcron_core::schedule::local_time;
 use xcron_types::json::RawJson;
 use xcron_types::json::diff::FieldChange;
 use xcron_types::text::escaped;
@@ -101,7 +102,11 @@ fn of_runs(runs: &Runs) -> Vec<String> {
             ));
         }
         lines.extend(such.iter().take(RUNS_SHOWN).map(|RunChange { task, from, to }| {
-            let times: Vec<&str> = [from, to].into_iter().flatten().map(String::as_str).collect();
+            let times: Vec<String> = [from, to]
+                .into_iter()
+                .flatten()
+                .map(|time| local_time(time.as_millis(), runs.zone.as_deref()))
+                .collect();
             format!(
                 "  {}{}",
                 task.as_ref().map_or(String::new(), |task| format!("{task}: ")),
@@ -111,7 +116,10 @@ fn of_runs(runs: &Runs) -> Vec<String> {
     }
     lines.extend(
         runs.unknown
-            .then(|| "its runs can be listed once its calendar exists".to_owned()),
+            .then(|| "its runs are not listed, because this plan changes its calendar too".to_owned()),
+    );
+    lines.extend(
+        (runs.cancelled > 0).then(|| format!("! running jobs and open retries that this cancels: {}", runs.cancelled)),
     );
     lines
 }

@@ -1,12 +1,12 @@
 //! Which runs of the next 30 days a change moves, adds or removes.
 
-use std::collections::BTreeSet;
-
 use serde::Serialize;
 
+use crate::cli::task::schedule::zone;
 use xcron_client::{Client, Error};
+use xcron_core::schedule::LocalClock;
 use xcron_types::calendars::{CalendarEffect, RunChangeKind};
-use xcron_types::explain::{PreviewRequest, ScheduledRun};
+use xcron_types::explain::PreviewRequest;
 use xcron_types::json::Timestamp;
 use xcron_types::task::Schedule;
 use xcron_types::tasks::Task;
@@ -21,8 +21,13 @@ pub(super) struct Runs {
     pub(super) changes: Vec<RunChange>,
     /// There are more than were compared.
     pub(super) truncated: bool,
-    /// They depend on a calendar that the cluster does not have yet.
+    /// They depend on a calendar that the same plan changes.
     pub(super) unknown: bool,
+    /// Jobs and retries that are open now, and that the change ends.
+    pub(super) cancelled: usize,
+    /// In which people read them.
+    #[serde(skip)]
+    pub(super) zone: Option<String>,
 }
 
 /// Without `from` it appears, and without `to` it vanishes.
@@ -31,8 +36,8 @@ pub(super) struct RunChange {
     /// Only for a calendar.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) task: Option<String>,
-    pub(super) from: Option<String>,
-    pub(super) to: Option<String>,
+    pub(super) from: Option<Timestamp>,
+    pub(super) to: Option<Timestamp>,
 }
 
 /// All that the calendar's dry run lists, also beyond 30 days.
@@ -41,17 +46,16 @@ pub(super) fn of_calendar(effect: CalendarEffect) -> Runs {
         .changes
         .into_iter()
         .filter(|run| run.change != RunChangeKind::Kept);
-    let text = |at: Option<Timestamp>| at.map(|at| at.to_string());
     Runs {
         changes: changed
             .map(|run| RunChange {
                 task: Some(run.task),
-                from: text(run.from),
-                to: text(run.to),
+                from: run.from,
+                to: run.to,
             })
             .collect(),
         truncated: effect.truncated,
-        unknown: false,
+        ..Runs::default()
     }
 }
 
@@ -76,7 +80,7 @@ pub(super) async fn of_task(
             id: Some(id.to_owned()),
         };
         match client.preview_schedule(&request).await {
-            Ok(preview) => Ok(Some(preview.next)),
+            Ok(preview) => Ok(Some(preview.next.iter().map(|run| run.at).collect())),
             Err(error) if error.problem().is_some_and(|problem| problem.status == 422) => Ok(None),
             Err(error) => Err(error),
         }
@@ -84,8 +88,9 @@ pub(super) async fn of_task(
     let pending = old
         .filter(|old| old.next_due_at.is_some())
         .map(|old| &old.definition.schedule);
+    let zone = new.or(pending).and_then(zone);
     Ok(match (preview(pending).await?, preview(new).await?) {
-        (Some(old), Some(new)) => compare(&old, &new, now.as_millis()),
+        (Some(old), Some(new)) => compare(&old, &new, zone, now.as_millis()),
         _ => Runs {
             unknown: true,
             ..Runs::default()
@@ -94,28 +99,23 @@ pub(super) async fn of_task(
 }
 
 /// A run that vanishes and one that appears on the same local date are one that moves. So are the only runs of two one-shots.
-pub(super) fn compare(old: &[ScheduledRun], new: &[ScheduledRun], now_ms: u64) -> Runs {
+pub(super) fn compare(old: &[Timestamp], new: &[Timestamp], zone: Option<&str>, now_ms: u64) -> Runs {
     let known_ms = [old, new]
         .into_iter()
         .filter_map(|runs| runs.get(COUNT - 1))
-        .map(|last| last.at.as_millis())
+        .map(|last| last.as_millis())
         .min();
     let is_one_shot = old.len() <= 1 && new.len() <= 1;
     let end_ms = known_ms
         .unwrap_or(u64::MAX)
         .min(if is_one_shot { u64::MAX } else { now_ms + HORIZON_MS });
-    let only_in = |runs: &[ScheduledRun], others: &[ScheduledRun]| {
-        let others: BTreeSet<Timestamp> = others.iter().map(|run| run.at).collect();
-        let runs = runs
-            .iter()
-            .filter(|run| run.at.as_millis() <= end_ms && !others.contains(&run.at));
-        runs.map(|run| run.local.clone().unwrap_or_else(|| run.at.to_string()))
-            .collect::<Vec<_>>()
-            .into_iter()
-            .peekable()
+    let only_in = |runs: &[Timestamp], others: &[Timestamp]| {
+        let runs = runs.iter().copied().filter(|run| others.binary_search(run).is_err());
+        runs.collect::<Vec<_>>().into_iter().peekable()
     };
     let (mut vanishing, mut appearing) = (only_in(old, new), only_in(new, old));
-    let date = |time: &String| time.get(..if is_one_shot { 0 } else { 10 }).map(str::to_owned);
+    let clock = LocalClock::new(zone.unwrap_or("UTC")).ok().filter(|_| !is_one_shot);
+    let date = |time: &Timestamp| clock.as_ref().map(|clock| clock.day(time.as_millis()));
     let changes = std::iter::from_fn(|| {
         let first = vanishing.peek().into_iter().chain(appearing.peek()).map(date).min()?;
         let (from, to) = (
@@ -124,9 +124,17 @@ pub(super) fn compare(old: &[ScheduledRun], new: &[ScheduledRun], now_ms: u64) -
         );
         Some(RunChange { task: None, from, to })
     });
+    // Last, because a run may move across the end.
+    let changes = changes.filter(|run| {
+        [run.from, run.to]
+            .into_iter()
+            .flatten()
+            .any(|time| time.as_millis() <= end_ms)
+    });
     Runs {
         changes: changes.collect(),
         truncated: end_ms < now_ms + HORIZON_MS,
-        unknown: false,
+        zone: zone.map(str::to_owned),
+        ..Runs::default()
     }
 }

@@ -2,7 +2,7 @@
 
 use super::manifest::{Body, Item, read, schema};
 use super::runs::compare;
-use xcron_types::explain::ScheduledRun;
+use xcron_types::json::Timestamp;
 
 fn items(file: &str, text: &str) -> Result<Vec<Item>, Vec<String>> {
     read(&[(text.to_owned(), file.to_owned())], &|name| {
@@ -98,17 +98,33 @@ fn an_error_names_the_file_the_line_and_the_field() {
 
 #[test]
 fn runs_on_the_same_date_move_and_others_appear_or_vanish() {
-    let runs = |times: &[&str]| -> Vec<ScheduledRun> {
-        let run = |time| serde_json::from_value(serde_json::json!({"at": format!("1970-{time}:00Z")})).expect("a run");
-        times.iter().map(run).collect()
+    let runs = |times: &[&str]| -> Vec<Timestamp> {
+        times
+            .iter()
+            .map(|time| format!("1970-{time}:00Z").parse().expect("an instant"))
+            .collect()
     };
-    let old = runs(&["01-02T01:00", "01-03T01:00", "01-04T01:00", "03-01T01:00"]);
-    let changes = compare(&old, &runs(&["01-02T02:00", "01-03T01:00", "01-05T01:00"]), 0).changes;
-    let days: Vec<_> = changes
-        .iter()
-        .map(|run| [&run.from, &run.to].map(|time| time.as_ref().map_or("", |time| &time[8..13])))
-        .collect();
-    assert_eq!(days, [["02T01", "02T02"], ["04T01", ""], ["", "05T01"]]);
+    let old = runs(&[
+        "01-02T01:00",
+        "01-03T01:00",
+        "01-04T01:00",
+        "01-31T00:00",
+        "03-01T01:00",
+    ]);
+    let changes = compare(
+        &old,
+        &runs(&["01-02T02:00", "01-03T01:00", "01-05T01:00", "01-31T01:00"]),
+        None,
+        0,
+    )
+    .changes;
+    let days = changes.iter().map(|run| {
+        [run.from, run.to].map(|time| time.map_or(String::new(), |time| time.to_string()[8..13].to_owned()))
+    });
+    assert_eq!(
+        days.collect::<Vec<_>>(),
+        [["02T01", "02T02"], ["04T01", ""], ["", "05T01"], ["31T00", "31T01"]]
+    );
 }
 
 #[test]

@@ -44,6 +44,12 @@ pub(super) fn read(text: &str) -> Result<Dates, String> {
             continue;
         }
         if dates.days.is_empty() && !cells.iter().any(|cell| is_meant_as_date(cell)) {
+            // It may be a row whose date is in a form that is not read.
+            if cells.iter().any(|cell| cell.contains(char::is_numeric)) {
+                dates
+                    .skipped
+                    .push(format!("line {}: it has no date, such as 2027-01-05", line()));
+            }
             headings = cells
                 .iter()
                 .map(|cell| cell.to_lowercase().replace([' ', '_', '-'], ""))

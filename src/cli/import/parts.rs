@@ -97,6 +97,9 @@ impl<'a, R: BufRead> Parts<'a, R> {
         let is_limit = head.flow.is_some() || head.quota.is_some();
         if !is_limit && head.channel.is_none() && head.alert.is_none() && head.calendar.is_none() {
             let line: ReadLine<'_> = serde_json::from_slice(&text).with_context(is_line)?;
+            if !["pending", "finished"].contains(&line.state.life.as_str()) {
+                return Err(anyhow::anyhow!("`state.life` must be pending or finished").context(is_line()));
+            }
             let plan = plan(&line, self.overdue, self.clock.wall_ms()).with_context(is_line)?;
             part.losses
                 .extend(plan.losses.iter().map(|loss| (plan.name.clone(), *loss)));
@@ -194,6 +197,14 @@ mod tests {
         let text = line("a", r#""pending""#).replace(r#"{"id":"a"}"#, task) + &line("b", r#""pending""#);
         let tasks = parts(text.as_bytes()).remove(0).expect("valid").tasks;
         assert_eq!((tasks.len(), tasks[0].1.definition.as_str()), (2, task));
+    }
+
+    #[test]
+    fn a_task_of_an_unknown_life_is_not_skipped() {
+        let error = parts(line("a", r#""Pending""#).as_bytes())
+            .remove(0)
+            .expect_err("refused");
+        assert!(format!("{error:#}").contains("state.life"), "{error:#}");
     }
 
     #[test]

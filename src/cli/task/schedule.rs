@@ -113,7 +113,7 @@ fn exclusion(text: &str) -> Result<Exclusion, &'static str> {
 }
 
 /// The time zone of the schedule, or of its first cron expression.
-pub(super) fn zone(schedule: &Schedule) -> Option<&str> {
+pub(in crate::cli) fn zone(schedule: &Schedule) -> Option<&str> {
     let entries = schedule
         .any
         .iter()
