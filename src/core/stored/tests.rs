@@ -453,3 +453,30 @@ fn a_hold_is_frozen_and_leaves_no_trace_that_the_first_release_cannot_read() {
     assert_eq!(encode_directory(&resumed), [1, 2, 0]);
     assert_eq!(decode_directory(&[1, 1, 1, 5, 1, 3]), Ok(held));
 }
+
+/// Release 0.1.0 has filled in the field `timezone` of the task, whatever its expression said.
+#[test]
+fn an_exclusion_of_the_first_release_follows_the_zone_in_the_expression() {
+    let mut chosen = task("t", cron("CRON_TZ=Asia/Shanghai 0 1 * * *", "http://h/"));
+    let exclusion = |zone: &str| crate::task::Exclusion::Cron {
+        expression: "* * * * SAT".to_owned(),
+        timezone: zone.to_owned(),
+    };
+    chosen.definition.bounds.exclude = vec![exclusion("UTC")];
+    let bytes = encode_task(&chosen);
+    assert_eq!(
+        (decode_task(&bytes), has_rezoned_exclusion(&bytes)),
+        (Ok(chosen.clone()), false)
+    );
+
+    // The same bytes without the section that says that a client has chosen UTC.
+    chosen.definition.schedule = cron("CRON_TX=Asia/Shanghai 0 1 * * *", "http://h/").schedule;
+    let mut old = encode_task(&chosen);
+    let at = old.windows(7).position(|word| word == b"CRON_TX").expect("it is there");
+    old[at + 6] = b'Z';
+    assert_eq!(
+        decode_task(&old).expect("readable").definition.bounds.exclude,
+        [exclusion("Asia/Shanghai")]
+    );
+    assert!(has_rezoned_exclusion(&old));
+}

@@ -126,7 +126,8 @@ fn path(config: &Config) -> PathBuf {
 
 /// Reads the file again, and takes over its keys. So the secret can be changed without a restart.
 pub(super) fn renew(path: &Path, secret: &ClusterSecret, gossip: Option<&Membership>) -> Result<(), String> {
-    let text = read_keys(path).map_err(|error| error.to_string())?;
+    // The start has warned of a BOM.
+    let (text, _) = read_key_file(path).map_err(|error| error.to_string())?;
     let found = ClusterSecret::parse(&text).map_err(|error| error.to_string())?;
     if !secret.has_key_of(&found) {
         return Err(UNKNOWN_KEYS.to_owned());

@@ -68,7 +68,11 @@ pub fn read_date(text: &str) -> Result<Date, &'static str> {
 
 /// Reads a duration such as `90s`, `1h30m`, `1w`, `2 hours` or `P1DT12H`, in milliseconds. A day has 24 hours.
 pub fn read_duration(text: &str) -> Result<u64, &'static str> {
-    let duration = text.parse().or_else(|_| loose_duration(plain(text).trim()))?;
+    // Whole days are common, and each parser that refuses them first would allocate an error.
+    let duration = match text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok()) {
+        Some(days) => SignedDuration::from_hours(i64::from(days) * 24),
+        None => text.parse().or_else(|_| loose_duration(plain(text).trim()))?,
+    };
     let ms = u64::try_from(SignedDuration::as_millis(&duration)).ok();
     ms.filter(|ms| *ms <= INSTANT_MS_MAX).ok_or(NOT_A_DURATION)
 }
