@@ -79,9 +79,18 @@ step 'test' cargo test --locked --workspace -- --test-threads=$(($(nproc) * 2))
 wait $compiling || { cat "$log" && exit 1; }
 cat "$log"
 
-step 'generated clients' scripts/clients.sh "$CARGO_TARGET_DIR/debug/xcron"
-step 'Python SDK' scripts/sdk-python.sh "$CARGO_TARGET_DIR/debug/xcron"
-step 'TypeScript SDK' scripts/sdk-typescript.sh "$CARGO_TARGET_DIR/debug/xcron"
+# These mostly wait for registries and elections, so they run side by side.
+checks=(clients sdk-python sdk-typescript) jobs=() failed=''
+for check in "${checks[@]}"; do
+    step "$check" "scripts/$check.sh" "$CARGO_TARGET_DIR/debug/xcron" >"$log.$check" 2>&1 &
+    jobs+=($!)
+done
+for index in "${!checks[@]}"; do
+    wait "${jobs[index]}" || failed+=" ${checks[index]}"
+    cat "$log.${checks[index]}"
+    rm "$log.${checks[index]}"
+done
+[ -z "$failed" ] || { echo "FAILED:$failed" >&2 && exit 1; }
 
 sim=$CARGO_TARGET_DIR/debug/xcron-sim
 # This check comes first: without reproducible runs, a seed is useless.

@@ -171,6 +171,8 @@ pub(super) fn spec(task: &Task, created_ms: u64) -> StoredTask {
     StoredTask {
         id: TaskId::parse(&task.id).expect("a good id"),
         definition: Definition {
+            outset: None,
+            owner: None,
             name: String::new(),
             labels: Vec::new(),
             bounds: Bounds::default(),
