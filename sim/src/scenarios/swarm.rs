@@ -84,6 +84,11 @@ fn runs_load(stage: &Stage) -> Option<RunsLoad> {
     })
 }
 
+/// A small load of the same kinds, for the healed cluster.
+fn afterwards(load: Load) -> Load {
+    Load { clients: 2, calls: 12, pause_ms_max: 300, delay_secs_max: 8, bad_targets_permille: 0, ..load }
+}
+
 pub(super) async fn play(stage: Stage) {
     let mut dice = stage.dice("swarm");
     let plan = Plan::draw(&mut dice);
@@ -139,18 +144,7 @@ pub(super) async fn play(stage: Stage) {
     }
     stage.fixed(0);
     OptionFuture::from(keeper.as_mut().map(Keeper::settle)).await;
-    let afterwards = Load {
-        clients: 2,
-        calls: 12,
-        pause_ms_max: 300,
-        delay_secs_max: 8,
-        bad_targets_permille: 0,
-        updates_permille: load.updates_permille,
-        once_permille: load.once_permille,
-        replays_permille: load.replays_permille,
-        ruled_permille: load.ruled_permille,
-    };
-    workload::run(&stage, afterwards, "after", 50).await;
+    workload::run(&stage, afterwards(load), "after", 50).await;
     operator.check().await;
     stage.sleep_ms(load.delay_secs_max * 1_000 + SETTLE_MS + runs.map_or(0, |_| RUNS_SETTLE_MS)).await;
     stage.demand_intact().await;
