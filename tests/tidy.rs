@@ -98,6 +98,45 @@ fn every_text_for_people_has_its_translation_and_none_is_left_over() {
     check_catalog("src/types/language/zh.tsv", |path| !path.starts_with("src/dashboard/"));
 }
 
+#[test]
+fn chinese_has_one_word_for_each_thing() {
+    let files = [texts(&["src"], "tsv"), texts(&["doc/zh"], "md")].concat();
+    assert!(files.len() >= 5, "{} files were looked at", files.len());
+    let words = [
+        ("你的", "您的"),
+        ("计划", "调度规则"),
+        ("时间表", "调度规则"),
+        ("到期", "触发时间"),
+        ("通道", "渠道"),
+        ("作业", "长任务"),
+        ("重发", "手动重试"),
+    ];
+    for (path, text) in files {
+        for (wrong, right) in words {
+            assert!(!text.contains(wrong), "{path}: write {right}, not {wrong}");
+        }
+        assert!(!text.replace("限流", "").contains('流'), "{path}: a flow is 限流组");
+    }
+}
+
+/// The dashboard translates the cluster's problems by their wording.
+#[test]
+fn every_translated_problem_is_still_worded_so() {
+    let sources = texts(&["src/cluster", "src/core/directory.rs"], "rs");
+    let words = sources.iter().flat_map(|(_, text)| text.split_whitespace());
+    let sources = Vec::from_iter(words.filter(|word| *word != "\\")).join(" ");
+    let (_, table) = texts(&["src/dashboard/problems.zh.tsv"], "tsv").remove(0);
+    for (clause, _) in table.lines().filter_map(|line| line.split_once('\t')) {
+        // Some clauses are put together from two texts.
+        let pieces = clause
+            .split("{}")
+            .flat_map(|piece| piece.split(" in the ").flat_map(|piece| piece.split(" among ")));
+        for piece in pieces {
+            assert!(sources.contains(piece.trim()), "{clause}: no problem has {piece:?}");
+        }
+    }
+}
+
 /// `is_user` selects the source files whose texts are in this catalog.
 fn check_catalog(catalog: &str, is_user: fn(&str) -> bool) {
     let files = [texts(&["src"], "rs"), texts(&["src"], "html")].concat();
@@ -410,7 +449,7 @@ fn each_limited_crate_is_found_outside_its_place() {
     breaks(
         "src/core/task.rs",
         "use jiff::Zoned;",
-        "jiff may be named only in src/cli/, src/core/schedule, src/types/",
+        "jiff may be named only in src/cli/, src/core/schedule, src/dashboard/, src/types/",
     );
     passes(
         "src/cluster/raft/a.rs",

@@ -3,6 +3,7 @@
 //! Owns the order of things and what is printed.
 
 mod command;
+mod demo;
 mod load;
 mod nodes;
 mod proxy;
@@ -48,6 +49,7 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   xcron dev                  three nodes, APIs on 127.0.0.1:8000 to 8002
   xcron dev --port 0         the same on free ports
+  xcron dev --demo           the same with sample tasks, to explore the dashboard
   xcron dev --dir play       keep data and logs in ./play, and resume from there next time
   xcron dev --clock 2027-01-01T00:00:00Z    one node on a test clock, which 'xcron clock advance' moves";
 
@@ -64,6 +66,9 @@ pub(super) struct Args {
     /// Directory for data and logs [default: a temporary directory, removed on exit]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
+    /// Add sample tasks and their receivers: a nightly clearing, price changes, orders and a failing target
+    #[arg(long, conflicts_with = "clock")]
+    demo: bool,
     /// Do not open the dashboard in a browser
     #[arg(long)]
     no_open: bool,
@@ -125,6 +130,7 @@ struct Dev {
     clock: Arc<dyn Clock>,
     target: String,
     loads: u32,
+    has_demo: bool,
 }
 
 impl Dev {
@@ -142,6 +148,7 @@ impl Dev {
             clock,
             target,
             loads: 0,
+            has_demo: false,
         })
     }
 
@@ -156,6 +163,9 @@ impl Dev {
         };
         let work = async {
             self.start().await?;
+            if args.demo {
+                print(&self.demo().await?)?;
+            }
             let (sender, mut lines) = mpsc::channel(LINES_MAX);
             let pages = proxy::start(self.nodes.addresses(), sender.clone())?;
             print(&self.greeting(&pages))?;
@@ -226,6 +236,7 @@ impl Dev {
             Command::Restart(number) => self.restart(number)?,
             Command::Status => self.status().await?,
             Command::Load(tasks) => self.load(tasks)?,
+            Command::Demo => self.demo().await?,
             Command::Help => HELP.to_owned(),
             Command::Nothing | Command::Quit => String::new(),
         };
@@ -284,6 +295,17 @@ impl Dev {
             bail!("no node is running; 'r 1' starts the first");
         };
         Ok(self.nodes.client(*number).cluster().await?)
+    }
+
+    async fn demo(&mut self) -> anyhow::Result<String> {
+        if !self.has_demo {
+            let apis: Vec<String> = (1..=self.nodes.count()).map(|number| self.nodes.api(number)).collect();
+            demo::start(&apis, self.clock.clone())
+                .await
+                .context("cannot add the sample tasks")?;
+            self.has_demo = true;
+        }
+        Ok("the sample tasks are running\n".to_owned())
     }
 
     /// Begins to create tasks; callbacks are printed meanwhile.

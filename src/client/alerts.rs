@@ -6,7 +6,7 @@ use crate::client::{Client, segment};
 use crate::request::Request;
 use crate::sender::Repeat;
 use xcron_types::alerts::{
-    Alert, AlertDefinition, AlertList, Channel, ChannelDefinition, ChannelList, ChannelTest, Removed,
+    Alert, AlertDefinition, AlertList, AlertMessageList, Channel, ChannelDefinition, ChannelList, ChannelTest, Removed,
 };
 
 /// Channels: where alerts are sent.
@@ -60,6 +60,11 @@ impl Client {
     pub fn put_alert(&self, name: &str, definition: &AlertDefinition) -> Request<Alert> {
         let request = self.scoped(Method::PUT, &alert(name));
         request.repeat(Repeat::Always).body(definition)
+    }
+
+    /// Lists the latest messages of an alert rule, sent or not.
+    pub fn list_alert_messages(&self, name: &str) -> Request<AlertMessageList> {
+        self.scoped(Method::GET, &(alert(name) + "/messages"))
     }
 
     /// Deletes an alert rule.

@@ -17,9 +17,10 @@ use xcron_types::json::Duration;
 use xcron_types::operations::{BulkPreview, BulkRequest, Operation, OperationList};
 use xcron_types::task::{BatchItem, Definition, DefinitionPatch, NewTask};
 use xcron_types::tasks::{
-    BackfillRequest, BackfillResponse, BatchResponse, BatchResult, Filter, PauseRequest, Task, TaskDeleted, TaskPage,
-    TaskRevision, TouchRequest,
+    BackfillRequest, BackfillResponse, BatchResponse, BatchResult, Filter, PauseRequest, Task, TaskCounts, TaskDeleted,
+    TaskPage, TaskRevision, TouchRequest,
 };
+use xcron_types::test_call::{TestCallRequest, TestCallResult};
 
 /// Single tasks.
 impl Client {
@@ -93,6 +94,11 @@ impl Client {
         (self.scoped(Method::POST, "/v1/schedules:preview").body(preview)).read_only()
     }
 
+    /// Sends a callback once, without a task. A call that fails is not an error: check `delivered`.
+    pub fn test_callback(&self, test: &TestCallRequest) -> Request<TestCallResult> {
+        (self.scoped(Method::POST, "/v1/callbacks:test").body(test)).repeat(Repeat::Never)
+    }
+
     fn task<T: DeserializeOwned>(&self, method: Method, id: &str, action: &str) -> Request<T> {
         let path = format!("/v1/tasks/{}{action}", segment(id));
         self.scoped(method, &path).repeat(Repeat::WithKey)
@@ -126,6 +132,11 @@ impl Client {
     /// Lists the tasks that match. Await it for one page, or use [`items`](Request::items) for all.
     pub fn list_tasks(&self, filter: &Filter) -> Request<TaskPage> {
         self.scoped(Method::GET, "/v1/tasks").query(filter)
+    }
+
+    /// Counts the tasks that match, by health.
+    pub fn count_tasks(&self, filter: &Filter) -> Request<TaskCounts> {
+        self.scoped(Method::GET, "/v1/tasks:count").query(filter)
     }
 
     /// Creates and deletes many tasks. Each item has its own result, and is not retried: check `problem`.

@@ -172,6 +172,9 @@ pub trait Tasks: Send + Sync + 'static {
         Box::pin(std::future::ready(None))
     }
 
+    /// The number of groups that hold tasks.
+    fn group_count(&self) -> u16;
+
     /// Whether a node of release 0.1.0 is in the cluster.
     fn has_older_node(&self) -> bool {
         false

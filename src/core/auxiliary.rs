@@ -39,11 +39,13 @@ pub enum AuxKind {
     Calendar,
     /// When slow flows had their latest turns.
     FlowTurns,
+    /// The latest messages that a rule has sent.
+    AlertHistory,
 }
 
 impl AuxKind {
     /// Every kind, in the order of the ordinals.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Recording,
         Self::AttemptDetail,
         Self::Run,
@@ -55,6 +57,7 @@ impl AuxKind {
         Self::AlertMessage,
         Self::Calendar,
         Self::FlowTurns,
+        Self::AlertHistory,
     ];
 }
 

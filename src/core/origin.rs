@@ -50,6 +50,11 @@ pub fn origin_of(url: &str) -> Result<Rc<Url>, ParseError> {
     PARSED.with(|last| last.get(url, |start| Url::parse(start).map(Rc::new)))
 }
 
+/// The scheme, host and port of a URL, as the API shows them.
+pub fn origin_text(url: &str) -> Option<String> {
+    Some(origin_of(url).ok()?.origin().ascii_serialization())
+}
+
 /// As [`Url::parse`].
 pub fn url_of(url: &str) -> Result<Url, ParseError> {
     let path = before_path(url).map(|start| &url[start.len() - 1..]);

@@ -11,7 +11,7 @@ mod tests;
 use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
-use crate::origin::origin_of;
+use crate::origin::origin_text;
 use crate::target::Target;
 use crate::task::{AttemptDetail, FireKey, Outcome, Task, TaskState, Verdict};
 use xcron_types::id::{TaskId, TaskKey};
@@ -57,12 +57,12 @@ impl RunSummary {
         let first = attempts()
             .rfind(|attempt| attempt.number == 1)
             .or_else(|| attempts().next());
-        let origin = task.and_then(|task| origin_of(&task.definition.callback.url).ok());
+        let origin = task.and_then(|task| origin_text(&task.definition.callback.url));
         Some(Self {
             task: state.extract.id.clone()?,
             started_ms: first.map(|attempt| attempt.at_ms.saturating_sub(attempt.took_ms)),
             target: state.target,
-            origin: origin.map(|url| url.origin().ascii_serialization()),
+            origin,
             labels: state.extract.labels.clone(),
             excerpt: excerpt[..excerpt.floor_char_boundary(RUN_EXCERPT_BYTES_MAX)].to_owned(),
         })

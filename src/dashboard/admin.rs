@@ -5,7 +5,7 @@ use std::sync::Arc;
 use askama::Template;
 
 use crate::fields;
-use crate::format::{TimestampExt, grouped};
+use crate::format::grouped;
 use crate::visit::{PageResult, Visit};
 use xcron_types::audit::AuditEntry;
 use xcron_types::namespaces::{NamespaceStatus, Quota};

@@ -10,8 +10,15 @@ use axum::response::{IntoResponse, Response};
 /// The route of [`asset`].
 pub const ASSETS_PATH: &str = "/assets/{version}/{name}";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
-const FILES: [(&str, &str, &str); 9] = [
-    ("style.css", "text/css; charset=utf-8", include_str!("assets/style.css")),
+/// Tokens, then the frame, the components, and what only some pages have.
+const STYLE: &str = concat!(
+    include_str!("assets/tokens.css"),
+    include_str!("assets/frame.css"),
+    include_str!("assets/components.css"),
+    include_str!("assets/pages.css"),
+);
+const FILES: [(&str, &str, &str); 12] = [
+    ("style.css", "text/css; charset=utf-8", STYLE),
     ("icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
     ("page.js", SCRIPT, include_str!("assets/page.js")),
     ("parts.js", SCRIPT, include_str!("assets/parts.js")),
@@ -20,13 +27,17 @@ const FILES: [(&str, &str, &str); 9] = [
     ("charts.js", SCRIPT, include_str!("assets/charts.js")),
     ("preview.js", SCRIPT, include_str!("assets/preview.js")),
     ("dev.js", SCRIPT, include_str!("assets/dev.js")),
+    ("dialogs.js", SCRIPT, include_str!("assets/dialogs.js")),
+    ("grids.js", SCRIPT, include_str!("assets/grids.js")),
+    ("zone.js", SCRIPT, include_str!("assets/zone.js")),
 ];
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     let all = FILES.map(|(.., text)| text).concat();
     format!("{:08x}", crc32fast::hash(all.as_bytes()))
 });
 
-pub(crate) fn path(name: &str) -> String {
+/// The path of an asset, such as `style.css`.
+pub fn asset_path(name: &str) -> String {
     format!("/assets/{}/{name}", *VERSION)
 }
 

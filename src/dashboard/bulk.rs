@@ -6,7 +6,7 @@ use askama::Template;
 
 use crate::error::PageError;
 use crate::fields::encoded;
-use crate::format::{TimestampExt, grouped};
+use crate::format::grouped;
 use crate::tasks::{self, FILTERS};
 use crate::visit::{PageResult, Visit};
 use xcron_types::json::Timestamp;
@@ -32,7 +32,7 @@ struct Progress<'a> {
 /// `POST /tasks`.
 pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
     let action = v.fields.get("action").parse().map_err(|_| v.unknown_action())?;
-    let mut bulk = BulkRequest::new(tasks::filter(&v)?, action);
+    let mut bulk = BulkRequest::new(tasks::filter(&v.fields.among(FILTERS))?, action);
     if bulk.filter.order.take() == Some(ListOrder::Due) {
         // This order leaves out the tasks without a next run, so the action must leave them out too.
         bulk.filter.due_after.get_or_insert(Timestamp::from_millis(0));
@@ -54,7 +54,7 @@ pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
         dry_run: v.scoped(v.api.bulk_preview(&bulk)).await?,
         is_irreversible,
     };
-    Ok(v.show(v.t("Dry run"), &page))
+    Ok(v.show(v.t("Confirm the bulk action"), &page))
 }
 
 pub(crate) async fn progress(v: Arc<Visit>) -> PageResult {

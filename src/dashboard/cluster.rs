@@ -6,8 +6,9 @@ use std::sync::Arc;
 use askama::Template;
 
 use crate::error::PageError;
-use crate::findings::{self, Finding};
-use crate::format::{TimestampExt, grouped, short, tenths};
+use crate::findings::{self, Finding, Remedy};
+use crate::format::{grouped, short, tenths};
+use crate::status::Badge;
 use crate::visit::{PageResult, Visit};
 use xcron_types::cluster::{ClusterStatus, GroupStatus, NodeDisk, NodeStatus};
 use xcron_types::limits::SHARDS;
@@ -27,6 +28,20 @@ struct ClusterPage<'a> {
 }
 
 impl ClusterPage<'_> {
+    fn badge(&self, node: &NodeStatus) -> Badge {
+        let v = self.v;
+        match node.health.as_str() {
+            _ if node.left => Badge::new("off", v.t("Left")),
+            _ if !node.alive => Badge::new("bad", v.t("Down")),
+            _ if node.draining => Badge::new("paused", v.t("Draining")),
+            "stalled" | "store_behind" => Badge::new("bad", v.t("Slow disk")),
+            "disk_reserve" => Badge::new("bad", v.t("Disk nearly full")),
+            "recovering" => Badge::new("warn", v.t("Recovering")),
+            "busy" => Badge::new("warn", v.t("Busy")),
+            _ => Badge::new("good", v.t("Healthy")),
+        }
+    }
+
     fn disk(&self, node: &NodeStatus) -> Option<&NodeDisk> {
         self.v.activity.as_ref()?.nodes.iter().find(|disk| disk.id == node.id)
     }
@@ -81,9 +96,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
 
 pub(crate) async fn drain(v: Arc<Visit>) -> PageResult {
     if v.fields.given("sure").is_none() {
-        return Err(PageError::bad_request(
-            v.t("Tick the box to confirm draining the node."),
-        ));
+        return Err(PageError::bad_request(v.t("Draining a node needs a confirmation.")));
     }
     v.api.drain_node(v.fields.get("node")).await?;
     Ok(v.go("/cluster?done=drain"))

@@ -1,81 +1,131 @@
-//! `/new`: the form for a new task. Before the task is created, it previews the schedule and can send a test request.
+//! `/new`: the form for a task, with a preview of its schedule and a test call. `edit.rs` shows the same form.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use askama::Template;
-use axum::http::StatusCode;
-use tokio::time::{sleep, timeout};
 
+use crate::definition::Difference;
 use crate::error::PageError;
-use crate::format::TimestampExt;
+use crate::fields::encoded;
+use crate::form::{Form, Kind};
+use crate::format::{elapsed, lines};
 use crate::frame::redirect;
+use crate::times::{Times, TimesIn, zone_named};
 use crate::visit::{PageResult, Visit};
-use crate::{fields, list};
-use xcron_types::explain::{Preview, PreviewRequest};
-use xcron_types::json::{ScheduleTime, Timestamp};
-use xcron_types::task::{Callback, Delivery, Misfire, NewTask, Outcome, RetryPreset, Schedule, Verdict};
-use xcron_types::tasks::Filter;
+use crate::{list, task_form};
+use xcron_types::explain::{Explanation, Preview, PreviewRequest};
+use xcron_types::json::Timestamp;
+use xcron_types::task::NewTask;
+use xcron_types::tasks::{Filter, Task};
+use xcron_types::test_call::{TestCallRequest, TestCallResult};
+use xcron_types::tokens::Scope;
 
 /// A second with this many tasks is crowded: the last of them starts some milliseconds late.
 const CROWD: usize = 100;
-/// The timeout of a test request, how long the page waits for its outcome, and how often it polls.
-const TEST_TIMEOUT: Duration = Duration::from_secs(5);
-const TEST_WAIT: Duration = Duration::from_secs(7);
-const TEST_POLL_INTERVAL: Duration = Duration::from_millis(50);
-const TEST_RETENTION: Duration = Duration::from_mins(1);
 
 #[derive(Template)]
-#[template(path = "new.html")]
-struct NewPage<'a> {
+#[template(path = "task_form.html")]
+pub(crate) struct FormPage<'a> {
     v: &'a Visit,
+    form: Form,
+    /// The task that is edited.
+    stored: Option<&'a Task>,
     /// The schedule's preview, and whether its first second is crowded.
     preview: Option<Result<(Preview, bool), PageError>>,
-    tested: Option<Outcome>,
+    pub(crate) tested: Option<TestCallResult>,
+    pub(crate) review: Option<Review>,
 }
 
-/// The query string may fill in the fields.
-pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    form(&v, None).await
+/// What an edit would change.
+pub(crate) struct Review {
+    pub(crate) differences: Vec<Difference>,
+    /// The task as it would be.
+    pub(crate) explanation: Explanation,
+    /// Only a reviewed change is saved.
+    pub(crate) checksum: String,
 }
 
-pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
-    match v.fields.get("do") {
-        "preview" => form(&v, None).await,
-        "test" => form(&v, Some(test(&v).await?)).await,
-        "create" => {
-            let task = NewTask {
-                labels: lines(&v, "labels", '=')?,
-                callback: callback(&v)?,
-                schedule: schedule(&v)?,
-                ..v.fields.parse_only(&["id", "name", "flow", "retry", "delivery"])?
-            };
-            let created = v.keyed(v.api.create_task(&task)).await?;
-            Ok(redirect(&v.task(&created.id, "")))
-        }
-        _ => Err(v.unknown_action()),
+impl Review {
+    pub(crate) fn cancels_runs_of(&self, task: &Task) -> bool {
+        let has_runs = !(task.running.is_empty() && task.retrying.is_empty() && task.queued.is_empty());
+        has_runs
+            && self
+                .differences
+                .iter()
+                .any(|difference| difference.path.starts_with("schedule"))
     }
 }
 
-async fn form(v: &Visit, tested: Option<Outcome>) -> PageResult {
-    v.who.as_ref().map_err(Clone::clone)?;
-    let preview = match v.fields.given("value") {
-        Some(_) => Some(preview(v).await),
-        None => None,
-    };
-    Ok(v.show(v.t("New task"), &NewPage { v, preview, tested }))
+/// An empty form. `own` is the calendar of an edited task.
+pub(crate) async fn empty_form(v: &Visit, own: Option<&Task>) -> Form {
+    let list = v.scoped(v.api.list_calendars()).await.unwrap_or_default();
+    let named = own.and_then(|task| task.definition.schedule.calendar.as_ref()?.name.as_deref());
+    let mut names: Vec<&str> = list.calendars.iter().map(|calendar| calendar.name.as_str()).collect();
+    names.extend(named.into_iter().chain(v.fields.given("calendar")));
+    names.sort_unstable();
+    names.dedup();
+    task_form::form(v, &names, own.is_none())
 }
 
-async fn preview(v: &Visit) -> Result<(Preview, bool), PageError> {
-    let request = PreviewRequest {
-        schedule: schedule(v)?,
-        count: None,
-        id: v.fields.given("id").map(str::to_owned),
+/// The query string may fill in the fields. In it, `value` stands for the field that `kind` names.
+async fn typed_form(v: &Visit) -> Form {
+    let (mut form, value) = (empty_form(v, None).await, v.fields.get("value"));
+    form.read(v);
+    form.suggest("kind", if value.is_empty() { "cron" } else { "after" });
+    let kind = form.get("kind").to_owned();
+    form.suggest(&kind, value);
+    if !v.is_post && form.get(&kind).is_empty() {
+        form.suggest("timezone", v.times.browser_name());
+    }
+    form
+}
+
+pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
+    v.who.as_ref().map_err(Clone::clone)?;
+    Ok(v.show(v.t("New task"), &FormPage::new(&v, typed_form(&v).await, None).await))
+}
+
+pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
+    let form = typed_form(&v).await;
+    let tested = match v.fields.get("do") {
+        "preview" => None,
+        "test" => Some(test(&v, &form, v.fields.given("id")).await?),
+        "create" => {
+            let create = v.api.create_task(&NewTask::default()).json(form.json(&v, |_| true)?);
+            return Ok(redirect(&v.task(&v.keyed(create).await?.id, "?done=create")));
+        }
+        _ => return Err(v.unknown_action()),
     };
-    let preview = v.scoped(v.api.preview_schedule(&request));
+    Ok(v.show(
+        v.t("New task"),
+        &FormPage {
+            tested,
+            ..FormPage::new(&v, form, None).await
+        },
+    ))
+}
+
+/// Adds the task's id to a request.
+fn with_id(json: &str, id: Option<&str>) -> String {
+    xcron_types::json::merge::merge(json, &serde_json::json!({ "id": id }).to_string())
+}
+
+pub(crate) async fn test(v: &Visit, form: &Form, id: Option<&str>) -> Result<TestCallResult, PageError> {
+    // Only placeholders need the schedule, which may not be typed yet.
+    let has_placeholders = !form.get("template").is_empty();
+    let is_wanted = |path: &str| {
+        path.starts_with("callback.") || path == "flow" || (has_placeholders && path.starts_with("schedule."))
+    };
+    let request = with_id(&form.json(v, is_wanted)?, id);
+    Ok(v.scoped(v.api.test_callback(&TestCallRequest::default()).json(request))
+        .await?)
+}
+
+async fn preview(v: &Visit, form: &Form, id: Option<&str>) -> Result<(Preview, bool), PageError> {
+    let request = with_id(&form.json(v, |path| path.starts_with("schedule."))?, id);
+    let preview = v.scoped(v.api.preview_schedule(&PreviewRequest::default()).json(request));
     let preview = preview.param("language", v.locale.tag()).await?;
-    let Some(first) = preview.next.first().filter(|_| request.schedule.jitter.is_none()) else {
+    let Some(first) = preview.next.first().filter(|_| form.get("jitter").is_empty()) else {
         return Ok((preview, false));
     };
     let second = |later: u64| Some(Timestamp::from_millis((first.at.as_millis() / 1_000 + later) * 1_000));
@@ -89,83 +139,45 @@ async fn preview(v: &Visit) -> Result<(Preview, bool), PageError> {
     Ok((preview, others.is_ok_and(|others| others.entries.len() >= CROWD)))
 }
 
-/// The request is the callback of a short-lived task, so every rule for callbacks applies to it.
-async fn test(v: &Visit) -> Result<Outcome, PageError> {
-    let task = NewTask {
-        name: Some("test request".to_owned()),
-        schedule: Schedule::after(Duration::ZERO),
-        callback: Callback {
-            timeout: Some(TEST_TIMEOUT.into()),
-            ..callback(v)?
-        },
-        retry: Some(RetryPreset::None.into()),
-        delivery: Some(Delivery::AtMostOnce),
-        // If the delete below fails, the task must not run hours later.
-        misfire: Some(Misfire {
-            grace: Some(TEST_TIMEOUT.into()),
-            ..Misfire::default()
-        }),
-        retention: Some(TEST_RETENTION.into()),
-        flow: v.fields.given("flow").map(str::to_owned),
-        ..NewTask::default()
-    };
-    let mut create = v.scoped(v.api.create_task(&task));
-    if let Some(key) = v.fields.given("test_key") {
-        create = create.idempotency_key(&format!("test {key}"));
-    }
-    let id = match create.await {
-        Err(error) if error.status() == Some(StatusCode::CONFLICT) => {
-            return Err(PageError::bad_request(v.t("This test request has already been sent.")));
+impl<'a> FormPage<'a> {
+    pub(crate) async fn new(v: &'a Visit, form: Form, stored: Option<&'a Task>) -> Self {
+        let (kind, id) = (
+            form.get("kind"),
+            stored.map(|task| task.id.as_str()).or(v.fields.given("id")),
+        );
+        let has_schedule = kind == "manual" || !form.get(kind).is_empty();
+        let preview = if has_schedule {
+            Some(preview(v, &form, id).await)
+        } else {
+            None
+        };
+        Self {
+            v,
+            form,
+            stored,
+            preview,
+            tested: None,
+            review: None,
         }
-        created => created?.id,
-    };
-    let outcome = timeout(TEST_WAIT, async {
-        loop {
-            if let Some(outcome) = v.scoped(v.api.get_task(&id)).await?.outcomes.pop() {
-                return Ok(outcome);
-            }
-            sleep(TEST_POLL_INTERVAL).await;
-        }
-    })
-    .await;
-    v.scoped(v.api.delete_task(&id)).await?;
-    outcome.map_err(|_| PageError::bad_request(v.t("The test request timed out. Its flow may be paused or busy.")))?
-}
-
-fn callback(v: &Visit) -> Result<Callback, PageError> {
-    let body = v.fields.given("body").map(str::parse).transpose();
-    Ok(Callback {
-        headers: lines(v, "headers", ':')?,
-        body: body.map_err(|error| PageError::bad_request(v.t("The body must be valid JSON: {}").with(error)))?,
-        ..Callback::new(v.fields.get("url"))
-    })
-}
-
-/// Reads a field that has a name and a value on each line.
-fn lines(v: &Visit, field: &str, separator: char) -> Result<BTreeMap<String, String>, PageError> {
-    let lines = v.fields.get(field).lines().filter(|line| !line.trim().is_empty());
-    let pairs = lines.map(|line| match line.split_once(separator) {
-        Some((name, value)) => Ok((name.trim().to_owned(), value.trim().to_owned())),
-        None => Err(PageError::bad_request(
-            v.t("The line “{}” must have “{}” between the name and the value.")
-                .with(line)
-                .with(separator),
-        )),
-    });
-    pairs.collect()
-}
-
-/// The form's `kind` names the field of the schedule that `value` is for.
-fn schedule(v: &Visit) -> Result<Schedule, PageError> {
-    let kind = v.fields.given("kind").unwrap_or("after");
-    let mut pairs = vec![(kind, v.fields.get("value"))];
-    pairs.extend(v.fields.among(&["jitter"]));
-    if matches!(kind, "cron" | "at") {
-        pairs.extend(v.fields.among(&["timezone"]));
     }
-    // The API responds to an invalid `at` with 422, as it does to an invalid cron expression.
-    if kind == "at" && v.fields.get("value").parse::<ScheduleTime>().is_err() {
-        return fields::parse(&pairs).map_err(|error| PageError::new(StatusCode::UNPROCESSABLE_ENTITY, error.detail));
+
+    /// The clocks of the typed time zone.
+    fn task_times(&self) -> Times {
+        self.v
+            .times
+            .in_zone(zone_named(self.form.get("timezone")).unwrap_or(jiff::tz::TimeZone::UTC))
     }
-    fields::parse(&pairs)
+
+    /// The form, filled in with these fields and the browser's time zone.
+    fn example(&self, fields: &str) -> String {
+        self.v.to(format!(
+            "/new?{fields}&timezone={}",
+            encoded(self.v.times.browser_name())
+        ))
+    }
+
+    fn tomorrow(&self) -> jiff::civil::Date {
+        let today = self.v.times.in_zone(self.v.times.browser.clone()).today();
+        today.tomorrow().unwrap_or(today)
+    }
 }

@@ -61,6 +61,10 @@ impl DefinitionText {
         serde_json::from_str::<Map<String, Value>>(text).map(|_| Self(text.to_owned()))
     }
 
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+
     pub(crate) fn indented(&self) -> String {
         escaped_except(&indented(&self.0, 0), &JSON_BLANKS).into_owned()
     }
@@ -73,8 +77,7 @@ impl DefinitionText {
     }
 
     pub(crate) fn curl(&self, v: &Visit) -> String {
-        let has_token = v.who.as_ref().is_ok_and(|who| who.name != "anybody");
-        let token = if has_token {
+        let token = if v.token_name().is_some() {
             " -H \"Authorization: Bearer $XCRON_TOKEN\""
         } else {
             ""
@@ -100,7 +103,15 @@ fn members(json: &str) -> Option<Vec<(String, &str)>> {
     )
 }
 
-fn object(members: Vec<(String, impl AsRef<str>)>) -> String {
+/// The text of the value at a path such as `callback.body`.
+pub(crate) fn value_at<'j>(json: &'j str, path: &str) -> Option<&'j str> {
+    path.split('.').try_fold(json, |json, name| {
+        let found = members(json)?.into_iter().find(|(other, _)| other == name);
+        found.map(|(_, value)| value)
+    })
+}
+
+pub(crate) fn object(members: Vec<(String, impl AsRef<str>)>) -> String {
     let members = members
         .into_iter()
         .map(|(name, value)| format!("{}:{}", Value::from(name), value.as_ref()));

@@ -1,4 +1,4 @@
-//! `/tasks/{id}/edit`: the definition as JSON, with a review of the changes before they are saved.
+//! `/tasks/{id}/edit`: a task in the form of `create.rs`, or with `as=json` as text. Changes are reviewed before they are saved.
 //!
 //! It sends only what has changed. A `PUT` would name `after` again, and so run a task once more when only its URL was corrected.
 
@@ -6,65 +6,141 @@ use std::sync::Arc;
 
 use askama::Template;
 
-use crate::definition::{DefinitionText, Difference};
+use crate::create::{FormPage, Review, empty_form, test};
+use crate::definition::{DefinitionText, Difference, value_at};
 use crate::error::PageError;
-use crate::format::TimestampExt;
+use crate::form::Form;
+use crate::format::title_of;
 use crate::frame::redirect;
+use crate::task::section_of;
+use crate::task_form::kind_of;
+use crate::times::zone_of;
 use crate::visit::{PageResult, Visit};
-use xcron_types::explain::Explanation;
-use xcron_types::task::DefinitionPatch;
+use xcron_types::json::merge::{canonical, merge};
+use xcron_types::task::{Definition, DefinitionPatch};
+use xcron_types::tasks::Task;
 
 #[derive(Template)]
 #[template(path = "edit.html")]
-struct Edit<'a> {
+struct TextPage<'a> {
     v: &'a Visit,
+    task: &'a Task,
     text: &'a str,
-    /// The revision that the text is based on.
-    revision: u32,
-    /// What would change, and the task as it would be.
-    review: Option<(Vec<Difference>, Explanation)>,
+    review: Option<Review>,
 }
 
-/// Only a reviewed text is saved. If it has changed since, it is reviewed again.
-fn checksum(text: &str) -> String {
-    crc32fast::hash(text.as_bytes()).to_string()
+fn is_text(v: &Visit) -> bool {
+    v.fields.is("as", "json") || v.fields.given("text").is_some()
+}
+
+async fn stored_form(v: &Visit, task: &Task) -> Form {
+    let (mut form, schedule) = (empty_form(v, Some(task)).await, &task.definition.schedule);
+    form.fill(
+        DefinitionText::of(&task.definition).as_str(),
+        &v.times.in_zone(zone_of(schedule)),
+    );
+    form.suggest("kind", kind_of(schedule));
+    form
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     let task = v.scoped(v.api.get_task(&v.id)).await?;
-    let stored = DefinitionText::of(&task.definition);
-    Ok(v.show(
-        v.t("Edit {}").with(&v.id),
-        &Edit {
-            v: &v,
-            text: v.fields.given("text").unwrap_or(&stored.indented()),
-            revision: v.fields.number("revision").unwrap_or(task.revision),
-            review: None,
-        },
-    ))
+    if is_text(&v) {
+        let stored = DefinitionText::of(&task.definition).indented();
+        let text = v.fields.given("text").unwrap_or(&stored);
+        return Ok(show(
+            &v,
+            &task,
+            &TextPage {
+                v: &v,
+                task: &task,
+                text,
+                review: None,
+            },
+        ));
+    }
+    let mut form = stored_form(&v, &task).await;
+    if v.is_post {
+        form.read(&v);
+    }
+    Ok(show(&v, &task, &FormPage::new(&v, form, Some(&task)).await))
+}
+
+fn show(v: &Visit, task: &Task, page: &impl Template) -> axum::response::Response {
+    v.show_in(section_of(task), v.t("Edit {}").with(title_of(task)), page)
 }
 
 pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
-    let (text, revision) = (v.fields.get("text"), v.fields.number("revision").unwrap_or(0));
-    let typed =
-        DefinitionText::parse(text).map_err(|error| PageError::bad_request(v.t("Invalid JSON: {}").with(error)))?;
-    let stored = DefinitionText::of(&v.scoped(v.api.get_task(&v.id)).await?.definition);
-    let (patch, differences) = stored.patch_to(&typed);
-    // The patch goes as text, so that the API reports a misspelled field.
-    let update = v.api.update_task(&v.id, &DefinitionPatch::default()).json(patch);
-    let update = v.scoped(update).if_match(revision);
-    if v.fields.is("do", "save") && v.fields.is("compared", &checksum(text)) {
-        update.await?;
-        return Ok(redirect(&v.task(&v.id, "?done=edit")));
+    let task = v.scoped(v.api.get_task(&v.id)).await?;
+    let saved = || Ok(redirect(&v.task(&v.id, "?done=edit")));
+    let parse = |text: &str| {
+        DefinitionText::parse(text).map_err(|error| PageError::bad_request(v.t("Invalid JSON: {}").with(error)))
+    };
+    if is_text(&v) {
+        let text = v.fields.get("text");
+        let Some(review) = save(&v, &DefinitionText::of(&task.definition), &parse(text)?).await? else {
+            return saved();
+        };
+        return Ok(show(
+            &v,
+            &task,
+            &TextPage {
+                v: &v,
+                task: &task,
+                text,
+                review: Some(review),
+            },
+        ));
     }
-    let explanation = update.dry_run().await?;
-    Ok(v.show(
-        v.t("Edit {}").with(&v.id),
-        &Edit {
-            v: &v,
-            text,
-            revision,
-            review: Some((differences, explanation)),
+    // Both sides pass through the form, so a value that it shows in another way is no change.
+    let mut form = stored_form(&v, &task).await;
+    let before = parse(&form.json(&v, |_| true)?)?;
+    form.read(&v);
+    let (mut tested, mut review) = (None, None);
+    match v.fields.get("do") {
+        "preview" => {}
+        "test" => tested = Some(test(&v, &form, Some(&v.id)).await?),
+        _ => match save(&v, &before, &parse(&form.json(&v, |_| true)?)?).await? {
+            None => return saved(),
+            unsaved => review = unsaved,
         },
-    ))
+    }
+    let mut page = FormPage::new(&v, form, Some(&task)).await;
+    (page.tested, page.review) = (tested, review);
+    Ok(show(&v, &task, &page))
+}
+
+/// Saves the change if the visitor has reviewed it, and otherwise returns its review.
+async fn save(v: &Visit, before: &DefinitionText, after: &DefinitionText) -> Result<Option<Review>, PageError> {
+    let (patch, mut differences) = before.patch_to(after);
+    let body = |json| value_at(json, "callback.body").unwrap_or_default();
+    let patched = merge(before.as_str(), &patch);
+    // It goes as text, so that the API reports a misspelled field.
+    let request = if canonical(body(&patched)) == canonical(body(after.as_str())) {
+        v.api.update_task(&v.id, &DefinitionPatch::default()).json(patch)
+    } else if value_at(after.as_str(), "schedule.after").is_none() {
+        // A merge patch cannot put a null into the body.
+        differences.retain(|difference| !difference.path.starts_with("callback.body."));
+        differences.push(Difference {
+            path: "callback.body".to_owned(),
+            before: body(before.as_str()).to_owned(),
+            after: body(after.as_str()).to_owned(),
+        });
+        (v.api.replace_task(&v.id, &Definition::default())).json(after.as_str().to_owned())
+    } else {
+        let detail = v.t("A null in the body can be saved only by replacing the task, which would restart its delay.");
+        return Err(PageError::bad_request(detail));
+    };
+    let request = v.scoped(request).if_match(v.fields.number("revision").unwrap_or(0));
+    let checksum = crc32fast::hash(after.as_str().as_bytes()).to_string();
+    if v.fields.is("do", "save") && v.fields.is("compared", &checksum) {
+        request.await?;
+        return Ok(None);
+    }
+    let explanation = request.dry_run().await?;
+    Ok(Some(Review {
+        differences,
+        explanation,
+        checksum,
+    }))
 }

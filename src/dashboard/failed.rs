@@ -1,32 +1,55 @@
-//! `/failed`: the failed runs of all tasks. The selected runs can be redriven, or all matching runs after a dry run.
+//! `/failed`: the failed runs that nobody has retried, by target and reason. The page of the runs begins with the same groups.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use askama::Template;
 
 use crate::error::PageError;
-use crate::format::TimestampExt;
+use crate::fields::with_parameter;
+use crate::format::{excerpt, grouped};
+use crate::frame::redirect;
 use crate::list::{self, List};
+use crate::period::Period;
 use crate::visit::{PageResult, Visit};
-use xcron_client::Request;
-use xcron_types::fires::{FailedFilter, FailedFire, FailedPage, FireRef, RedriveRequest};
+use xcron_types::fires::{FailedFilter, FailedFire, FireRef, RedriveRequest};
 use xcron_types::limits::REDRIVES_MAX;
 use xcron_types::query;
+use xcron_types::runs::{Run, RunFilter};
+use xcron_types::task::Verdict;
 use xcron_types::tokens::Scope;
 
-/// The parameters of `GET /v1/fires` that this page passes on.
-const FILTERS: &[&str] = &["since", "label", "target"];
+/// The failed runs that a page reads. It shows a few of each group, and a few groups.
+pub(crate) const READ_MAX: usize = 500;
+pub(crate) const GROUPS_SHOWN: usize = 6;
+pub(crate) const ROWS_SHOWN: usize = 10;
+
+#[derive(Default)]
+pub(crate) struct Failures {
+    pub(crate) list: List<FailedFire>,
+    /// The latest failed runs, which have what the receivers said.
+    latest: Vec<Run>,
+}
+
+/// Failed runs with the same target and reason.
+pub(crate) struct Group<'f> {
+    pub(crate) target: &'f str,
+    pub(crate) reason: &'f str,
+    /// The latest first.
+    pub(crate) fires: Vec<&'f FailedFire>,
+    pub(crate) quote: String,
+}
 
 #[derive(Template)]
 #[template(path = "failed.html")]
 struct Failed<'a> {
     v: &'a Visit,
     /// `None` if the list failed: the filters stay, so that they can be corrected.
-    page: Option<List<FailedFire>>,
-    query: String,
+    failures: Option<Failures>,
 }
 
-/// Its form names each run, so one that fails after the visitor has seen the count is not redriven.
+/// Its form names each run, so one that fails after the visitor has seen the count is not retried.
 #[derive(Template)]
 #[template(path = "redrive.html")]
 struct Confirm<'a> {
@@ -34,40 +57,141 @@ struct Confirm<'a> {
     dry_run: List<FailedFire>,
 }
 
-fn matching(v: &Visit) -> Result<Request<FailedPage>, PageError> {
-    let filter: FailedFilter = query::parse(&v.fields.query(FILTERS)).map_err(PageError::bad_request)?;
-    Ok(v.scoped(v.api.list_failed(&filter)))
+impl Failures {
+    pub(crate) async fn read(
+        v: &Visit,
+        filter: &FailedFilter,
+        token: Option<&str>,
+        count: usize,
+    ) -> Result<Self, PageError> {
+        let list = list::read(v.scoped(v.api.list_failed(filter)).page_size(count), token, 1).await?;
+        let mut latest = Vec::new();
+        if !list.entries.is_empty() {
+            let filter = RunFilter {
+                verdict: Some(Verdict::Failed),
+                label: filter.label.clone(),
+                target: filter.target.clone(),
+                ..RunFilter::default()
+            };
+            // The failures are worth showing without their quotes.
+            latest = v.scoped(v.api.list_runs(&filter)).await.unwrap_or_default().runs;
+        }
+        Ok(Self { list, latest })
+    }
+
+    /// Those that the filters of this page select.
+    pub(crate) async fn matching(v: &Visit, count: usize) -> Result<Self, PageError> {
+        let (is_own, period) = (v.section() == "/failed", Period::of(v)?);
+        let filter = FailedFilter {
+            since: if is_own {
+                v.instant("since")?
+            } else {
+                Some(period.since)
+            },
+            ..query::parse(&v.fields.query(&["label", "target"])).map_err(PageError::bad_request)?
+        };
+        let mut failures = Self::read(v, &filter, v.fields.given("page_token").filter(|_| is_own), count).await?;
+        failures.list.entries.retain(|fire| {
+            period.until.is_none_or(|until| fire.outcome.at < until)
+                && v.fields.given("task").is_none_or(|task| task == fire.task)
+        });
+        Ok(failures)
+    }
+
+    /// What the receiver said in the latest of these runs.
+    pub(crate) fn quote(&self, is_wanted: impl Fn(&Run) -> bool) -> String {
+        let run = self.latest.iter().find(|run| is_wanted(run));
+        run.and_then(|run| run.excerpt.as_ref())
+            .map(excerpt)
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn all_groups(&self) -> Vec<Group<'_>> {
+        self.groups(|_| true)
+    }
+
+    /// The group with the latest failure comes first.
+    pub(crate) fn groups(&self, is_wanted: impl Fn(&FailedFire) -> bool) -> Vec<Group<'_>> {
+        let mut groups: BTreeMap<(&str, &str), Vec<&FailedFire>> = BTreeMap::new();
+        for fire in self.list.entries.iter().rev().filter(|fire| is_wanted(fire)) {
+            let key = (fire.target.as_deref().unwrap_or_default(), fire.outcome.reason.as_str());
+            groups.entry(key).or_default().push(fire);
+        }
+        let mut groups: Vec<_> = (groups.into_iter())
+            .map(|((target, reason), fires)| Group {
+                quote: self.quote(|run| fires.iter().any(|fire| fire.outcome.fire_id == run.fire_id)),
+                target,
+                reason,
+                fires,
+            })
+            .collect();
+        groups.sort_by_key(|group| Reverse(group.fires[0].outcome.at));
+        groups
+    }
+}
+
+impl Group<'_> {
+    /// Its value in the form.
+    pub(crate) fn key(&self) -> String {
+        format!("{} {}", self.target, self.reason)
+    }
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     v.who.as_ref().map_err(Clone::clone)?;
-    let page = async { list::read(matching(&v)?, v.fields.given("page_token"), 1).await };
-    let page = page.await.map_err(|error| v.fail(error)).ok();
-    let query = v.fields.query(FILTERS);
-    Ok(v.show(v.t("Failed runs"), &Failed { v: &v, page, query }))
+    let failures = Failures::matching(&v, READ_MAX)
+        .await
+        .map_err(|error| v.fail(error))
+        .ok();
+    Ok(v.show_in("/runs", v.t("Failed runs"), &Failed { v: &v, failures }))
 }
 
-pub(crate) async fn redrive(v: Arc<Visit>) -> PageResult {
+/// Retries each selected `fire`, and of each selected `group` the runs that had failed when the page was `shown`.
+pub(crate) async fn retry(v: Arc<Visit>) -> PageResult {
     if v.fields.is("do", "all") {
-        let dry_run = list::read(matching(&v)?.page_size(REDRIVES_MAX), None, 1).await?;
-        return Ok(v.show(v.t("Dry run"), &Confirm { v: &v, dry_run }));
+        let dry_run = Failures::matching(&v, REDRIVES_MAX).await?.list;
+        return Ok(v.show_in("/runs", v.t("Retry all failed runs"), &Confirm { v: &v, dry_run }));
     }
-    let selected = v.fields.all("fire").filter_map(|fire| {
-        let (task, fire_id) = fire.split_once(' ')?;
-        Some(FireRef {
-            task: task.to_owned(),
-            fire_id: fire_id.to_owned(),
-        })
-    });
-    let fires: Vec<FireRef> = selected.collect();
-    if fires.is_empty() {
-        return Err(PageError::bad_request(v.t("Select the runs to redrive.")));
-    }
-    let request = RedriveRequest {
-        fires: Some(fires),
-        ..RedriveRequest::default()
+    let mut selected: Vec<_> = v.fields.all("fire").filter_map(|fire| fire.split_once(' ')).collect();
+    let failures = match v.fields.given("group") {
+        Some(_) => Failures::matching(&v, READ_MAX).await?,
+        None => Failures::default(),
     };
-    let response = v.keyed(v.api.redrive(&request)).await?;
-    let (sent, refused, query) = (response.redriven, response.refused.len(), v.fields.query(FILTERS));
-    Ok(v.go(format!("/failed?sent={sent}&refused={refused}&{query}")))
+    let shown = v.instant("shown")?.unwrap_or_default();
+    let groups = failures.groups(|fire| fire.outcome.at <= shown);
+    for group in groups
+        .iter()
+        .filter(|group| v.fields.all("group").any(|key| key == group.key()))
+    {
+        selected.extend(
+            group
+                .fires
+                .iter()
+                .filter_map(|fire| Some((fire.task.as_str(), fire.outcome.fire_id.as_deref()?))),
+        );
+    }
+    selected.sort_unstable();
+    selected.dedup();
+    if selected.is_empty() {
+        return Err(PageError::bad_request(v.t("Select the runs to retry.")));
+    }
+    let response = v.keyed(v.api.redrive(&request(&selected))).await?;
+    let path = with_parameter(&v.here_without(&["page_token"]), "sent", &response.redriven.to_string());
+    Ok(redirect(&with_parameter(
+        &path,
+        "refused",
+        &response.refused.len().to_string(),
+    )))
+}
+
+/// Each run is a task's id and a `webhook-id`.
+pub(crate) fn request(runs: &[(&str, &str)]) -> RedriveRequest {
+    let fire = |&(task, fire_id): &(&str, &str)| FireRef {
+        task: task.to_owned(),
+        fire_id: fire_id.to_owned(),
+    };
+    RedriveRequest {
+        fires: Some(runs.iter().map(fire).collect()),
+        ..RedriveRequest::default()
+    }
 }

@@ -55,12 +55,7 @@ impl Fields {
 
     /// Reads a request type of the API from the fields that have the same names. Others are ignored.
     pub(crate) fn parse<T: DeserializeOwned>(&self) -> Result<T, PageError> {
-        self.parse_only(query::names::<T>())
-    }
-
-    /// Like [`Self::parse`], for a type that has more fields than the form.
-    pub(crate) fn parse_only<T: DeserializeOwned>(&self, names: &[&str]) -> Result<T, PageError> {
-        parse(&self.among(names))
+        parse(&self.among(query::names::<T>()))
     }
 }
 
@@ -69,10 +64,16 @@ pub(crate) fn parse<T: DeserializeOwned>(pairs: &[(&str, &str)]) -> Result<T, Pa
     query::parse_first(&encode(pairs)).map_err(PageError::bad_request)
 }
 
-fn encode(pairs: &[(&str, &str)]) -> String {
+pub(crate) fn encode(pairs: &[(&str, &str)]) -> String {
     form_urlencoded::Serializer::new(String::new())
         .extend_pairs(pairs)
         .finish()
+}
+
+/// Adds a parameter to a path, which may have a query string.
+pub(crate) fn with_parameter(path: &str, name: &str, value: &str) -> String {
+    let separator = if path.contains('?') { '&' } else { '?' };
+    format!("{path}{separator}{name}={}", encoded(value))
 }
 
 /// Escapes a part of a path or a query string.

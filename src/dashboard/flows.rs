@@ -6,7 +6,8 @@ use std::sync::Arc;
 use askama::Template;
 
 use crate::error::PageError;
-use crate::format::{TimestampExt, filter_of, grouped};
+use crate::format::{filter_of, grouped};
+use crate::status::Badge;
 use crate::visit::{PageResult, Visit};
 use xcron_types::flows::Flow;
 use xcron_types::tokens::Scope;
@@ -21,6 +22,19 @@ struct Flows<'a> {
     found: Vec<Flow>,
 }
 
+impl Flows<'_> {
+    fn badge(&self, flow: &Flow) -> Badge {
+        let (v, activity) = (self.v, flow.activity.as_ref());
+        match activity.map(|activity| (activity.breaker.as_str(), activity.failing)) {
+            _ if flow.paused.is_some() => Badge::new("paused", v.t("Paused")),
+            Some(("open", _)) => Badge::new("bad", v.t("Not responding")),
+            Some((_, true)) => Badge::new("warn", v.t("Last callback failed")),
+            Some(("slowed", _)) => Badge::new("warn", v.t("Throttled")),
+            _ => Badge::new("good", v.t("Healthy")),
+        }
+    }
+}
+
 /// The flows with their activity. Those that need attention come first.
 pub(crate) async fn list(v: &Visit) -> Result<Vec<Flow>, PageError> {
     let mut flows = v.scoped(v.api.list_flows()).param("activity", true).await?.flows;
@@ -32,7 +46,7 @@ pub(crate) async fn list(v: &Visit) -> Result<Vec<Flow>, PageError> {
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     let mut found = list(&v).await?;
     found.retain(|flow| flow.name.contains(v.fields.get("search")));
-    Ok(v.show(v.t("Targets and flows"), &Flows { v: &v, found }))
+    Ok(v.show(v.t("Targets"), &Flows { v: &v, found }))
 }
 
 pub(crate) async fn change(v: Arc<Visit>) -> PageResult {

@@ -1,4 +1,4 @@
-//! `/forecast`: the next 24 hours as a heat strip, and the targets of a part of them. The overview loads the strip from here, so that
+//! `/forecast`: the next 24 hours as bars, and the targets of a part of them. The overview loads the bars from here, so that
 //! it need not wait for the count.
 
 use std::cmp::Reverse;
@@ -7,48 +7,36 @@ use std::sync::Arc;
 
 use askama::Template;
 
-use crate::format::{TimestampExt, filter_of, grouped};
+use crate::charts::{Bar, Chart};
+use crate::format::{filter_of, grouped};
 use crate::visit::{PageResult, Visit};
 use xcron_types::forecast::{Forecast, TargetForecast};
 use xcron_types::instant::instant_ms;
 use xcron_types::json::Timestamp;
 
 const MINUTE_MS: u64 = 60_000;
-/// The time that one cell stands for.
-const CELL_MS: u64 = 30 * MINUTE_MS;
-const CELLS: u64 = 48;
-/// Shades of a cell with runs.
-const SHADES: u64 = 5;
+/// The time that one bar stands for.
+const BAR_MS: u64 = 15 * MINUTE_MS;
+const BARS: u64 = 96;
 
 #[derive(Template)]
 #[template(path = "forecast.html")]
 struct ForecastPage<'a> {
     v: &'a Visit,
     forecast: Forecast,
-    /// The cell that was clicked, or all of them.
+    /// The bar that was clicked, or all of them.
     chosen: Range<u64>,
 }
 
-struct Cell {
-    from: Timestamp,
-    fires: u64,
-    shade: u64,
-}
-
-impl Cell {
-    fn clock(&self) -> String {
-        self.from.to_string()[11..16].to_owned()
-    }
-}
-
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    let forecast = v.api.forecast().param("cached", true).await?;
+    let forecast = v.scoped(v.api.forecast()).param("cached", true).await?;
     let from_ms = forecast.from.as_millis();
     let chosen = match instant_ms(v.fields.get("at")) {
-        Some(at_ms) => at_ms..at_ms + CELL_MS,
-        None => from_ms..from_ms + CELLS * CELL_MS,
+        Some(at_ms) => at_ms..at_ms + BAR_MS,
+        None => from_ms..from_ms + BARS * BAR_MS,
     };
-    Ok(v.show(
+    Ok(v.show_in(
+        "/",
         v.t("Next 24 hours"),
         &ForecastPage {
             v: &v,
@@ -58,26 +46,43 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     ))
 }
 
-/// The runs in a span of time. `minutes` has a count for each minute of the forecast.
-fn sum(forecast: &Forecast, minutes: &[u64], span_ms: &Range<u64>) -> u64 {
+/// The runs of each minute in a span of time. `minutes` has a count for each minute of the forecast.
+fn within<'m>(
+    forecast: &Forecast,
+    minutes: &'m [u64],
+    span_ms: &Range<u64>,
+) -> impl Iterator<Item = &'m u64> + Clone + use<'m> {
     let at = |ms: u64| usize::try_from(ms.saturating_sub(forecast.from.as_millis()) / MINUTE_MS).unwrap_or(usize::MAX);
-    minutes.iter().take(at(span_ms.end)).skip(at(span_ms.start)).sum()
-}
-
-/// Cells begin at full and half hours, so their URLs are stable.
-fn cells(forecast: &Forecast) -> Vec<Cell> {
-    let begins = (0..CELLS).map(|cell| (forecast.from.as_millis() / CELL_MS + cell) * CELL_MS);
-    let fires = |from_ms| sum(forecast, &forecast.minutes, &(from_ms..from_ms + CELL_MS));
-    let most = begins.clone().map(fires).max().unwrap_or(0).max(1);
-    let cell = |from_ms| Cell {
-        from: Timestamp::from_millis(from_ms),
-        fires: fires(from_ms),
-        shade: (fires(from_ms) * SHADES).div_ceil(most),
-    };
-    begins.map(cell).collect()
+    minutes.iter().take(at(span_ms.end)).skip(at(span_ms.start))
 }
 
 impl ForecastPage<'_> {
+    /// A bar is as high as its busiest minute, so that a burst stands out from a steady flow. Bars begin at quarters of an hour, so
+    /// their URLs are stable.
+    fn chart(&self) -> Chart {
+        let (v, forecast) = (self.v, &self.forecast);
+        let bar = |number| {
+            let from_ms = (forecast.from.as_millis() / BAR_MS + number) * BAR_MS;
+            let (at, minutes) = (
+                Timestamp::from_millis(from_ms),
+                within(forecast, &forecast.minutes, &(from_ms..from_ms + BAR_MS)),
+            );
+            let title = v.t("{}: {} runs in 15 minutes").with(v.times.absolute(at));
+            let tone = if self.chosen == (from_ms..from_ms + BAR_MS) {
+                "warn"
+            } else {
+                "busy"
+            };
+            Bar {
+                at,
+                parts: vec![(tone, minutes.clone().copied().max().unwrap_or(0))],
+                title: title.with(grouped(minutes.sum::<u64>())).into(),
+                link: v.to(format!("/forecast?at={at}")),
+            }
+        };
+        Chart::new(v, (0..BARS).map(bar).collect())
+    }
+
     fn span(&self) -> (Timestamp, Timestamp) {
         [self.chosen.start, self.chosen.end].map(Timestamp::from_millis).into()
     }
@@ -85,33 +90,9 @@ impl ForecastPage<'_> {
     /// The targets with runs in the chosen time, the busiest first.
     fn busiest(&self) -> Vec<(&TargetForecast, u64)> {
         let targets = self.forecast.targets.iter();
-        let counted = targets.map(|target| (target, sum(&self.forecast, &target.minutes, &self.chosen)));
-        let mut busiest: Vec<_> = counted.filter(|(_, fires)| *fires > 0).collect();
+        let counted = targets.map(|target| (target, within(&self.forecast, &target.minutes, &self.chosen).sum()));
+        let mut busiest: Vec<(_, u64)> = counted.filter(|(_, fires)| *fires > 0).collect();
         busiest.sort_by_key(|(_, fires)| Reverse(*fires));
         busiest
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_single_run_is_visible_beside_a_million() {
-        let mut minutes = vec![0; 1_440];
-        (minutes[19], minutes[20]) = (1, 1_000_000);
-        let forecast = Forecast {
-            from: "2026-12-24T00:10:00Z".parse().expect("valid"),
-            fires: 1_000_001,
-            estimated: false,
-            minutes,
-            busiest: Vec::new(),
-            targets: Vec::new(),
-            bursts: Vec::new(),
-            incomplete: Vec::new(),
-        };
-        let cells = cells(&forecast);
-        assert_eq!((cells[0].shade, cells[1].shade, cells[2].shade), (1, SHADES, 0));
-        assert_eq!(cells[1].clock(), "00:30");
     }
 }

@@ -1,36 +1,16 @@
-//! How pages show times, numbers, ids and schedules.
+//! How pages show numbers, durations, ids, and what other programs have written.
 
-use std::borrow::Borrow;
 use std::fmt::Display;
 
-use askama::filters::Safe;
-
-use crate::language::Locale;
+use crate::arg::Arg;
+use xcron_types::instant::duration;
 use xcron_types::json::Timestamp;
-use xcron_types::task::Schedule;
 use xcron_types::tasks::Task;
+use xcron_types::text::{escaped, escaped_except};
 
 /// Enough digits of a node id to tell nodes apart.
 const ID_DIGITS: usize = 8;
-
-pub(crate) trait TimestampExt {
-    /// Plain text, such as `2026-12-24 08:00:00 UTC`.
-    fn utc(&self) -> String;
-
-    /// The same as a `<time>` element, to which the script adds the relative time.
-    fn html(&self) -> Safe<String>;
-}
-
-impl TimestampExt for Timestamp {
-    fn utc(&self) -> String {
-        let text = self.to_string().trim_end_matches('Z').replacen('T', " ", 1);
-        format!("{} UTC", text.strip_suffix(".000").unwrap_or(&text))
-    }
-
-    fn html(&self) -> Safe<String> {
-        Safe(format!("<time datetime=\"{self}\">{}</time>", self.utc()))
-    }
-}
+const EXCERPT_CHARS_MAX: usize = 100;
 
 /// A number with thousands separators.
 pub(crate) fn grouped(number: impl Display) -> String {
@@ -42,8 +22,8 @@ pub(crate) fn grouped(number: impl Display) -> String {
 }
 
 /// A number divided by a unit, with one decimal.
-pub(crate) fn tenths(number: impl Borrow<u64>, unit: u64) -> String {
-    let tenths = number.borrow().saturating_mul(10) / unit;
+pub(crate) fn tenths(number: impl Arg<u64>, unit: u64) -> String {
+    let tenths = number.value().saturating_mul(10) / unit;
     format!("{}.{}", grouped(tenths / 10), tenths % 10)
 }
 
@@ -57,41 +37,54 @@ pub(crate) fn short(id: &str) -> &str {
     id.get(..ID_DIGITS).unwrap_or(id)
 }
 
-/// `paused` takes precedence over the task's status.
-pub(crate) fn status_of(task: &Task) -> &'static str {
-    if task.paused.is_some() {
-        "paused"
-    } else {
-        task.status.name()
+/// What people call a task.
+pub(crate) fn title_of(task: &Task) -> &str {
+    task.definition.name.as_deref().unwrap_or(&task.id)
+}
+
+/// A length of time, as exact as matters at its size.
+pub(crate) fn elapsed(ms: impl Arg<u64>) -> String {
+    match ms.value() {
+        ms @ ..1_000 => format!("{ms} ms"),
+        ms @ ..60_000 => format!("{} s", tenths(ms, 1_000)),
+        ms => duration(ms - ms % 1_000),
     }
 }
 
-/// A schedule in a few words.
-pub(crate) fn summary(schedule: &Schedule, locale: impl Borrow<Locale>) -> String {
-    let locale = locale.borrow();
-    if let Some(expression) = &schedule.cron {
-        format!("{expression} {}", schedule.timezone.as_deref().unwrap_or("UTC"))
-    } else if let Some(entries) = &schedule.any {
-        locale.t("{} schedules").with(entries.len()).into()
-    } else if let Some(interval) = schedule.every {
-        locale.t("every {}").with(interval).into()
-    } else if let Some(delay) = schedule.after {
-        locale.t("after {}").with(delay).into()
-    } else {
-        locale.t("once").into()
+/// The time from a run's due time to `at`.
+pub(crate) fn offset(due_at: impl Arg<Timestamp>, at: impl Arg<Timestamp>) -> String {
+    let (due_at, at) = (due_at.value(), at.value());
+    let sign = if at < due_at { '−' } else { '+' };
+    format!("{sign}{}", elapsed(at.as_millis().abs_diff(due_at.as_millis())))
+}
+
+/// Text with its lines and tabs, and without other control characters. The templates escape markup.
+pub(crate) fn lines(text: &str) -> String {
+    escaped_except(&text.replace("\r\n", "\n"), &['\n', '\t']).into_owned()
+}
+
+/// The start of a text, on one line.
+pub(crate) fn excerpt(text: impl AsRef<str>) -> String {
+    let line = text.as_ref().split_whitespace().collect::<Vec<_>>().join(" ");
+    match line.char_indices().nth(EXCERPT_CHARS_MAX) {
+        Some((end, _)) => format!("{}…", escaped(&line[..end])),
+        None => escaped(&line).into_owned(),
     }
+}
+
+pub(crate) fn percent(progress: impl Arg<f64>) -> String {
+    format!("{:.0}%", (progress.value() * 100.0).round())
+}
+
+/// A part of a whole, as a percentage for SVG.
+pub(crate) fn share(part: u64, whole: u64) -> String {
+    let hundredths = u128::from(part) * 10_000 / u128::from(whole.max(1));
+    format!("{}.{:02}%", hundredths / 100, hundredths % 100)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn times_name_their_zone() {
-        let text = |text: &str| text.parse::<Timestamp>().expect("valid").utc();
-        assert_eq!(text("2026-12-24T00:00:00.000Z"), "2026-12-24 00:00:00 UTC");
-        assert_eq!(text("2026-12-24T00:00:00.250Z"), "2026-12-24 00:00:00.250 UTC");
-    }
 
     #[test]
     fn numbers_are_easy_to_read() {
@@ -103,20 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_schedule_has_a_summary() {
-        for (json, words) in [
-            (r#"{"cron":"0 1 * * *"}"#, "0 1 * * * UTC"),
-            (
-                r#"{"cron":"0 1 * * *","timezone":"Asia/Tokyo"}"#,
-                "0 1 * * * Asia/Tokyo",
-            ),
-            (r#"{"every":"5s"}"#, "every 5s"),
-            (r#"{"after":"30m"}"#, "after 30m"),
-            (r#"{"at":"2030-01-01T00:00:00Z"}"#, "once"),
-            (r#"{"any":[{"every":"5s"},{"every":"7s"}]}"#, "2 schedules"),
-        ] {
-            let schedule = serde_json::from_str(json).expect("valid");
-            assert_eq!(summary(&schedule, Locale::default()), words);
-        }
+    fn only_a_short_time_has_milliseconds() {
+        assert_eq!([12, 7_306, 90_250].map(elapsed), ["12 ms", "7.3 s", "1m30s"]);
     }
 }

@@ -69,3 +69,21 @@ pub(crate) fn html(status: StatusCode, page: &impl Template) -> Response {
 pub(crate) fn redirect(path: &str) -> Response {
     Redirect::to(path).into_response()
 }
+
+/// Whether a browser stays on this host with the path. It reads a backslash as a slash, and drops tabs.
+pub(crate) fn is_own(path: &str) -> bool {
+    path.starts_with('/') && !path.starts_with("//") && path.bytes().all(|b| b.is_ascii_graphic() && b != b'\\')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_form_leads_to_another_host() {
+        assert!(is_own("/tasks?target=http://a"));
+        for path in ["//a.example", "/\\a.example", "/\t/a.example", "https://a.example", ""] {
+            assert!(!is_own(path), "{path}");
+        }
+    }
+}

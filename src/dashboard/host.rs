@@ -7,6 +7,9 @@ use futures_util::future::BoxFuture;
 
 use xcron_client::Client;
 
+/// The `cache-control` of a read whose response may be two seconds old, and shared among visitors with the same permissions.
+pub const ACCEPTS_RECENT: &str = "max-age=2";
+
 /// The server's side of one request for a page.
 ///
 /// The server authenticates the visitor and rejects cross-site requests before the dashboard is called. Errors are messages for

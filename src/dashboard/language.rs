@@ -1,10 +1,12 @@
-//! The dashboard's translations. `zh.tsv` has a line for each text of the pages.
+//! The dashboard's translations. `zh.tsv` has a line for each text of the pages, and `problems.zh.tsv` for each clause of the
+//! cluster's problems.
 
 use std::sync::LazyLock;
 
 use xcron_types::language::{Catalog, Language, Phrase};
 
 static CATALOG: LazyLock<Catalog> = LazyLock::new(|| Catalog::parse(include_str!("zh.tsv")));
+static PROBLEMS: LazyLock<Catalog> = LazyLock::new(|| Catalog::parse(include_str!("problems.zh.tsv")));
 
 /// The visitor's language. [`Language::t`] knows only the texts of the API.
 #[derive(Clone, Copy, Default)]
@@ -13,6 +15,16 @@ pub(crate) struct Locale(pub(crate) Language);
 impl Locale {
     pub(crate) fn t(self, english: &str) -> Phrase<'_> {
         CATALOG.translate(self.0, english)
+    }
+
+    /// Translates a problem of the cluster, which the API has in English only, clause by clause.
+    pub(crate) fn problem(self, english: &str) -> String {
+        if self.0 == Language::English {
+            return english.to_owned();
+        }
+        let sentence =
+            |text: &str| Vec::from_iter(text.split(": ").map(|clause| PROBLEMS.retranslate(clause))).join("：");
+        english.split(". ").map(|text| sentence(text) + "。").collect()
     }
 
     pub(crate) fn tag(self) -> &'static str {
@@ -26,6 +38,16 @@ mod tests {
 
     #[test]
     fn each_translation_has_the_placeholders_of_its_text() {
-        assert_eq!(CATALOG.first_mismatch(), None);
+        assert_eq!([CATALOG.first_mismatch(), PROBLEMS.first_mismatch()], [None; 2]);
+    }
+
+    #[test]
+    fn a_problem_of_the_cluster_is_translated_with_its_values() {
+        let problem = "Degraded: 2 of 3 replicas in 5 of 64 groups. Restart node f5f10f16";
+        let translated = Locale(Language::Chinese).problem(problem);
+        assert_eq!(
+            translated,
+            "已降级：64 个组中有 5 个只有 2 个副本（应有 3 个）。请重启节点 f5f10f16。"
+        );
     }
 }

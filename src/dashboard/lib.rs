@@ -13,10 +13,15 @@ use axum::routing::{MethodRouter, get, post};
 use crate::visit::{PageResult, Visit};
 
 mod admin;
+mod alerts;
+mod arg;
 mod assets;
-mod attempts;
+mod attention;
 mod bulk;
+mod calendars;
+mod charts;
 mod cluster;
+mod confirm;
 mod create;
 mod definition;
 mod edit;
@@ -26,22 +31,31 @@ mod fields;
 mod findings;
 mod flows;
 mod forecast;
+mod form;
 mod format;
 mod frame;
 mod host;
 mod language;
 mod list;
 mod login;
+mod month;
 mod overview;
+mod period;
+mod run;
+mod runs;
+mod search;
+mod status;
 mod task;
+mod task_form;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod times;
 mod visit;
 
-pub use assets::{ASSETS_PATH, asset};
+pub use assets::{ASSETS_PATH, asset, asset_path};
 pub use frame::{cookie, not_ready};
-pub use host::Host;
+pub use host::{ACCEPTS_RECENT, Host};
 pub use login::TOKEN_COOKIE;
 
 type HostOf = Arc<dyn Fn(&Request) -> Box<dyn Host> + Send + Sync>;
@@ -51,12 +65,26 @@ pub fn routes<H: Host>(host_of: impl Fn(&Request) -> H + Send + Sync + 'static) 
     let host_of: HostOf = Arc::new(move |request| Box::new(host_of(request)));
     Router::new()
         .route("/forecast", plain(forecast::page))
+        .route("/schedules", plain(tasks::schedules))
+        .route("/timers", plain(tasks::timers))
+        .route("/search", plain(search::page))
+        .route("/confirm", plain(confirm::page))
+        .route("/runs", with_form(runs::page, failed::retry))
+        .route("/tasks/{id}/runs/{run}", with_form(run::page, run::retry))
+        .route("/calendars", with_form(calendars::list, calendars::change))
+        .route("/calendars/{id}", with_form(calendars::page, calendars::submit))
+        .route("/alerts", with_form(alerts::page, alerts::act))
+        .route(
+            "/alerts/channel",
+            with_form(alerts::forms::channel, alerts::forms::save_channel),
+        )
+        .route("/alerts/rule", with_form(alerts::forms::rule, alerts::forms::save_rule))
         .route("/tasks", with_form(tasks::page, bulk::submit))
         .route("/tasks/{id}", with_form(task::page, task::act))
         .route("/tasks/{id}/edit", with_form(edit::page, edit::submit))
         .route("/operations/{id}", with_form(bulk::progress, bulk::cancel))
         .route("/new", with_form(create::page, create::submit))
-        .route("/failed", with_form(failed::page, failed::redrive))
+        .route("/failed", with_form(failed::page, failed::retry))
         .route("/flows", with_form(flows::page, flows::change))
         .route("/cluster", with_form(cluster::page, cluster::drain))
         .route("/tokens", with_form(admin::tokens, admin::change_token))
@@ -65,6 +93,7 @@ pub fn routes<H: Host>(host_of: impl Fn(&Request) -> H + Send + Sync + 'static) 
         .route("/login", with_form(login::page, login::log_in))
         .route("/logout", with_form(login::page, login::log_out))
         .route("/language", with_form(login::page, login::set_language))
+        .route("/times", with_form(login::failure, login::set_times))
         .route(ASSETS_PATH, get(asset))
         .with_state(host_of)
 }

@@ -1,4 +1,4 @@
-//! `/login` and `/language`: the browser's cookies. Scripts cannot read the token. Other sites can use it only for links to pages:
+//! `/login`, `/language` and `/times`: the browser's cookies. Scripts cannot read the token. Other sites can use it only for links to pages:
 //! the server rejects their other requests.
 
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use axum::response::Response;
 
 use crate::error::PageError;
 use crate::frame::{LANGUAGE_COOKIE, redirect};
+use crate::times::{TIMES_COOKIE, zone_named};
 use crate::visit::{PageResult, Visit};
 use xcron_types::language::Language;
 
@@ -23,6 +24,11 @@ struct Login<'a> {
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     Ok(v.show(v.t("Log in"), &Login { v: &v }))
+}
+
+/// A form of the frame has no page of its own.
+pub(crate) async fn failure(v: Arc<Visit>) -> PageResult {
+    Ok(if v.error().is_some() { v.error_page() } else { v.go("/") })
 }
 
 /// The next page shows whether the token is valid.
@@ -46,31 +52,23 @@ pub(crate) async fn set_language(v: Arc<Visit>) -> PageResult {
     Ok(back_with(&v, &format!("{LANGUAGE_COOKIE}={tag}; Max-Age=31536000")))
 }
 
+/// `times` is `browser`, `task`, or the name of a zone.
+pub(crate) async fn set_times(v: Arc<Visit>) -> PageResult {
+    let choice = v.fields.given("times").or(v.fields.given("zone")).unwrap_or("browser");
+    if !["browser", "task"].contains(&choice) && zone_named(choice).is_none() {
+        let detail = v.t("Unknown time zone “{}”. Write a name such as Asia/Shanghai.");
+        return Err(PageError::bad_request(detail.with(choice)));
+    }
+    Ok(back_with(&v, &format!("{TIMES_COOKIE}={choice}; Max-Age=31536000")))
+}
+
 /// Sets a cookie, and returns to the page that had the form.
 fn back_with(v: &Visit, cookie: &str) -> Response {
-    let mut response = redirect(v.fields.given("back").filter(|path| is_own(path)).unwrap_or("/"));
+    let mut response = redirect(v.back().unwrap_or("/"));
     let secure = if v.host.is_secure() { "; Secure" } else { "" };
     let cookie = HeaderValue::try_from(format!("{cookie}; Path=/; HttpOnly; SameSite=Lax{secure}"));
     response
         .headers_mut()
         .insert(SET_COOKIE, cookie.expect("the value was checked"));
     response
-}
-
-/// Whether a browser stays on this host with the path. It reads a backslash as a slash, and drops tabs.
-fn is_own(path: &str) -> bool {
-    path.starts_with('/') && !path.starts_with("//") && path.bytes().all(|b| b.is_ascii_graphic() && b != b'\\')
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_form_leads_to_another_host() {
-        assert!(is_own("/tasks?target=http://a"));
-        for path in ["//a.example", "/\\a.example", "/\t/a.example", "https://a.example", ""] {
-            assert!(!is_own(path), "{path}");
-        }
-    }
 }

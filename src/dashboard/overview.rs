@@ -1,29 +1,37 @@
-//! `/`: problems, cluster activity and upcoming runs.
+//! `/`: what needs attention, the last and the next 24 hours, and what is running.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use askama::Template;
 use futures_util::future::{join, join5};
 use tokio::time::timeout;
 
-use crate::findings::{self, Finding};
+use crate::attention::{self, EACH_MAX};
+use crate::charts::Chart;
+use crate::error::PageError;
+use crate::failed::Failures;
+use crate::findings::{self, Finding, Remedy, Severity};
 use crate::flows;
-use crate::format::{TimestampExt, grouped, tenths};
+use crate::format::{grouped, percent, tenths, title_of};
 use crate::list::{self, List};
 use crate::visit::{PageResult, Visit};
 use xcron_client::Error;
 use xcron_types::cluster::ClusterStatus;
 use xcron_types::fires::FailedFilter;
-use xcron_types::json::Timestamp;
-use xcron_types::tasks::{Filter, Task};
+use xcron_types::runs::{RunFilter, RunStatus, Stats, StatsQuery};
+use xcron_types::tasks::{Filter, KindFilter, ListOrder, Task};
 use xcron_types::tokens::Scope;
 
-/// How far back failed runs are reported.
-const FAILED_SINCE_MS: u64 = 60 * 60 * 1_000;
-const ROWS: usize = 8;
-/// A list waits seconds for a group without a leader. The findings must not wait for that.
-const LIST_TIMEOUT: Duration = Duration::from_secs(1);
+const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+const JOBS: usize = 6;
+const SCHEDULES: usize = 4;
+const TIMERS: usize = 2;
+const FAILURES: usize = 200;
+/// How long a read may take. It waits seconds for a group without a leader, and the news of that must not wait.
+const READ_TIMEOUT: Duration = Duration::from_secs(4);
+const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Template)]
 #[template(path = "overview.html")]
@@ -31,47 +39,198 @@ struct Overview<'a> {
     v: &'a Visit,
     cluster: Option<ClusterStatus>,
     findings: Vec<Finding>,
-    /// `None`: it could not be read in time.
-    next: Option<List<Task>>,
+    /// `None`: it could not be read, as for the next two.
+    stats: Option<Stats>,
+    running: Option<List<Task>>,
+    upcoming: Option<Vec<Task>>,
+}
+
+/// Reads what it can in time, and remembers whether that was everything.
+struct Reader<'a> {
+    v: &'a Visit,
+    has_gaps: AtomicBool,
+}
+
+impl Reader<'_> {
+    async fn read<T, E>(&self, reading: impl IntoFuture<Output = Result<T, E>>) -> Option<T> {
+        let is_leaderless = self
+            .v
+            .activity
+            .iter()
+            .any(|activity| activity.groups_without_leader > 0);
+        let read = timeout(
+            if is_leaderless {
+                LEADERLESS_TIMEOUT
+            } else {
+                READ_TIMEOUT
+            },
+            reading,
+        )
+        .await
+        .ok()
+        .and_then(Result::ok);
+        self.has_gaps.fetch_or(read.is_none(), Ordering::Relaxed);
+        read
+    }
+
+    async fn list<T>(&self, reading: impl Future<Output = Result<List<T>, PageError>>) -> Option<List<T>> {
+        let list = self.read(reading).await?;
+        self.has_gaps.fetch_or(!list.incomplete.is_empty(), Ordering::Relaxed);
+        Some(list)
+    }
+
+    /// The next tasks that are due. A page that is mostly of the other kind makes the API look for recurring ones by their index.
+    async fn next_due(&self, kind: Option<KindFilter>) -> Option<List<Task>> {
+        let filter = Filter {
+            kind,
+            order: Some(ListOrder::Due),
+            ..Filter::default()
+        };
+        let request = self.v.scoped(self.v.api.list_tasks(&filter)).page_size(4 * SCHEDULES);
+        self.list(list::tasks(request, None, SCHEDULES)).await
+    }
+
+    /// The first tasks with this health. An order reads several groups at once, but only so many tasks.
+    async fn with_health(&self, health: &str, count: usize) -> Option<List<Task>> {
+        let request = self.v.scoped(self.v.api.list_tasks(&Filter::default()));
+        let request = request.param("health", health).page_size(count);
+        self.list(async {
+            match list::tasks(request.clone().param("order", "name"), None, count).await {
+                Err(error) if error.status.is_client_error() => list::tasks(request, None, count).await,
+                sorted => sorted,
+            }
+        })
+        .await
+    }
+
+    async fn failures(&self) -> Vec<Finding> {
+        let v = self.v;
+        let filter = FailedFilter {
+            since: Some(v.times.ago(DAY_MS)),
+            ..FailedFilter::default()
+        };
+        let retrying = RunFilter {
+            status: Some(RunStatus::Retrying),
+            ..RunFilter::default()
+        };
+        let ((failing, failures), retrying) = join(
+            join(
+                self.with_health("failing", EACH_MAX + 1),
+                self.read(Failures::read(v, &filter, None, FAILURES)),
+            ),
+            self.list(list::read(v.scoped(v.api.list_runs(&retrying)), None, 1)),
+        )
+        .await;
+        let (failing, failures) = (failing.unwrap_or_default().entries, failures.unwrap_or_default());
+        self.has_gaps
+            .fetch_or(!failures.list.incomplete.is_empty(), Ordering::Relaxed);
+        let mut found = attention::of_failures(v, &failing, &failures);
+        found.extend(attention::of_retries(
+            v,
+            &retrying.unwrap_or_default().entries,
+            &failing,
+        ));
+        found
+    }
+
+    async fn settings(&self) -> Vec<Finding> {
+        let v = self.v;
+        let (flows, (channels, calendars)) = join(
+            self.read(flows::list(v)),
+            join(
+                self.read(v.scoped(v.api.list_channels())),
+                self.read(v.scoped(v.api.list_calendars())),
+            ),
+        )
+        .await;
+        let flows = flows.iter().flatten().filter_map(|flow| attention::of_flow(v, flow));
+        let channels = channels
+            .iter()
+            .flat_map(|list| &list.channels)
+            .filter_map(|channel| attention::of_channel(v, channel));
+        let calendars = calendars
+            .iter()
+            .flat_map(|list| &list.calendars)
+            .filter_map(|calendar| attention::of_calendar(v, calendar));
+        (flows
+            .take(EACH_MAX)
+            .chain(channels.take(EACH_MAX))
+            .chain(calendars.take(EACH_MAX)))
+        .collect()
+    }
+
+    /// The first few schedules and timers. Millions of timers must not bury the schedules.
+    async fn upcoming(&self) -> Option<Vec<Task>> {
+        let (schedules, all) = join(self.next_due(Some(KindFilter::Periodic)), self.next_due(None)).await;
+        let timers = all?
+            .entries
+            .into_iter()
+            .filter(|task| !task.definition.schedule.is_recurring());
+        let schedules = schedules?.entries.into_iter().take(SCHEDULES);
+        let mut tasks: Vec<Task> = schedules.chain(timers.take(TIMERS)).collect();
+        tasks.sort_by_key(Task::next_start);
+        Some(tasks)
+    }
 }
 
 impl Overview<'_> {
-    fn is_empty(&self) -> bool {
-        let next = self.next.as_ref();
-        next.is_some_and(|next| next.entries.is_empty() && next.is_complete())
+    /// Nothing is scheduled, and nothing has run.
+    fn is_new(&self) -> bool {
+        let has_no_runs =
+            (self.stats.as_ref()).is_some_and(|stats| stats.total == xcron_types::runs::VerdictCounts::default());
+        has_no_runs
+            && self.upcoming.as_ref().is_some_and(Vec::is_empty)
+            && self.running.iter().all(|list| list.entries.is_empty())
+    }
+
+    fn tone(&self) -> &'static str {
+        match self.findings.first().map(|finding| finding.severity) {
+            Some(Severity::Critical | Severity::Error) => "bad",
+            Some(Severity::Warning) => "warn",
+            Some(Severity::Notice) | None => "good",
+        }
+    }
+
+    fn problems(&self) -> usize {
+        self.findings
+            .iter()
+            .filter(|finding| finding.severity < Severity::Notice)
+            .count()
     }
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     v.who.as_ref().map_err(Clone::clone)?;
-    let since = Timestamp::from_millis(v.host.now_ms().saturating_sub(FAILED_SINCE_MS));
-    let failed = v
-        .scoped(v.api.list_failed(&FailedFilter::default()))
-        .param("since", since);
-    let next = v
-        .scoped(v.api.list_tasks(&Filter::default()))
-        .param("order", "due")
-        .page_size(ROWS);
+    if v.fields.given("namespace").is_some() {
+        // An invalid or forbidden namespace is an error, not a gap.
+        let allowed = timeout(READ_TIMEOUT, v.scoped(v.api.list_flows())).await;
+        if let Some(error) = allowed
+            .ok()
+            .and_then(Result::err)
+            .map(PageError::from)
+            .filter(|error| error.status.is_client_error())
+        {
+            return Err(error);
+        }
+    }
+    let reader = Reader {
+        v: &v,
+        has_gaps: AtomicBool::new(false),
+    };
     let cluster = async {
         // A denied request would appear in the audit log.
         v.sees_cluster().then_some(())?;
         v.api.cluster().param("cached", true).await.ok()
     };
-    let (cluster, flows, next, failed, (channels, calendars)) = join5(
+    let stats = v.scoped(v.api.stats(&StatsQuery::default())).param("step", "30m");
+    let (cluster, (stats, running), upcoming, failures, settings) = Box::pin(join5(
         cluster,
-        flows::list(&v),
-        timeout(LIST_TIMEOUT, list::tasks(next, None, ROWS)),
-        timeout(LIST_TIMEOUT, list::read(failed, None, 1)),
-        join(
-            timeout(LIST_TIMEOUT, v.scoped(v.api.list_channels()).into_future()),
-            timeout(LIST_TIMEOUT, v.scoped(v.api.list_calendars()).into_future()),
-        ),
-    )
+        join(reader.read(stats), reader.with_health("running", JOBS)),
+        reader.upcoming(),
+        reader.failures(),
+        reader.settings(),
+    ))
     .await;
-    let next = match next {
-        Ok(Err(error)) if error.status.is_client_error() => return Err(error),
-        next => next.ok().and_then(Result::ok),
-    };
     let mut findings: Vec<Finding> = cluster
         .iter()
         .flat_map(|status| findings::of_cluster(&v, status))
@@ -83,25 +242,36 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
                 .map(|reason| findings::of_unready(&v, &reason)),
         );
     }
-    let channels = channels.iter().flatten().flat_map(|list| &list.channels);
-    findings.extend(channels.filter_map(|channel| findings::of_channel(&v, channel)));
-    let calendars = calendars.iter().flatten().flat_map(|list| &list.calendars);
-    findings.extend(calendars.filter_map(|calendar| findings::of_calendar(&v, calendar)));
-    findings.extend(findings::of_flows(&v, &flows.unwrap_or_default()));
     findings.extend(
-        next.iter()
-            .filter_map(|next| findings::of_overdue(&v, next.entries.first()?)),
+        failures
+            .into_iter()
+            .chain(settings)
+            .chain(attention::of_other_namespaces(&v)),
     );
-    if let Ok(Ok(failed)) = failed {
-        findings.extend(findings::of_failed(&v, &failed, since));
+    findings.extend(
+        upcoming
+            .iter()
+            .filter_map(|tasks| attention::of_overdue(&v, tasks.first()?)),
+    );
+    if reader.has_gaps.into_inner() || stats.iter().any(|stats| !stats.incomplete.is_empty()) {
+        let what = v.t("Some data could not be loaded, so this page may be missing problems.");
+        findings.push(Finding::new(
+            Severity::Warning,
+            what,
+            v.t("Refresh"),
+            Remedy::Page(v.to("/")),
+        ));
     }
+    findings.sort_by_key(|finding| finding.severity);
     Ok(v.show(
         v.t("Overview"),
         &Overview {
             v: &v,
             cluster,
             findings,
-            next,
+            stats,
+            running,
+            upcoming,
         },
     ))
 }

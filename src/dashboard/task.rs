@@ -1,4 +1,4 @@
-//! `/tasks/{id}`: one task, with its explanation, its run history and its actions.
+//! `/tasks/{id}`: one task, with its health, its history, a month of its runs, and its actions.
 
 use std::sync::Arc;
 
@@ -6,39 +6,88 @@ use askama::Template;
 use futures_util::TryFutureExt;
 use futures_util::future::try_join3;
 
-use crate::attempts::{excerpt, lines, offset, percent};
 use crate::definition::DefinitionText;
 use crate::error::PageError;
-use crate::format::{TimestampExt, grouped, short, status_of};
-use crate::frame::redirect;
+use crate::format::{elapsed, excerpt, grouped, lines, percent, title_of};
 use crate::list::List;
+use crate::month::{Month, WEEK, weeks};
+use crate::status::{runs_of, tone};
+use crate::times::{Times, zone_of};
 use crate::visit::{PageResult, Visit};
 use xcron_types::explain::{ExplainQuery, Explanation};
-use xcron_types::fires::{Fire, FireInProgress};
-use xcron_types::task::Trigger;
-use xcron_types::tasks::Task;
+use xcron_types::fires::{Attempt, Fire, FireInProgress, ReportedStatus};
+use xcron_types::json::Timestamp;
+use xcron_types::task::{Trigger, Verdict};
+use xcron_types::tasks::{PauseRequest, RunCounts, Task, TaskStatus};
 use xcron_types::tokens::Scope;
 
-const HISTORY_ROWS: usize = 25;
+const HISTORY_ROWS: usize = 10;
 
 #[derive(Template)]
 #[template(path = "task.html")]
 struct TaskDetails<'a> {
     v: &'a Visit,
+    times: Times,
     definition: DefinitionText,
     task: Task,
     /// `None` if the task is a stale read, because its group has no leader.
     explanation: Option<Explanation>,
     in_progress: Vec<FireInProgress>,
     fires: List<Fire>,
+    /// Only for a recurring task.
+    month: Option<Month>,
+}
+
+impl TaskDetails<'_> {
+    /// The latest run and its last attempt, if that run has failed.
+    fn failure(&self) -> Option<(&Fire, &Attempt)> {
+        let latest = self
+            .fires
+            .entries
+            .iter()
+            .find(|fire| fire.outcome.trigger != Trigger::Result)?;
+        let is_shown = latest.outcome.verdict == Verdict::Failed && self.v.fields.given("page_token").is_none();
+        is_shown.then_some(latest).zip(latest.log.last())
+    }
+
+    /// The time on the task's clocks, if they differ from the viewer's.
+    fn at_home(&self, at: &Timestamp) -> Option<String> {
+        let own = self.times.in_zone(zone_of(&self.task.definition.schedule));
+        let is_different = own.zoned(at).offset() != self.times.zoned(at).offset();
+        (is_different && self.task.definition.schedule.timezone.is_some())
+            .then(|| format!("{} {}", own.clock(at), own.zone_name()))
+    }
+}
+
+/// From the start of the first attempt to the verdict.
+fn took_ms(fire: &Fire) -> Option<u64> {
+    Some(
+        fire.outcome
+            .at
+            .as_millis()
+            .saturating_sub(fire.log.first()?.started_at.as_millis()),
+    )
+}
+
+fn quote(log: &[Attempt]) -> String {
+    excerpt(log.last().map(Attempt::summary).unwrap_or_default())
+}
+
+/// The list that has this task.
+pub(crate) fn section_of(task: &Task) -> &'static str {
+    if task.definition.schedule.is_recurring() {
+        "/schedules"
+    } else {
+        "/timers"
+    }
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     let query = ExplainQuery {
         language: Some(v.locale.0.into()),
-        ..v.fields.parse_only(&["due"])?
+        due: v.instant("due")?,
     };
-    let task = v.scoped(v.api.get_task(&v.id));
+    let task = v.scoped(v.api.get_task(&v.id)).param("describe", v.locale.tag());
     let fires = v.scoped(v.api.list_fires(&v.id)).page_size(HISTORY_ROWS);
     let fires = match v.fields.given("page_token") {
         Some(token) => fires.param("page_token", token),
@@ -62,30 +111,47 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         }
         Err(error) => return Err(error),
     };
+    let schedule = &task.definition.schedule;
+    // The script leaves the month alone.
+    let has_month = schedule.is_recurring() && !schedule.manual && explanation.is_some() && !v.is_refresh;
+    let month = if has_month {
+        Month::read(&v, &task).await.map_err(|error| v.fail(error)).ok()
+    } else {
+        None
+    };
     let page = TaskDetails {
         v: &v,
+        times: v.times.of(schedule),
+        month,
         definition: DefinitionText::of(&task.definition),
         task,
         explanation,
         in_progress,
         fires,
     };
-    Ok(v.show(&v.id, &page))
+    Ok(v.show_in(section_of(&page.task), title_of(&page.task), &page))
 }
 
-/// Handles the buttons of the page.
+/// Handles the buttons of the page, and those in the rows of lists.
 pub(crate) async fn act(v: Arc<Visit>) -> PageResult {
     let action = v.fields.get("do");
     match action {
         "run" => v.keyed(v.api.run_task(&v.id)).raw().await?,
-        "pause" => v.keyed(v.api.pause_task(&v.id, &v.fields.parse()?)).raw().await?,
+        "pause" => {
+            let pause = PauseRequest {
+                until: v.instant("until")?,
+                note: v.fields.given("note").map(str::to_owned),
+            };
+            v.keyed(v.api.pause_task(&v.id, &pause)).raw().await?
+        }
+        "cancel-run" => v.keyed(v.api.cancel_run(&v.id, &v.fields.parse()?)).raw().await?,
         "resume" => v.keyed(v.api.resume_task(&v.id)).raw().await?,
         "skip-next" => v.keyed(v.api.skip_next(&v.id)).raw().await?,
         "delete" => {
             v.keyed(v.api.delete_task(&v.id)).await?;
-            return Ok(v.go("/tasks?done=delete"));
+            return Ok(v.done(action, &v.to("/tasks")));
         }
         _ => return Err(v.unknown_action()),
     };
-    Ok(redirect(&v.task(&v.id, &format!("?done={action}"))))
+    Ok(v.done(action, &v.task(&v.id, "")))
 }

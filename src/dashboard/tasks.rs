@@ -1,55 +1,257 @@
-//! `/tasks`: the tasks of the whole cluster, by the filters of `GET /v1/tasks`. They are all in the URL, so it can be bookmarked.
+//! Lists of tasks: `/schedules` has the recurring ones by name, `/timers` the one-shots by due time, and `/tasks` both. All filters are
+//! in the URL, so a view can be bookmarked.
 
 use std::sync::Arc;
 
 use askama::Template;
+use futures_util::future::{join, join_all};
 
 use crate::error::PageError;
-use crate::format::{TimestampExt, status_of, summary};
+use crate::fields::encode;
+use crate::format::{grouped, title_of};
 use crate::list::{self, List};
+use crate::status::{runs_of, tone};
 use crate::visit::{PageResult, Visit};
+use xcron_types::language::Phrase;
+use xcron_types::limits::LISTED_OUTCOMES_MAX;
 use xcron_types::query;
-use xcron_types::tasks::{Filter, Health, Task};
+use xcron_types::tasks::{Filter, Health, Task, TaskCounts};
 use xcron_types::tokens::Scope;
 
-/// The parameters of `GET /v1/tasks` that this page passes on. It ignores others.
+/// The parameters of `GET /v1/tasks` that these pages pass on. They ignore others.
 pub(crate) const FILTERS: &[&str] = &[
     "status",
     "health",
     "id_prefix",
+    "search",
     "label",
     "target",
     "flow",
+    "owner",
     "kind",
     "failed",
     "order",
     "due_after",
     "due_before",
 ];
-/// A page is filled up to this number of rows, if the API's first page is shorter.
-const ROWS_MIN: usize = 25;
+/// The filters that the tabs set.
+const TABS: &[&str] = &["status", "health", "failed"];
+const ROWS: usize = 30;
+/// A tab of the timers counts so many, since there may be millions.
+const TIMERS_COUNTED: usize = 1_000;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum View {
+    All,
+    Schedules,
+    Timers,
+}
+
+/// One filter, with the number of its tasks if that is known.
+struct Tab {
+    text: Phrase<'static>,
+    filter: &'static str,
+    value: &'static str,
+    count: Option<String>,
+}
 
 #[derive(Template)]
 #[template(path = "tasks.html")]
 struct Tasks<'a> {
     v: &'a Visit,
+    view: View,
+    tabs: Vec<Tab>,
+    /// Those of the URL and of the view.
+    filters: Vec<(&'a str, &'a str)>,
     /// `None` if the list failed: the filters stay, so that they can be corrected.
     page: Option<List<Task>>,
-    query: String,
+    /// There are too many schedules to sort.
+    is_unsorted: bool,
 }
 
 /// As strict as the API: a repeated filter is an error, so that a bulk operation never ignores one.
-pub(crate) fn filter(v: &Visit) -> Result<Filter, PageError> {
-    query::parse(&v.fields.query(FILTERS)).map_err(PageError::bad_request)
+pub(crate) fn filter(pairs: &[(&str, &str)]) -> Result<Filter, PageError> {
+    query::parse(&encode(pairs)).map_err(PageError::bad_request)
+}
+
+/// A page of tasks, with what their rows show.
+pub(crate) async fn rows(
+    v: &Visit,
+    pairs: &[(&str, &str)],
+    token: Option<&str>,
+    count: usize,
+) -> Result<List<Task>, PageError> {
+    let request = v.scoped(v.api.list_tasks(&filter(pairs)?)).page_size(count);
+    let request = request
+        .param("outcomes", LISTED_OUTCOMES_MAX)
+        .param("describe", v.locale.tag());
+    list::tasks(request, token, count.div_ceil(2)).await
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     v.who.as_ref().map_err(Clone::clone)?;
-    let query = v.fields.query(FILTERS);
-    let page = async {
-        let request = v.scoped(v.api.list_tasks(&filter(&v)?));
-        list::tasks(request, v.fields.given("page_token"), ROWS_MIN).await
+    let filters = v.fields.among(FILTERS);
+    let page = rows(&v, &filters, v.fields.given("page_token"), ROWS).await;
+    Ok(Tasks::new(&v, View::All, Vec::new(), filters, page).show(v.t("All tasks")))
+}
+
+pub(crate) async fn schedules(v: Arc<Visit>) -> PageResult {
+    v.who.as_ref().map_err(Clone::clone)?;
+    let (filters, token) = (of_kind(&v, "periodic"), v.fields.given("page_token"));
+    let by_name = [&filters[..], &[("order", "name")]].concat();
+    let (sorted, counts) = join(rows(&v, &by_name, token, ROWS), count(&v, &filters, None, None)).await;
+    let is_unsorted = sorted.is_err();
+    let page = match sorted {
+        Ok(page) => Ok(page),
+        Err(_) => rows(&v, &filters, token, ROWS).await,
     };
-    let page = page.await.map_err(|error| v.fail(error)).ok();
-    Ok(v.show(v.t("Tasks"), &Tasks { v: &v, page, query }))
+    let tab = |text, health: &'static str| {
+        let of = |counts: &TaskCounts| {
+            if health.is_empty() {
+                counts.total
+            } else {
+                counts.health.get(health).copied().unwrap_or(0)
+            }
+        };
+        Tab {
+            text,
+            filter: "health",
+            value: health,
+            count: counts.as_ref().map(|counts| at_least(of(counts), counts)),
+        }
+    };
+    let tabs = vec![
+        tab(v.t("All"), ""),
+        tab(v.t("Failing"), "failing"),
+        tab(v.t("Retrying"), "retrying"),
+        tab(v.t("Running"), "running"),
+        tab(v.t("Paused"), "paused"),
+    ];
+    Ok(Tasks {
+        is_unsorted,
+        ..Tasks::new(&v, View::Schedules, tabs, filters, page)
+    }
+    .show(v.t("Schedules")))
+}
+
+pub(crate) async fn timers(v: Arc<Visit>) -> PageResult {
+    v.who.as_ref().map_err(Clone::clone)?;
+    let mut filters = of_kind(&v, "one_shot");
+    // The order by due time reads all timers in turn, so a rare filter is better served by its own index.
+    if filters.len() == 1 {
+        filters.push(("order", "due"));
+    }
+    let tab = async |(text, filter, value): (_, _, &'static str)| {
+        let is_indexed = !["", "finished"].contains(&value);
+        let counts = if is_indexed {
+            count(&v, &filters, Some((filter, value)), Some(TIMERS_COUNTED)).await
+        } else {
+            None
+        };
+        Tab {
+            text,
+            filter,
+            value,
+            count: counts.map(|counts| at_least(counts.total, &counts)),
+        }
+    };
+    let tabs = [
+        (v.t("Upcoming"), "status", ""),
+        (v.t("Failed"), "failed", "true"),
+        (v.t("Retrying"), "health", "retrying"),
+        (v.t("Paused"), "status", "paused"),
+        (v.t("Finished"), "status", "finished"),
+    ];
+    let (mut page, tabs) = join(
+        rows(&v, &filters, v.fields.given("page_token"), ROWS),
+        join_all(tabs.map(tab)),
+    )
+    .await;
+    if let Ok(page) = &mut page {
+        page.entries
+            .sort_by_key(|task| (task.next_start().is_none(), task.next_start()));
+    }
+    Ok(Tasks::new(&v, View::Timers, tabs, filters, page).show(v.t("Timers")))
+}
+
+fn of_kind<'v>(v: &'v Visit, kind: &'static str) -> Vec<(&'v str, &'v str)> {
+    let mut filters = v.fields.among(FILTERS);
+    filters.retain(|(name, _)| !["kind", "order"].contains(name));
+    filters.push(("kind", kind));
+    filters
+}
+
+/// Counts with the filter of one tab, or of none, instead of that of the current tab.
+async fn count(
+    v: &Visit,
+    filters: &[(&str, &str)],
+    tab: Option<(&str, &str)>,
+    limit: Option<usize>,
+) -> Option<TaskCounts> {
+    let others = filters
+        .iter()
+        .copied()
+        .filter(|(name, _)| !TABS.contains(name) && *name != "order");
+    let request = v.scoped(v.api.count_tasks(&filter(&Vec::from_iter(others.chain(tab))).ok()?));
+    limit
+        .into_iter()
+        .fold(request, |request, limit| request.param("limit", limit))
+        .await
+        .ok()
+}
+
+fn at_least(count: u64, counts: &TaskCounts) -> String {
+    grouped(count)
+        + if counts.more || !counts.incomplete.is_empty() {
+            "+"
+        } else {
+            ""
+        }
+}
+
+impl<'a> Tasks<'a> {
+    fn new(
+        v: &'a Visit,
+        view: View,
+        tabs: Vec<Tab>,
+        filters: Vec<(&'a str, &'a str)>,
+        page: Result<List<Task>, PageError>,
+    ) -> Self {
+        let page = page.map_err(|error| v.fail(error)).ok();
+        Self {
+            v,
+            view,
+            tabs,
+            filters,
+            page,
+            is_unsorted: false,
+        }
+    }
+
+    fn show(&self, title: Phrase<'_>) -> axum::response::Response {
+        self.v.show(title, self)
+    }
+
+    fn is_current(&self, tab: &Tab) -> bool {
+        match tab.value {
+            "" => self.v.fields.among(TABS).is_empty(),
+            value => self.v.fields.is(tab.filter, value),
+        }
+    }
+
+    fn is_filtered(&self) -> bool {
+        !self.v.fields.among(FILTERS).is_empty() || self.v.fields.given("page_token").is_some()
+    }
+
+    /// The filters of the URL for which the form has no field.
+    fn other_filters(&self) -> Vec<(&str, &str)> {
+        let own: &[&str] = match self.view {
+            View::All => &["id_prefix", "search", "label", "target", "status", "health", "order"],
+            View::Schedules => &["search", "label", "target"],
+            View::Timers => &["id_prefix", "label", "target"],
+        };
+        let mut filters = self.v.fields.among(FILTERS);
+        filters.retain(|(name, _)| !own.contains(name));
+        filters
+    }
 }

@@ -13,6 +13,7 @@ use tower_service::Service as _;
 use crate::Host;
 use xcron_client::{Client, Transport, TransportError};
 
+mod forms;
 mod runs;
 
 const WHOAMI: (&str, u16, &str) = ("/v1/whoami", 200, r#"{"name":"a","scope":"admin","namespace":"shop"}"#);
@@ -34,8 +35,11 @@ impl FakeHost {
         }
     }
 
-    async fn page(&self, method: &str, path: &str, form: &'static str) -> (StatusCode, String) {
-        let request = Request::builder().method(method).uri(path).body(Body::from(form));
+    async fn page(&self, method: &str, path: &str, form: &str) -> (StatusCode, String) {
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .body(Body::from(form.to_owned()));
         let (request, host) = (request.expect("valid"), self.clone());
         let response = match path {
             "/" => crate::home(host, request).await,
@@ -95,7 +99,7 @@ impl Host for FakeHost {
 const NO_TASKS: (&str, u16, &str) = ("/v1/tasks", 200, r#"{"tasks":[],"next_page_token":null}"#);
 
 fn failed_page(runs: usize, next_page_token: &str) -> String {
-    let run = r#"{"task":"t","namespace":"shop","fire_id":"f","due_at":"2030-01-01T00:00:00Z","trigger":"schedule","dues":1,
+    let run = r#"{"task":"t","namespace":"shop","target":"http://h","fire_id":"f","due_at":"2030-01-01T00:00:00Z","trigger":"schedule","dues":1,
         "verdict":"failed","reason":"http_500","attempts":1,"sent":true,"at":"2030-01-01T00:00:00Z","revision":1}"#;
     let runs = vec![run; runs].join(",");
     format!(r#"{{"fires":[{runs}],"next_page_token":{next_page_token}}}"#)
@@ -121,9 +125,9 @@ async fn the_overview_says_why_the_node_is_not_ready() {
 #[tokio::test]
 async fn the_overview_counts_failed_runs() {
     for (runs, token, expected) in [
-        (1, "null", ">1 run failed"),
-        (32, "null", ">32 runs failed"),
-        (50, r#""more""#, ">50+ runs failed"),
+        (1, "null", ">A run of t failed: HTTP 500"),
+        (32, "null", ">32 runs to http://h failed"),
+        (50, r#""more""#, ">50+ runs to http://h failed"),
     ] {
         let host = FakeHost::new(&[NO_TASKS, ("/v1/fires", 200, &failed_page(runs, token))]);
         let (_, page) = host.page("GET", "/", "").await;
@@ -138,7 +142,7 @@ async fn a_list_continues_after_an_empty_page() {
         ("/v1/fires", 200, &failed_page(0, r#""second""#)),
     ]);
     let (_, page) = host.page("GET", "/failed", "").await;
-    assert!(page.contains("http_500") && page.contains("page_token=third"), "{page}");
+    assert!(page.contains("HTTP 500") && page.contains("page_token=third"), "{page}");
 }
 
 #[tokio::test]
@@ -149,7 +153,7 @@ async fn a_page_that_exceeds_the_memory_share_is_not_sent() {
     };
     let (status, page) = host.page("GET", "/failed", "").await;
     assert_eq!(status, StatusCode::TOO_MANY_REQUESTS);
-    assert!(!page.contains("http_500"), "{page}");
+    assert!(!page.contains("HTTP 500"), "{page}");
 }
 
 #[tokio::test]
@@ -161,13 +165,21 @@ async fn the_body_of_a_new_task_is_sent_byte_for_byte() {
 }
 
 #[tokio::test]
-async fn an_invalid_schedule_has_the_status_that_the_api_gives() {
-    for (form, expected) in [
-        ("do=create&kind=at&value=x", 422),
-        ("do=create&kind=after&value=x", 400),
-    ] {
-        let (status, _) = FakeHost::new(&[]).page("POST", "/new", form).await;
-        assert_eq!(status, expected, "{form}");
+async fn the_overview_is_not_green_while_it_cannot_see() {
+    let (_, page) = FakeHost::new(&[NO_TASKS]).page("GET", "/", "").await;
+    assert!(
+        page.contains("Some data could not be loaded") && !page.contains("Everything is on schedule"),
+        "{page}"
+    );
+}
+
+#[tokio::test]
+async fn a_selected_group_leaves_out_the_runs_that_failed_later() {
+    for (shown, writes) in [("2030-01-01T00:00:00Z", 1), ("2029-12-31T23:59:59Z", 0)] {
+        let host = FakeHost::new(&[("/v1/fires", 200, &failed_page(1, "null"))]);
+        host.page("POST", "/failed", &format!("group=http://h+http_500&shown={shown}"))
+            .await;
+        assert_eq!(host.writes().len(), writes, "{shown}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! One request for a page: the visitor, their language and namespace, and their input. Every template has it as `v`.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::{Arc, OnceLock};
 
@@ -10,14 +11,17 @@ use axum::http::header::HOST;
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
 
+use crate::arg::Arg;
 use crate::error::PageError;
-use crate::fields::{Fields, encoded, flag};
-use crate::frame::{html, locale_of, redirect};
-use crate::host::Host;
+use crate::fields::{Fields, encoded, flag, with_parameter};
+use crate::frame::{html, is_own, locale_of, redirect};
+use crate::host::{ACCEPTS_RECENT, Host};
 use crate::language::Locale;
+use crate::times::{Times, TimesIn};
 use xcron_client::Client;
 use xcron_types::cluster::Activity;
 use xcron_types::id::{DEFAULT, Namespace};
+use xcron_types::json::Timestamp;
 use xcron_types::language::Phrase;
 use xcron_types::tokens::{Identity, Scope};
 
@@ -28,6 +32,7 @@ pub(crate) struct Visit {
     /// Has no namespace: see [`Self::scoped`].
     pub(crate) api: Client,
     pub(crate) locale: Locale,
+    pub(crate) times: Times,
     pub(crate) who: Result<Identity, PageError>,
     /// `None` for a visitor who may not see the cluster.
     pub(crate) activity: Option<Activity>,
@@ -35,12 +40,17 @@ pub(crate) struct Visit {
     pub(crate) fields: Fields,
     /// The `{id}` of the path.
     pub(crate) id: String,
+    /// The `{run}` of the path.
+    pub(crate) run: String,
     /// Path and query string.
     pub(crate) here: String,
     /// Scheme, host and port, as the browser knows them.
     pub(crate) origin: String,
     /// The request came through the proxy of `xcron dev`, which adds its own buttons.
     pub(crate) is_dev: bool,
+    /// The page's script has sent the request, to renew the parts that move.
+    pub(crate) is_refresh: bool,
+    pub(crate) is_post: bool,
     error: OnceLock<PageError>,
 }
 
@@ -55,6 +65,8 @@ struct ErrorPage<'a> {
 struct Frame<'a> {
     v: &'a Visit,
     title: &'a dyn Display,
+    /// The entry of the navigation that is highlighted.
+    section: &'a str,
     /// A template, which has escaped its values.
     main: &'a dyn Display,
 }
@@ -62,18 +74,22 @@ struct Frame<'a> {
 impl Visit {
     pub(crate) async fn new(host: Box<dyn Host>, mut request: Request) -> Arc<Self> {
         let api = host.client();
-        let id = request.extract_parts::<Path<String>>().await;
+        let path = request.extract_parts::<Path<BTreeMap<String, String>>>().await;
+        let mut path = path.map(|Path(path)| path).unwrap_or_default();
+        let locale = locale_of(request.headers());
         let who = api.whoami().await.map_err(PageError::from);
         let authority = request.headers().get(HOST).and_then(|host| host.to_str().ok());
         let scheme = if host.is_secure() { "https" } else { "http" };
         let mut visit = Self {
+            times: Times::new(request.headers(), locale, host.now_ms()),
             host,
             api,
-            locale: locale_of(request.headers()),
+            locale,
             who,
             activity: None,
             fields: Fields::default(),
-            id: id.map(|Path(id)| id).unwrap_or_default(),
+            id: path.remove("id").unwrap_or_default(),
+            run: path.remove("run").unwrap_or_default(),
             here: request
                 .uri()
                 .path_and_query()
@@ -81,10 +97,12 @@ impl Visit {
                 .unwrap_or_default(),
             origin: format!("{scheme}://{}", authority.unwrap_or_default()),
             is_dev: request.headers().contains_key("xcron-dev"),
+            is_refresh: request.headers().contains_key("xcron-refresh"),
+            is_post: request.method() == Method::POST,
             error: OnceLock::new(),
         };
         visit.fields.add(request.uri().query().unwrap_or_default().as_bytes());
-        if request.method() == Method::POST {
+        if visit.is_post {
             match visit.host.read_body(request).await {
                 Ok(form) => visit.fields.add(&form),
                 Err(detail) => visit.fail(PageError::bad_request(detail)),
@@ -116,6 +134,12 @@ impl Visit {
 
     /// Puts a request into the namespace of this visit. The API validates the name, and the visitor's access to it.
     pub(crate) fn scoped<T>(&self, request: xcron_client::Request<T>) -> xcron_client::Request<T> {
+        // Many people watch these, and no form leads to them, so they need not show a change at once.
+        let request = if self.is_refresh || self.section() == "/" {
+            request.header("cache-control", ACCEPTS_RECENT)
+        } else {
+            request
+        };
         match self.fields.given("namespace") {
             Some(name) => request.param("namespace", name),
             None => request,
@@ -133,11 +157,10 @@ impl Visit {
     /// The path of a page, in the namespace of this visit.
     pub(crate) fn to(&self, path: impl Display) -> String {
         let path = path.to_string();
-        let separator = if path.contains('?') { '&' } else { '?' };
         // Even `default` is passed on: for a token of another namespace it is not the same as none.
         match self.fields.given("namespace") {
             None => path,
-            Some(name) => format!("{path}{separator}namespace={}", encoded(name)),
+            Some(name) => with_parameter(&path, "namespace", name),
         }
     }
 
@@ -153,6 +176,56 @@ impl Visit {
     /// The page of a task. `rest` follows its id.
     pub(crate) fn task(&self, id: &str, rest: &str) -> String {
         self.to(format!("/tasks/{}{rest}", encoded(id)))
+    }
+
+    /// The page of a run. One without an attempt has no id, and goes by its due time.
+    pub(crate) fn run_page(&self, task: &str, fire_id: Option<&str>, due_at: impl Arg<Timestamp>) -> String {
+        let run = fire_id.map_or_else(|| due_at.value().as_millis().to_string(), encoded);
+        self.task(task, &format!("/runs/{run}"))
+    }
+
+    /// This page without these parameters, and without the result of a form.
+    pub(crate) fn here_without(&self, names: &[&str]) -> String {
+        let (path, query) = self.here.split_once('?').unwrap_or((&self.here, ""));
+        let is_kept = |pair: &&str| {
+            let name = pair.split('=').next().unwrap_or_default();
+            !names.contains(&name) && !["", "done", "sent", "refused"].contains(&name)
+        };
+        match Vec::from_iter(query.split('&').filter(is_kept)).join("&") {
+            query if query.is_empty() => path.to_owned(),
+            query => format!("{path}?{query}"),
+        }
+    }
+
+    /// The first page of this list with another value of a parameter. It replaces the `others` too.
+    pub(crate) fn here_with(&self, name: &str, value: impl Display, others: &[&str]) -> String {
+        let path = self.here_without(&[&[name, "page_token"], others].concat());
+        match value.to_string() {
+            value if value.is_empty() => path,
+            value => with_parameter(&path, name, &value),
+        }
+    }
+
+    /// The page that had the form, if it has named itself.
+    pub(crate) fn back(&self) -> Option<&str> {
+        self.fields.given("back").filter(|path| is_own(path))
+    }
+
+    /// Sends the browser back, or else to `path`, which then says what was done.
+    pub(crate) fn done(&self, what: &str, path: &str) -> Response {
+        redirect(&with_parameter(self.back().unwrap_or(path), "done", what))
+    }
+
+    /// Reads a field with a time. One without an offset is in the viewer's zone.
+    pub(crate) fn instant(&self, name: &str) -> Result<Option<Timestamp>, PageError> {
+        let read = self.fields.given(name).map(|text| self.times.read(text)).transpose();
+        read.map_err(|error| PageError::bad_request(format!("`{name}` {error}")))
+    }
+
+    /// The name of the visitor's token. `None` if no token is needed.
+    pub(crate) fn token_name(&self) -> Option<&str> {
+        let name = self.who.as_ref().ok().map(|who| who.name.as_str());
+        name.filter(|name| *name != "anybody")
     }
 
     /// The page of the tasks that one filter finds.
@@ -173,14 +246,14 @@ impl Visit {
         }
     }
 
-    /// The first part of the path, which the navigation highlights.
+    pub(crate) fn path(&self) -> &str {
+        self.here.split('?').next().unwrap_or_default()
+    }
+
+    /// The first part of the path.
     pub(crate) fn section(&self) -> &str {
         let end = self.here.match_indices(['/', '?']).nth(1);
         end.map_or(&self.here, |(end, _)| &self.here[..end])
-    }
-
-    pub(crate) fn is_in(&self, section: &str) -> bool {
-        self.section() == section
     }
 
     /// The idempotency key of a form: submitting it twice has the effect of once.
@@ -209,8 +282,14 @@ impl Visit {
     }
 
     pub(crate) fn show(&self, title: impl Display, main: &impl Template) -> Response {
+        self.show_in(self.section(), title, main)
+    }
+
+    /// The same for a page that belongs to another section than its path says.
+    pub(crate) fn show_in(&self, section: &str, title: impl Display, main: &impl Template) -> Response {
         let page = Frame {
             v: self,
+            section,
             title: &title,
             main,
         };

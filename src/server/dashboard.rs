@@ -1,5 +1,7 @@
 //! Hosts the dashboard. Its client calls the API's router in process, with the identity and the context of the page's request.
 
+use std::sync::Arc;
+
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -11,6 +13,7 @@ use http_body_util::BodyExt;
 use tower_service::Service as _;
 
 use crate::auth::access::Identified;
+use crate::dashboard::shared_reads::SharedReads;
 use crate::http::body::read_body;
 use crate::http::context::Context;
 use crate::http::shares::Tenant;
@@ -22,37 +25,50 @@ use xcron_types::limits::REQUEST_BYTES_MAX;
 
 pub(crate) use xcron_dashboard::{ASSETS_PATH, asset, not_ready};
 
+mod shared_reads;
+
 /// The routes of the dashboard, and those of `api`.
 pub(crate) fn with_pages(api: Router) -> Router {
-    let own = api.clone();
+    let site = Site {
+        api: api.clone(),
+        shared: Arc::default(),
+    };
+    let own = site.clone();
     xcron_dashboard::routes(move |request| Visitor::new(own.clone(), request))
-        .route("/", get(home).with_state(api.clone()))
+        .route("/", get(home).with_state(site))
         .merge(api)
 }
 
+/// What all visitors have in common.
+#[derive(Clone)]
+struct Site {
+    api: Router,
+    shared: Arc<SharedReads>,
+}
+
 /// `GET /`: the overview for a browser. Other clients get the response for an unknown path.
-async fn home(State(mut api): State<Router>, request: Request) -> Response {
+async fn home(State(mut site): State<Site>, request: Request) -> Response {
     if pages::is_wanted(&request) {
-        return xcron_dashboard::home(Visitor::new(api, &request), request).await;
+        return xcron_dashboard::home(Visitor::new(site, &request), request).await;
     }
-    let Ok(response) = api.call(request).await;
+    let Ok(response) = site.api.call(request).await;
     response
 }
 
 /// The API, for the sender of one request.
 #[derive(Clone)]
 struct Visitor {
-    api: Router,
+    site: Site,
     identified: Option<Identified>,
     context: Context,
 }
 
 impl Visitor {
-    fn new(api: Router, request: &Request) -> Self {
+    fn new(site: Site, request: &Request) -> Self {
         let mut context = Context::of(request, &SystemEntropy::default());
         context.bodies.tenant = Tenant::of(request);
         Self {
-            api,
+            site,
             identified: request.extensions().get().cloned(),
             context,
         }
@@ -66,7 +82,21 @@ impl Transport for Visitor {
             request.extensions_mut().insert(identified.clone());
         }
         Box::pin(async move {
-            let Ok(response) = self.api.clone().call(request.map(Body::from)).await;
+            let key = SharedReads::key(&request);
+            let call = async {
+                let mut api = self.site.api.clone();
+                let Ok(response) = api.call(request.map(Body::from)).await;
+                response
+            };
+            let response = match key {
+                Some(key) => {
+                    self.site
+                        .shared
+                        .get(key, self.context.server.clock.as_ref(), call)
+                        .await
+                }
+                None => call.await,
+            };
             Ok(response.map(|body| body.map_err(Into::into).boxed_unsync()))
         })
     }

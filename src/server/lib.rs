@@ -44,7 +44,7 @@ pub use crate::http::tls::Certificate;
 pub use crate::http::waiting::{WaitingState, app_until};
 pub use crate::operations::Operations;
 pub use crate::v1::secrets::SigningSecrets;
-pub use crate::v1::{BatchPlaces, ChannelParts, Forecasts, Jobs};
+pub use crate::v1::{BatchPlaces, ChannelParts, Forecasts, Jobs, TestCalls};
 
 /// What the handlers need.
 #[derive(Clone)]
@@ -63,6 +63,7 @@ pub struct ApiState {
     pub operations: Arc<Operations>,
     pub forecast: Arc<Forecasts>,
     pub jobs: Arc<Jobs>,
+    pub test_calls: Arc<TestCalls>,
     pub runs: Arc<dyn xcron_cluster::router::runs::RunCalls>,
     pub signing_secrets: SigningSecrets,
     /// The time of a request, and the clock for its duration.

@@ -204,6 +204,10 @@ impl Tasks for FakeTasks {
         Box::pin(async move { found })
     }
 
+    fn group_count(&self) -> u16 {
+        self.pages.len().max(1).try_into().expect("a few")
+    }
+
     fn page(&self, from: Cursor, _: Consistency) -> BoxFuture<'_, CallResult<Page>> {
         let answer = self
             .failed
@@ -386,6 +390,8 @@ impl DirectoryCalls for FakeDirectory {
     }
 }
 
+pub(crate) use deliveries::FakeTarget;
+
 /// The API on `tasks`, and the sender of its readiness.
 pub(crate) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
     let (readiness, seen) = watch::channel(Readiness::Starting);
@@ -404,6 +410,7 @@ pub(crate) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
         operations: Arc::default(),
         forecast: Arc::default(),
         jobs: jobs::fake(),
+        test_calls: Arc::new(crate::TestCalls::new(Arc::new(deliveries::FakeTarget))),
         runs: Arc::new(runs::FakeRuns),
         signing_secrets: Arc::new(|namespace, name| Some(vec![format!("whsec_{namespace}/{name}")])),
         clock: Arc::new(FixedClock),

@@ -6,6 +6,7 @@ pub use batch::BatchPlaces;
 pub use channels::ChannelParts;
 pub use forecast::Forecasts;
 pub use jobs::Jobs;
+pub use test_call::TestCalls;
 
 mod actions;
 mod alerts;
@@ -38,6 +39,7 @@ pub(crate) mod secrets;
 mod started_run;
 mod stats;
 mod tasks;
+mod test_call;
 mod tokens;
 mod writes;
 
@@ -55,6 +57,7 @@ pub(crate) fn routes() -> Routes {
         .merge(runs::routes())
         .merge(stats::routes())
         .merge(explain::routes())
+        .merge(test_call::routes())
         .merge(events::routes())
         .merge(forecast::routes())
         .merge(calendars::routes())

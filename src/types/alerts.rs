@@ -248,6 +248,26 @@ pub struct AlertList {
     pub alerts: Vec<Alert>,
 }
 
+/// The latest messages of an alert rule.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AlertMessageList {
+    /// Those that a channel has not accepted yet, and the latest 20 that were sent. Newest first.
+    pub messages: Vec<ListedMessage>,
+}
+
+/// A message of an alert rule to one channel.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ListedMessage {
+    /// The channel's name.
+    pub channel: String,
+    /// When the channel accepted it; null if it has not yet.
+    pub sent_at: Option<Timestamp>,
+    /// Why the latest attempt to send it failed; null if none did.
+    pub error: Option<String>,
+    /// Its content, with exact `totals` and up to 3 of its `events` and `counts`. Excerpts require the scope `write`.
+    pub message: AlertNotification,
+}
+
 /// A response may gain fields, even if it contains those of a request.
 fn open(schema: &mut schemars::Schema) {
     schema.remove("additionalProperties");

@@ -196,6 +196,9 @@ pub struct FailedFire {
     pub task: String,
     /// The task's namespace.
     pub namespace: String,
+    /// The scheme, host and port of the task's callback, to which a redrive goes. Absent from nodes of release 0.1.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<String>,
     /// How the run ended.
     #[serde(flatten)]
     pub outcome: Outcome,

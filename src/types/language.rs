@@ -60,6 +60,16 @@ impl Catalog {
         }
     }
 
+    /// The Chinese for an English text that has its values already. The longest pattern that fits wins; without one, the text stays.
+    pub fn retranslate(&self, text: &str) -> String {
+        let fitting = (self.0.keys()).filter_map(|pattern| Some((*pattern, values_in(text, pattern)?)));
+        let Some((pattern, values)) = fitting.max_by_key(|(pattern, _)| pattern.len()) else {
+            return text.to_owned();
+        };
+        let translated = self.translate(Language::Chinese, pattern);
+        values.into_iter().fold(translated, Phrase::with).into()
+    }
+
     /// The first text whose translation drops or repeats a value.
     pub fn first_mismatch(&self) -> Option<&'static str> {
         // The first value shows whether a placeholder inside a value is left alone.
@@ -75,6 +85,21 @@ impl Catalog {
             expected != actual || expected.iter().sum::<usize>() != english.matches("{}").count()
         })
     }
+}
+
+/// What stands in `text` for each `{}` of the pattern, if it fits.
+fn values_in<'t>(text: &'t str, pattern: &str) -> Option<Vec<&'t str>> {
+    let mut pieces = pattern.split("{}").peekable();
+    let (mut rest, mut values) = (text.strip_prefix(pieces.next()?)?, Vec::new());
+    while let Some(piece) = pieces.next() {
+        let value;
+        (value, rest) = match pieces.peek() {
+            Some(_) => rest.split_once(piece)?,
+            None => (rest.strip_suffix(piece)?, ""),
+        };
+        values.push(value);
+    }
+    rest.is_empty().then_some(values)
 }
 
 /// A translated text, and the values for its placeholders.

@@ -28,6 +28,7 @@ pub mod runs;
 pub mod signature;
 pub mod task;
 pub mod tasks;
+pub mod test_call;
 pub mod text;
 pub mod text_file;
 pub mod tokens;

@@ -392,6 +392,9 @@ pub const EVENTS_KEPT: usize = 1_024;
 pub const ALERT_SAMPLES_MAX: usize = 10;
 /// Combinations of kind, target and reason that an alert message counts separately.
 pub const ALERT_COUNTS_MAX: usize = 20;
+/// Sent messages that a rule keeps, and the events and counts that each of them keeps.
+pub const ALERT_MESSAGES_KEPT: usize = 20;
+pub const ALERT_SAMPLES_KEPT: usize = 3;
 /// Longest quote of a response or a job's output in an alert, in bytes.
 pub const ALERT_EXCERPT_BYTES_MAX: usize = 512;
 /// Longest target that an alert shows, in bytes.
@@ -421,8 +424,15 @@ pub const LIST_COLLECTING_BYTES: usize = 4 * LIST_PAGE_BYTES_MAX;
 /// Up to this many tasks of a namespace in one group, a list needs no index that the namespace shares with others.
 pub const LIST_OWN_TASKS_MAX: usize = 2_048;
 
-/// Most tasks that are read for one page of a list in the order of creation.
+/// Most tasks that are read for a count, or for one page of a list that has no index for its order.
 pub const SORTED_TASKS_MAX: usize = 10_000;
+/// Most outcomes that a list adds to a task, and most tasks in a page that has such details.
+pub const LISTED_OUTCOMES_MAX: u64 = 10;
+pub const DETAILED_TASKS_MAX: usize = 100;
+
+/// Test calls in flight on a node, and of one namespace. Each counts for at least a second.
+pub const TEST_CALLS_MAX: usize = 32;
+pub const TEST_CALLS_PER_NAMESPACE_MAX: usize = 4;
 
 /// How long a run stays in the list of runs and in the counts, in milliseconds: one week.
 pub const RUNS_KEPT_MS: u64 = 7 * 24 * 60 * 60 * 1_000;

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::common::Consistency;
-use crate::explain::{Explanation, RenderedRequest, ScheduledRun, TaskDiff};
+use crate::explain::{Explanation, RenderedRequest, ScheduledRun, TaskDiff, TextLanguage};
 use crate::json::{Duration, Timestamp};
 use crate::task::{Definition, Outcome, Trigger};
 use crate::{flattened, named_enum};
@@ -14,7 +14,7 @@ mod batch;
 mod list;
 impl Task {
     /// Its fields besides the definition and the namespace.
-    pub const READ_ONLY: [&str; 15] = [
+    pub const READ_ONLY: [&str; 16] = [
         "id",
         "revision",
         "status",
@@ -30,7 +30,13 @@ impl Task {
         "claimed",
         "running",
         "outcomes",
+        "schedule_text",
     ];
+
+    /// When the next run starts: its due time, plus any jitter. Lists by `due` are in this order.
+    pub fn next_start(&self) -> Option<Timestamp> {
+        self.next_start_at.or(self.next_due_at)
+    }
 }
 
 #[cfg(test)]
@@ -41,7 +47,7 @@ pub use actions::{
     TouchRequest,
 };
 pub use batch::{BatchResponse, BatchResult};
-pub use list::{Filter, Health, KindFilter, ListOrder, StatusFilter, TaskPage};
+pub use list::{CountQuery, Filter, Health, KindFilter, ListDetails, ListOrder, StatusFilter, TaskCounts, TaskPage};
 
 /// A task with its definition, its state and its latest outcomes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -90,6 +96,9 @@ pub struct Task {
     pub running: Vec<crate::jobs::RunningJob>,
     /// The latest outcomes, oldest first.
     pub outcomes: Vec<Outcome>,
+    /// With the parameter `describe`: the schedule in plain language, sentence by sentence. The wording may change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub schedule_text: Vec<String>,
 }
 
 flattened!(Task, definition);
@@ -176,6 +185,10 @@ pub struct ReadQuery {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = &"stale")]
     pub consistency: Option<Consistency>,
+    /// Add `schedule_text` in this language.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = &"en")]
+    pub describe: Option<TextLanguage>,
 }
 
 /// The parameters of a create, a replace or an update.

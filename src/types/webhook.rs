@@ -74,6 +74,9 @@ headers! {
     BATCH "xcron-batch" "The number of runs in the body.";
 }
 
+/// The header of a test call, which no run has. Its value is `true`.
+pub const TEST: &str = "xcron-test";
+
 headers! {
     /// The names and descriptions of the response headers with which a receiver controls xcron.
     RESPONSE_HEADERS:

@@ -159,7 +159,9 @@ async fn a_failing_channel_is_a_problem_delays_no_other_and_gets_its_messages_in
             .request(Method::GET, "/", "")
             .await
             .ok()?;
-        page.text().contains("xcron channel test b-down").then_some(())
+        page.text()
+            .contains("Alerts are not reaching channel b-down")
+            .then_some(())
     })
     .await;
     let gauge = async |client: &mut Client, wanted: bool| {

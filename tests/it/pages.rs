@@ -12,6 +12,8 @@ use crate::harness::eventually;
 use crate::harness::node::Place;
 use crate::harness::sink::Sink;
 
+mod api;
+mod edits;
 mod forms;
 mod in_browser;
 
@@ -73,7 +75,7 @@ async fn a_task_is_made_watched_and_deleted_on_the_pages() {
     assert!(!shown.contains("<b>bold") && shown.contains("bold"), "{shown}");
 
     let (_, run) = submit(&mut browsers[1], &made, &[("do", "run")]).await;
-    shows(&mut browsers[2], &run, "<span class=\"delivered\">").await;
+    shows(&mut browsers[2], &run, "</svg>Delivered</span>").await;
     assert_eq!(sink.of("clearing")[0].body, r#"{"a":1}"#);
     submit(
         &mut browsers[2],
@@ -130,20 +132,23 @@ async fn failed_fires_are_sent_again_and_each_page_keeps_to_its_policy() {
         .expect("it answers");
     shows(&mut browser, "/failed?namespace=other", "name=\"fire\"").await;
     shows(&mut browser, "/", "/tasks/soon").await;
-    shows(
-        &mut browser,
-        "/",
-        "1 run failed in the last hour: task fails (http_500)",
-    )
-    .await;
+    shows(&mut browser, "/", "A run of fails failed: HTTP 500").await;
     let shown = shows(&mut browser, "/failed", "name=\"fire\"").await;
     let (_, done) = submit(&mut browser, "/failed", &[("fire", value_of(&shown, "fire"))]).await;
-    assert!(page(&mut browser, &done).await.text().contains("1 redriven"));
+    assert!(page(&mut browser, &done).await.text().contains("Retries started: 1"));
     sink.wait_for("fails", 2).await;
 
     for path in [
         "/",
         "/tasks",
+        "/schedules",
+        "/timers",
+        "/runs",
+        "/calendars",
+        "/alerts",
+        "/alerts/rule",
+        "/search?q=fai",
+        "/confirm?what=run+fails",
         "/tasks/fails",
         "/new",
         "/failed",

@@ -3,6 +3,7 @@
 #[path = "../../src/client/examples/errors.rs"]
 #[expect(dead_code, reason = "its main is for people")]
 mod errors;
+mod kills;
 #[path = "../../src/client/examples/nightly_clearing.rs"]
 #[expect(dead_code, reason = "its main is for people")]
 mod nightly_clearing;

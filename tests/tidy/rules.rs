@@ -129,7 +129,7 @@ pub const ONLY: &[Only] = &[
     },
     Only {
         path: "jiff",
-        within: &["src/cli/", "src/core/schedule", "src/types/"],
+        within: &["src/cli/", "src/core/schedule", "src/dashboard/", "src/types/"],
     },
     Only {
         path: "prometheus_client",

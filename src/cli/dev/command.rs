@@ -16,6 +16,8 @@ pub enum Command {
     Status,
     /// Create so many tasks that are due in the next seconds.
     Load(u32),
+    /// Add the sample tasks.
+    Demo,
     /// Say what can be typed.
     Help,
     /// End everything.
@@ -27,6 +29,7 @@ pub enum Command {
 /// What to say to somebody who asks, or who typed something else.
 pub const HELP: &str = "  k N   kill -9 node N            r N   restart it
   l [N] create N tasks (60) that run in the next 20 s, spread over all nodes
+  d     add sample tasks for the dashboard
   s     show the nodes and the callbacks received
   q     quit                      h     this help
 ";
@@ -61,6 +64,7 @@ pub fn parse(line: &str, nodes: usize) -> Result<Command, String> {
             Ok(tasks) if (1..=LOAD_MAX).contains(&tasks) => Ok(Command::Load(tasks)),
             _ => Err(format!("'{word}' takes a number of tasks, 1 to {LOAD_MAX}\n")),
         },
+        "d" | "demo" => plain(Command::Demo),
         "s" | "status" => plain(Command::Status),
         "h" | "help" | "?" => plain(Command::Help),
         "q" | "quit" | "exit" => plain(Command::Quit),
@@ -79,6 +83,7 @@ mod tests {
             ("  kill\t3 ", Command::Kill(3)),
             ("r 2", Command::Restart(2)),
             ("s", Command::Status),
+            ("d", Command::Demo),
             ("l", Command::Load(LOAD_DEFAULT)),
             ("l 10000", Command::Load(LOAD_MAX)),
             ("?", Command::Help),

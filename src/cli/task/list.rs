@@ -22,6 +22,9 @@ pub(super) struct List {
     /// Only tasks whose id starts with this prefix
     #[arg(long)]
     prefix: Option<String>,
+    /// Only tasks whose id or name contains this text
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
     /// Only tasks with this label, such as team=billing; can be repeated
     #[arg(long = "label", value_name = "NAME=VALUE")]
     labels: Vec<Label>,
@@ -37,7 +40,7 @@ pub(super) struct List {
     /// Only tasks that 'xcron apply' has made for this owner
     #[arg(long, value_name = "NAME")]
     owner: Option<String>,
-    /// Sort by next run, soonest first; leaves out paused and finished tasks
+    /// Sort by the start of the next run, including jitter; leaves out paused and finished tasks
     #[arg(long)]
     due: bool,
     /// Maximum number of tasks to list
@@ -82,6 +85,7 @@ impl List {
             status: self.status,
             health: self.health,
             id_prefix: self.prefix,
+            search: self.search,
             label: self.labels,
             target: self.target,
             flow: self.flow,
@@ -94,6 +98,10 @@ impl List {
         let mut tasks = Items::read(api.sdk().list_tasks(&filter), "tasks", self.limit).await?;
         for row in &mut tasks.rows {
             row.zone = schedule::zone(&row.value.definition.schedule).map(str::to_owned);
+            // With jitter, the due time looks overdue and out of order. Only an unsorted pipe keeps it.
+            if self.due || show.is_interactive() {
+                row.value.next_due_at = row.value.next_start();
+            }
         }
         tasks.print(
             show,

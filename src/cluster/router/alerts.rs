@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::peer::BoxFuture;
 use crate::router::CallResult;
-use xcron_core::alert::rows::Delivery;
+use xcron_core::alert::rows::{Delivery, KeptMessage};
 use xcron_core::auxiliary::{AuxKey, AuxRow};
 use xcron_core::directory::Directory;
 use xcron_core::op::alert::AlertOp;
@@ -21,6 +21,9 @@ pub trait AlertCalls: Send + Sync + 'static {
 
     /// One entry for each rule of the namespace and each of its channels, from the rule's first event on.
     fn deliveries<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, CallResult<Vec<Delivery>>>;
+
+    /// The unsent messages of a rule, and the latest ones that it has sent.
+    fn messages<'a>(&'a self, namespace: &'a str, rule: &'a str) -> BoxFuture<'a, CallResult<Vec<KeptMessage>>>;
 }
 
 /// Sent between nodes: append-only.
@@ -29,6 +32,10 @@ pub(super) enum AlertsCall {
     Propose(GroupId, Box<AlertOp>),
     /// Of a namespace.
     Deliveries(String),
+    Messages {
+        namespace: String,
+        rule: String,
+    },
 }
 
 /// Sent between nodes: append-only.
@@ -36,6 +43,7 @@ pub(super) enum AlertsCall {
 pub(super) enum AlertsReply {
     Applied { is_done: bool },
     Deliveries(Vec<Delivery>),
+    Messages(Vec<KeptMessage>),
 }
 
 impl AlertsCall {

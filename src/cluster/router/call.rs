@@ -441,6 +441,10 @@ impl Tasks for Router {
         Box::pin(self.unreachable(id, flow))
     }
 
+    fn group_count(&self) -> u16 {
+        self.groups().count().get()
+    }
+
     fn has_older_node(&self) -> bool {
         self.release() < xcron_core::release::SECOND
     }

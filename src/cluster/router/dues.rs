@@ -51,6 +51,8 @@ pub struct FailedFire {
     /// The hashes of the task's labels.
     pub labels: Vec<u64>,
     pub target: Target,
+    /// The same as text.
+    pub origin: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

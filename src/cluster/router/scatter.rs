@@ -12,6 +12,7 @@ use crate::router::wire::{GroupCall, GroupReply};
 use crate::router::{DueCursor, Failed, FailedFire, Failures, Missing, NotDone, Outlook, Upcoming};
 use xcron_core::flow::flow_key_of;
 use xcron_core::forecast::TargetForecast;
+use xcron_core::origin::origin_text;
 use xcron_core::release::SECOND;
 use xcron_core::task::TaskView;
 use xcron_types::id::{GroupId, Namespace, TaskKey};
@@ -113,6 +114,7 @@ impl Router {
                 outcome: *outcome,
                 labels: state.extract.labels.clone(),
                 target: state.target,
+                origin: origin_text(&task.definition.callback.url),
             }));
         }
         Failures {

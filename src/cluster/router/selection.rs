@@ -21,6 +21,8 @@ use xcron_types::limits::{LIST_OWN_TASKS_MAX, LIST_TASKS_MAX};
 
 /// The rows that each way may take, in turn. Neither size is known beforehand, so the work follows the smaller one.
 const ROUNDS: [usize; 2] = [PAGE_ROWS_MAX, LIST_OWN_TASKS_MAX];
+/// An index with at most so many rows in the group is read first, unless the namespace has no more tasks there.
+const FEW_ROWS: usize = 32;
 /// After so many states other work has its turn: this runs on the threads that send heartbeats.
 const STATES_PER_TURN: usize = 128;
 
@@ -87,12 +89,19 @@ async fn state_of(store: &GroupStore, number: usize, key: TaskKey) -> Result<Opt
     store.state(key)
 }
 
+fn has_few_tasks(store: &GroupStore, namespace: &str) -> Result<bool, StoreError> {
+    Ok(own_keys(store, namespace, FEW_ROWS)?.is_some())
+}
+
 /// Wanted rows, and the row where the search continues.
 type Found = (Vec<TaskRow>, Option<Vec<u8>>);
 
 impl PageOf {
     pub(super) async fn read(&self, store: &GroupStore) -> Result<Rows, Refusal> {
         let mut from = self.from.clone();
+        if let Some(keys) = self.few_keys(store)? {
+            return Rows::of_states(store, self.among(store, keys, None).await?.0, None);
+        }
         for rows in ROUNDS {
             let (wanted, next) = match own_keys(store, &self.namespace, rows)? {
                 Some(mut keys) => {
@@ -108,6 +117,17 @@ impl PageOf {
             }
         }
         Rows::of_states(store, Vec::new(), Some(from))
+    }
+
+    /// All tasks with the facet, if it is rare.
+    fn few_keys(&self, store: &GroupStore) -> Result<Option<Vec<TaskKey>>, StoreError> {
+        let Some(facet) = self.facet else { return Ok(None) };
+        if has_few_tasks(store, &self.namespace)? {
+            return Ok(None);
+        }
+        let indexed = store.with_facet_bounded(facet, &self.from, FEW_ROWS + 1)?;
+        let all = indexed.filter(|indexed| indexed.found.len() <= FEW_ROWS && indexed.stopped_at.is_none());
+        Ok(all.map(|all| all.found.into_iter().map(|(_, key)| key).collect()))
     }
 
     fn wants(&self, state: &TaskState) -> bool {
@@ -145,6 +165,13 @@ impl PageOf {
 impl PlacesOf {
     pub(super) async fn read(&self, store: &GroupStore) -> Result<Dues, Refusal> {
         let (limit, mut dues, mut from) = (self.limit.min(LIST_TASKS_MAX), Vec::new(), self.from);
+        // Most groups have no failures.
+        if self.timeline == Timeline::Failures
+            && !has_few_tasks(store, &self.namespace)?
+            && self.shared(store, from, 1)? == (Vec::new(), None)
+        {
+            return Ok(Dues::default());
+        }
         for rows in ROUNDS {
             if let Some(keys) = own_keys(store, &self.namespace, rows)? {
                 dues.extend(self.own(store, keys, from).await?);

@@ -13,6 +13,7 @@ use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::task::RuleId;
 use xcron_types::id::TaskKey;
 use xcron_types::instant::rfc3339_ms;
+use xcron_types::limits::{ALERT_MESSAGES_KEPT, ALERT_SAMPLES_KEPT};
 
 /// Identifies an outbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -149,6 +150,51 @@ impl Mailbox {
     pub fn waiting(&self) -> u64 {
         let in_message = self.message.as_ref().map_or(0, |message| message.events.total());
         in_message.saturating_add(self.pending.total())
+    }
+}
+
+/// A message to one channel, shortened for the history of its rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptMessage {
+    pub channel: String,
+    pub message: AlertMessage,
+    /// When it was sent, in milliseconds since the Unix epoch.
+    pub sent_ms: Option<u64>,
+    /// Why it was not.
+    pub failure: Option<String>,
+}
+
+impl KeptMessage {
+    /// The message that is in this mailbox.
+    pub fn of(mailbox: &Mailbox, sent_ms: Option<u64>) -> Option<Self> {
+        let mut message = mailbox.message.clone()?;
+        message.events.samples.truncate(ALERT_SAMPLES_KEPT);
+        message.events.counts.truncate(ALERT_SAMPLES_KEPT);
+        Some(Self {
+            channel: mailbox.id.channel.clone(),
+            message,
+            sent_ms,
+            failure: mailbox.failure.as_ref().map(|failure| failure.cause.clone()),
+        })
+    }
+}
+
+/// The latest messages that a rule has sent, newest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SentMessages(pub Vec<KeptMessage>);
+
+impl AuxRow for SentMessages {
+    const KIND: AuxKind = AuxKind::AlertHistory;
+}
+
+impl SentMessages {
+    pub fn row(namespace: &str, rule: RuleId) -> AuxKey {
+        Self::key(rule.0, home_of(namespace))
+    }
+
+    pub fn add(&mut self, message: KeptMessage) {
+        self.0.insert(0, message);
+        self.0.truncate(ALERT_MESSAGES_KEPT);
     }
 }
 

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::task::secret::Sight;
-use crate::task::{AttemptDetail, AttemptRecord, Captured, StoredReport};
+use crate::task::{AttemptDetail, AttemptRecord, BodyFault, Captured, StoredReport};
 use xcron_types::fires::{Attempt, AttemptError, AttemptReport, AttemptResponse, ReportedStatus};
 use xcron_types::id::NodeHex;
 use xcron_types::json::Timestamp;
@@ -13,22 +13,31 @@ use xcron_types::json::Timestamp;
 pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, sight: Sight) -> Attempt {
     let is_whole = sight == Sight::Whole;
     let report = |stored: Option<&StoredReport>| stored.map(|stored| report(stored, is_whole));
-    let mut attempt = Attempt {
+    let (response, error, fault) = captured(detail.and_then(|detail| detail.captured.as_ref()), sight);
+    Attempt {
         attempt: record.number,
         started_at: Timestamp::from_millis(record.at_ms.saturating_sub(record.took_ms)),
         took_ms: record.took_ms,
         reason: record.reason.name().into_owned(),
-        cause: record.reason.cause().map(str::to_owned),
+        cause: fault.map(BodyFault::name).or(record.reason.cause()).map(str::to_owned),
         sent: record.is_sent,
         node: NodeHex(record.node).to_string(),
         generation: record.generation,
         log_index: record.log_index,
-        response: None,
-        error: None,
+        response,
+        error,
         report: detail.and_then(|detail| report(detail.report.as_ref())),
         late_report: detail.and_then(|detail| report(detail.late_report.as_ref())),
-    };
-    match detail.and_then(|detail| detail.captured.as_ref()) {
+    }
+}
+
+/// The response or else the error, and why the response's body was rejected.
+pub fn captured(
+    kept: Option<&Captured>,
+    sight: Sight,
+) -> (Option<AttemptResponse>, Option<AttemptError>, Option<BodyFault>) {
+    let is_whole = sight == Sight::Whole;
+    match kept {
         Some(Captured::Response {
             status,
             content_type,
@@ -37,24 +46,24 @@ pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, sight: Si
             rejection,
         }) => {
             let text = str::from_utf8(body).ok();
-            attempt.cause = rejection.map(|rejection| rejection.name().to_owned());
-            attempt.response = Some(AttemptResponse {
+            let response = AttemptResponse {
                 status: *status,
                 content_type: content_type.clone(),
                 body: text.filter(|_| is_whole).map(str::to_owned),
                 body_base64: (is_whole && text.is_none()).then(|| STANDARD.encode(body)),
                 truncated: *is_truncated,
-            });
+            };
+            (Some(response), None, *rejection)
         }
         Some(Captured::Error { message, address }) => {
-            attempt.error = Some(AttemptError {
+            let error = AttemptError {
                 message: is_whole.then(|| message.clone()),
                 address: address.clone(),
-            });
+            };
+            (None, Some(error), None)
         }
-        None => {}
+        None => (None, None, None),
     }
-    attempt
 }
 
 fn report(stored: &StoredReport, is_whole: bool) -> AttemptReport {
@@ -78,7 +87,7 @@ mod tests {
 
     use super::*;
     use crate::reason::Reason;
-    use crate::task::{BodyFault, FireKey};
+    use crate::task::FireKey;
 
     fn shown(captured: Captured, sight: Sight) -> Value {
         let record = AttemptRecord {

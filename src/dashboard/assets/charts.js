@@ -1,12 +1,12 @@
 // The figures and charts of the overview, from the `activity` events.
 
-const SECONDS = 120;
+const SECONDS = 60;
 const [TOP, BOTTOM] = [16, 100];
 const seconds = new Map();
 
 const grouped = (number, decimals = 0) =>
   number?.toLocaleString("en", { minimumFractionDigits: decimals, maximumFractionDigits: decimals }) ?? "–";
-const clock = (secs) => `${new Date(secs * 1000).toISOString().slice(11, 19)} UTC`;
+const clock = (secs) => new Date(secs * 1000).toLocaleTimeString("sv", { timeZone: document.body.dataset.zone });
 
 function shape(name, attributes, ...children) {
   const element = document.createElementNS("http://www.w3.org/2000/svg", name);
@@ -48,13 +48,9 @@ function showFigures(activity) {
   const numbers = { ...activity, ...activity.minute };
   const texts = { rate: grouped(activity.minute.fires / 60, 1) };
   if (activity.groups_without_leader) texts.pending = `≥ ${grouped(activity.pending)}`;
-  for (const due of activity.due) texts[`due_${due.within_secs}`] = (due.more ? "≥ " : "") + grouped(due.tasks);
   for (const place of document.querySelectorAll("[data-figure]")) {
     place.textContent = texts[place.dataset.figure] ?? grouped(numbers[place.dataset.figure]);
   }
-  const element = (name, textContent) => Object.assign(document.createElement(name), { textContent });
-  const rows = Object.entries(activity.reasons).flatMap(([reason, count]) => [element("dt", reason), element("dd", grouped(count))]);
-  document.getElementById("reasons").replaceChildren(...rows);
 }
 
 export function show(activity) {

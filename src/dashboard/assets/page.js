@@ -1,5 +1,7 @@
 // Starts what a page needs. Every page can be read and used without it.
 
+import "./zone.js";
+import "./dialogs.js";
 import "./keys.js";
 import { follow } from "./live.js";
 import { labelCells, showTimes } from "./parts.js";
@@ -32,6 +34,7 @@ setInterval(showTimes, 1000);
 
 const has = (id) => document.getElementById(id);
 if ("waits" in document.body.dataset) waitForNode();
-if (has("new")) import("./preview.js");
+if (has("preview")) import("./preview.js");
+if (has("failures") || has("year")) import("./grids.js");
 if (has("dev")) import("./dev.js");
 if (document.body.dataset.events) follow(has("activity") ? (await import("./charts.js")).show : () => {});

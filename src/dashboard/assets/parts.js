@@ -1,19 +1,16 @@
-// Replaces parts of the page by newer ones from the node, and adds the viewer's own time to instants.
+// Replaces parts of the page by newer ones from the node, and keeps relative times up to date.
 
 const TIMEOUT_MS = 15000;
 const UNITS = [[86400, "day"], [3600, "hour"], [60, "minute"], [1, "second"]];
 const language = document.documentElement.lang;
-const relative = new Intl.RelativeTimeFormat(language, { style: "narrow" });
-// Swedish has the order of ISO 8601, like all other instants on the pages.
-const local = new Intl.DateTimeFormat("sv", { dateStyle: "short", timeStyle: "medium" });
+const relative = new Intl.RelativeTimeFormat(language);
+const NOW = new Intl.RelativeTimeFormat(language, { numeric: "auto" }).format(0, "second");
 // The node's clock decides what is due, whatever the viewer's says.
 let offsetMs = Number(document.body.dataset.now) - Date.now();
 
 export function setClock(at) {
   offsetMs = Date.parse(at) - Date.now();
 }
-
-const inOwnZone = (ms) => `${local.format(ms)} ${local.resolvedOptions().timeZone}`;
 
 export function showTimes() {
   for (const time of document.querySelectorAll("time")) {
@@ -22,11 +19,9 @@ export function showTimes() {
     const [size, unit] = UNITS.find(([size]) => Math.abs(seconds) >= 2 * size) ?? UNITS.at(-1);
     // A due time that has passed since the page came was most likely fired: it must not look overdue.
     time.wasAhead ??= seconds > -1;
-    time.dataset.distance = time.wasAhead && seconds < 0 ? "" : relative.format(Math.round(seconds / size), unit);
-    time.title ||= inOwnZone(at);
-  }
-  for (const cell of document.querySelectorAll("[data-local]:empty")) {
-    cell.textContent = inOwnZone(Number(cell.dataset.local));
+    const distance = Math.round(seconds / size);
+    const text = !distance || (time.wasAhead && seconds < 0) ? NOW : relative.format(distance, unit);
+    if (time.textContent !== text) time.textContent = text;
   }
 }
 
@@ -38,9 +33,9 @@ export function labelCells() {
 }
 
 /** A page and its status; `null` without an answer. */
-export async function load(url) {
+export async function load(url, isRefresh = true) {
   try {
-    const answer = await fetch(url, { headers: { accept: "text/html" }, signal: AbortSignal.timeout(TIMEOUT_MS) });
+    const answer = await fetch(url, { headers: { accept: "text/html", ...(isRefresh && { "xcron-refresh": "true" }) }, signal: AbortSignal.timeout(TIMEOUT_MS) });
     return { status: answer.status, page: new DOMParser().parseFromString(await answer.text(), "text/html") };
   } catch {
     return null;
@@ -50,6 +45,7 @@ export async function load(url) {
 /** Nothing changes under the hands of somebody who types, selects, or has opened something. */
 function isInUse(part) {
   const selection = getSelection();
+  if (document.querySelector("dialog[open]")) return true;
   return part.querySelector("details[open], :focus-visible, :active") || (!selection.isCollapsed && selection.containsNode(part, true));
 }
 

@@ -1,29 +1,23 @@
-// The form of a new task: shows the schedule in words while somebody types it.
+// The form of a task: shows the schedule in words while somebody types it.
 
 import { load, replace } from "./parts.js";
 
 const PAUSE_MS = 250;
-const NAMES = ["kind", "value", "timezone", "jitter", "id"];
-const EXAMPLES = { after: "30m", every: "1h", cron: "0 1 * * *", at: "2030-01-01T08:00:00Z" };
-const form = document.getElementById("new");
-const { kind, value, timezone } = form.elements;
+const NAMES = `kind cron every at after any timezone calendar on_holiday jitter dialect business_day anchor start_at end_at max_runs
+  exclude id`.split(/\s+/);
+const form = document.getElementById("edit");
+const { timezone } = form.elements;
 let latest;
 
-function fitToKind() {
-  value.placeholder = EXAMPLES[kind.value];
-  timezone.parentElement.hidden = !["cron", "at"].includes(kind.value);
-}
-
 async function preview() {
-  const [own, url] = [latest, new URL(form.action)];
-  for (const name of NAMES) url.searchParams.set(name, form.elements[name].value);
+  const [own, url] = [latest, new URL(form.dataset.preview, location)];
+  for (const [name, value] of new FormData(form)) if (NAMES.includes(name)) url.searchParams.set(name, value);
   const loaded = await load(url);
   // A slow answer must not replace that to a later keystroke.
   if (own === latest) replace(document.getElementById("preview"), loaded);
 }
 
 function changed() {
-  fitToKind();
   clearTimeout(latest);
   latest = setTimeout(preview, PAUSE_MS);
 }
@@ -33,6 +27,5 @@ zones.append(...Intl.supportedValuesOf("timeZone").map((zone) => new Option(zone
 form.append(zones);
 timezone.setAttribute("list", zones.id);
 form.addEventListener("input", ({ target }) => NAMES.includes(target.name) && changed());
-fitToKind();
 // Somebody has typed before this script was there.
-if (value.value !== value.defaultValue) changed();
+if ([...form.querySelectorAll("input")].some((input) => input.value !== input.defaultValue)) changed();

@@ -7,7 +7,7 @@ use futures_util::{StreamExt, stream};
 
 use crate::alerts::leader::{Leader, TICK};
 use xcron_cluster::router::alerts::alert_rows;
-use xcron_core::alert::rows::{Collected, Mailbox, Outbox, OutboxId};
+use xcron_core::alert::rows::{Collected, Mailbox, Outbox, OutboxId, SentMessages};
 use xcron_core::alert::rules::{RuleSet, home_of};
 use xcron_core::apply::View;
 use xcron_core::auxiliary::AuxKey;
@@ -116,7 +116,8 @@ impl<'l> Relay<'l> {
         unneeded.retain(|row| row.home != store.home());
         let outboxes = keys(alert_rows::<Outbox>(store, &[]).await?);
         let collected = keys(alert_rows::<Collected>(store, &[]).await?);
-        unneeded.extend(outboxes.into_iter().chain(collected).filter(has_no_rule));
+        let sent = keys(alert_rows::<SentMessages>(store, &[]).await?);
+        unneeded.extend(outboxes.into_iter().chain(collected).chain(sent).filter(has_no_rule));
         for (row, mailbox) in alert_rows::<Mailbox>(store, &[]).await? {
             if mailbox.id.rule_in(rules).is_some() {
                 continue;

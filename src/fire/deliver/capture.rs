@@ -89,6 +89,11 @@ impl Reading {
         self.is_job && status == ACCEPTED
     }
 
+    /// Whether this status delivers a run, or accepts its job.
+    pub fn is_success(&self, status: u16) -> bool {
+        self.success.includes(status) || self.accepts_job(status)
+    }
+
     /// The condition that the body of a response with this status must meet.
     pub fn condition(&self, status: u16) -> Option<&SuccessIf> {
         let applies = self.success.includes(status) && !self.accepts_job(status);
@@ -99,7 +104,7 @@ impl Reading {
     pub fn keeps(&self, status: u16, is_rejected: bool) -> bool {
         match self.capture {
             Capture::Always => true,
-            Capture::Failures => is_rejected || !(self.success.includes(status) || self.accepts_job(status)),
+            Capture::Failures => is_rejected || !self.is_success(status),
             Capture::Never => false,
         }
     }

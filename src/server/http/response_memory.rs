@@ -9,8 +9,9 @@ use crate::http::operation::{Operation, is_monitoring};
 use crate::http::shares::Tenant;
 
 /// The operations that read many tasks or runs for one response.
-pub(crate) const COLLECTING_CALLS: [&str; 8] = [
+pub(crate) const COLLECTING_CALLS: [&str; 9] = [
     "listTasks",
+    "countTasks",
     "listFailed",
     "listRuns",
     "getStats",

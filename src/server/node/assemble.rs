@@ -91,6 +91,7 @@ impl Node {
         Ok(Self {
             config,
             channels: channel_parts(&world),
+            test_calls: Arc::new(crate::TestCalls::new(world.deliver.clone())),
             clock: world.clock,
             entropy: world.entropy,
             metrics: world.metrics,

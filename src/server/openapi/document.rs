@@ -17,7 +17,7 @@ use crate::routes;
 use xcron_types::problem::{self, Code, Problem, Retry};
 
 /// The tags, by the beginning of their paths.
-pub(super) const TAGS: [(&str, &str); 7] = [
+const TAGS: [(&str, &str); 7] = [
     ("/v1/alerts", "Alerts"),
     ("/v1/channels", "Alerts"),
     ("/v1/cluster", "Cluster"),

@@ -4,8 +4,9 @@ use std::fmt::Write;
 
 use serde_json::{Map, Value};
 
-use crate::openapi::document::TAGS;
+use crate::openapi::examples::{self, SDKS};
 use crate::openapi::html::{escaped, prose};
+use crate::openapi::resources::{RESOURCES, Resource};
 
 /// The text of a member; empty if there is none.
 fn text<'v>(value: &'v Value, name: &str) -> &'v str {
@@ -16,92 +17,176 @@ fn members(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flat_map(Map::iter)
 }
 
-/// The body of the page.
-pub(super) fn html(document: &Value) -> String {
-    let mut calls: Vec<(&str, &str, &Value)> = Vec::new();
-    for (path, methods) in members(&document["paths"]) {
-        calls.extend(members(methods).map(|(method, call)| (path.as_str(), method.as_str(), call)));
-    }
-    let mut page = format!(
-        "<h1>xcron API</h1>\n<p>{} This reference is also available as <a href=\"/openapi.json\">OpenAPI</a>.</p>\n",
+/// An operation, or a request that xcron sends.
+struct Call<'d> {
+    /// Its anchor.
+    id: &'static str,
+    path: &'d str,
+    method: String,
+    about: &'d Value,
+}
+
+fn calls<'d>(document: &'d Value, resource: &Resource) -> Vec<Call<'d>> {
+    let find = |id: &'static str| {
+        if let Some(name) = id.strip_prefix("webhook:") {
+            let (method, about) = ("POST".to_owned(), &document["webhooks"][name]["post"]);
+            return Some(Call {
+                id,
+                path: "",
+                method,
+                about,
+            });
+        }
+        members(&document["paths"]).find_map(|(path, methods)| {
+            let (method, about) = members(methods).find(|(_, about)| about["operationId"] == id)?;
+            Some(Call {
+                id,
+                path,
+                method: method.to_uppercase(),
+                about,
+            })
+        })
+    };
+    resource.operations.split(' ').filter_map(find).collect()
+}
+
+fn head(title: &str, choice: &str) -> String {
+    format!("<div class=\"head\"><h1>{title}</h1>{choice}</div>\n")
+}
+
+/// The switch between the examples, which needs no script.
+fn sdk_choice() -> String {
+    let option = |(value, label): (&str, &str)| {
+        let checked = if value == "curl" { " checked" } else { "" };
+        format!("<label><input type=\"radio\" name=\"sdk\" value=\"{value}\"{checked}>{label}</label>")
+    };
+    format!(
+        "<div class=\"tabs\" role=\"radiogroup\" aria-label=\"Examples in\">{}</div>",
+        SDKS.map(option).concat()
+    )
+}
+
+fn example(call: &Call<'_>) -> String {
+    let texts = SDKS.into_iter().zip(examples::of(call.path, &call.method, call.about));
+    let blocks = texts.map(|((sdk, _), text)| format!("<pre data-sdk=\"{sdk}\">{}</pre>\n", escaped(&text)));
+    Vec::from_iter(blocks).concat()
+}
+
+fn folded(title: &str, html: &str) -> String {
+    format!("<details class=\"fold\"><summary>{title}</summary>\n{html}</details>\n")
+}
+
+/// The first page: a first call, and every operation and schema by name. Each has the anchor that links have always used.
+pub(super) fn index(document: &Value) -> String {
+    let mut page = head("Introduction", &sdk_choice());
+    let first = calls(document, &RESOURCES[0]).first().map(example).unwrap_or_default();
+    // Writing to a `String` cannot fail.
+    let _ = writeln!(
+        page,
+        "<section class=\"card\"><h2>Create a task</h2>\n{first}<p>{}</p></section>",
         prose(text(&document["info"], "description"))
     );
-    let mut parts: Vec<&str> = TAGS.iter().map(|(_, part)| *part).collect();
-    parts.dedup();
-    // The tasks come first.
-    parts.sort_by_key(|part| *part != "Tasks");
-    for part in &parts {
-        let own = calls.iter().filter(|(_, _, call)| call["tags"][0] == *part);
-        let link = |(path, method, call): &(&str, &str, &Value)| {
-            let method = method.to_uppercase();
-            format!(
-                "<li><a href=\"#{}\"><code>{method} {}</code></a> {}</li>\n",
-                text(call, "operationId"),
-                escaped(path),
-                prose(text(call, "summary"))
-            )
+    for resource in &RESOURCES {
+        let link = |Call {
+                        id,
+                        path,
+                        method,
+                        about,
+                    }: &Call<'_>| {
+            let (name, summary, path) = (resource.name, prose(text(about, "summary")), escaped(path));
+            format!("<li id=\"{id}\"><a href=\"/docs/{name}#{id}\">{summary}<code>{method} {path}</code></a></li>\n")
         };
-        // Writing to a `String` cannot fail.
-        let _ = write!(
+        let links: String = calls(document, resource).iter().map(link).collect();
+        let _ = writeln!(
             page,
-            "<h2>{part}</h2>\n<ul>\n{}</ul>\n",
-            own.map(link).collect::<String>()
+            "<section class=\"card\"><h2>{}</h2>\n<ul class=\"items\">\n{links}</ul></section>",
+            resource.title
         );
     }
-    for part in &parts {
-        let own = calls.iter().filter(|(_, _, call)| call["tags"][0] == *part);
-        page.extend(own.map(|(path, method, call)| section(path, method, call)));
-    }
-    page.push_str("<h2>Requests to your receiver</h2>\n");
-    page.extend(members(&document["webhooks"]).map(|(_, methods)| section("your URL", "post", &methods["post"])));
     let common = members(&document["components"]["responses"]);
     let (problems, refusals): (Vec<_>, Vec<_>) = common.partition(|(name, _)| name.starts_with("Problem"));
-    let _ = write!(
+    let names = members(&document["components"]["schemas"])
+        .map(|(name, _)| format!("<a id=\"{name}\" href=\"/docs/{name}\">{name}</a>"));
+    let _ = writeln!(
         page,
-        "<h2>Common responses</h2>\n<p>Under <code>/v1/</code>:</p>\n{}<p>Elsewhere:</p>\n{}<h2>Schemas</h2>\n",
-        responses(problems.into_iter()),
-        responses(refusals.into_iter())
+        "<section class=\"card\"><h2>For every operation</h2>\n{}{}{}</section>",
+        folded("Common responses under /v1/", &responses(problems.into_iter())),
+        folded("Common responses elsewhere", &responses(refusals.into_iter())),
+        folded("Schemas", &format!("<p>{}</p>", Vec::from_iter(names).join(", ")))
     );
-    page.extend(members(&document["components"]["schemas"]).map(|(name, schema)| object(name, schema)));
     page
 }
 
-/// One operation.
-fn section(path: &str, method: &str, call: &Value) -> String {
-    let method = method.to_uppercase();
-    let mut section = format!(
-        "<h3 id=\"{}\"><code>{method} {}</code></h3>\n<p>{}. {}</p>\n",
-        text(call, "operationId"),
-        escaped(path),
-        prose(text(call, "summary")),
-        prose(text(call, "description"))
-    );
-    if let Some(scope) = call["security"][0]["token"][0].as_str() {
-        let _ = writeln!(section, "<p>Required scope: <code>{scope}</code></p>");
+/// The title and the body of the page of a resource or a schema.
+pub(super) fn page<'n>(document: &Value, name: &'n str) -> Option<(&'n str, String)> {
+    if let Some(resource) = RESOURCES.iter().find(|resource| resource.name == name) {
+        let sections: String = calls(document, resource)
+            .iter()
+            .map(|call| section(document, call))
+            .collect();
+        return Some((resource.title, head(resource.title, &sdk_choice()) + &sections));
     }
-    if let Some(parameters) = call["parameters"].as_array() {
+    let schema = document["components"]["schemas"].get(name)?;
+    Some((
+        name,
+        format!(
+            "{}<section class=\"card\">{}</section>\n",
+            head(name, ""),
+            object(schema)
+        ),
+    ))
+}
+
+fn section(document: &Value, call: &Call<'_>) -> String {
+    let Call {
+        id,
+        path,
+        method,
+        about,
+    } = call;
+    let tone = match method.as_str() {
+        "GET" => "good",
+        "DELETE" => "bad",
+        _ => "busy",
+    };
+    let scope = about["security"][0]["token"][0].as_str();
+    let mut section = format!(
+        "<section class=\"card\" id=\"{id}\"><h2>{}</h2>\n<p><span class=\"badge method {tone}\">{method}</span> <code>{}</code>{}</p>\n<p>{}</p>\n",
+        prose(text(about, "summary")),
+        if path.is_empty() {
+            "your URL".to_owned()
+        } else {
+            escaped(path)
+        },
+        scope
+            .map(|scope| format!(" <span class=\"tag\">scope {scope}</span>"))
+            .unwrap_or_default(),
+        prose(text(about, "description"))
+    );
+    if !path.is_empty() {
+        section += &example(call);
+    }
+    if let Some(parameters) = about["parameters"].as_array() {
         let row = |parameter: &Value| {
             let name = format!("<code>{}</code>", escaped(text(parameter, "name")));
             let place = format!("{}: {}", text(parameter, "in"), kind(&parameter["schema"]));
             [name, place, prose(text(parameter, "description"))]
         };
-        section += &table(["Parameter", "Value", "Meaning"], parameters.iter().map(row));
+        section += &folded(
+            "Parameters",
+            &table(["Parameter", "Value", "Meaning"], parameters.iter().map(row)),
+        );
     }
-    let body = &call["requestBody"]["content"]["application/json"];
+    let body = &about["requestBody"]["content"]["application/json"]["schema"];
     if !body.is_null() {
-        let _ = writeln!(section, "<p>Body: {}</p>", kind(&body["schema"]));
-        let mut path = path.to_owned();
-        for parameter in call["parameters"].as_array().into_iter().flatten() {
-            path = path.replace(&format!("{{{}}}", text(parameter, "name")), text(parameter, "example"));
-        }
-        for (_, example) in members(&body["examples"]) {
-            let command = format!("curl -X {method} http://127.0.0.1:8000{path} -d '{}'", example["value"]);
-            let _ = writeln!(section, "<pre><code>{}</code></pre>", escaped(&command));
-        }
+        let named = document
+            .pointer(text(body, "$ref").trim_start_matches('#'))
+            .filter(|_| body["$ref"].is_string());
+        section += &folded("Body", &object(named.unwrap_or(body)));
     }
     // The common responses are shown once.
-    let own = members(&call["responses"]).filter(|(_, response)| response["$ref"].is_null());
-    section + &responses(own)
+    let own = members(&about["responses"]).filter(|(_, response)| response["$ref"].is_null());
+    section + &folded("Responses", &responses(own)) + "</section>\n"
 }
 
 /// The responses by status.
@@ -124,9 +209,9 @@ fn responses<'v>(all: impl Iterator<Item = (&'v String, &'v Value)>) -> String {
     table(["Status", "Body", "Meaning"], all.map(row))
 }
 
-/// One of the named objects.
-fn object(name: &str, schema: &Value) -> String {
-    let mut section = format!("<h3 id=\"{name}\">{name}</h3>\n");
+/// A schema with its fields.
+fn object(schema: &Value) -> String {
+    let mut section = String::new();
     if !text(schema, "description").is_empty() {
         let _ = writeln!(section, "<p>{}</p>", prose(text(schema, "description")));
     }
@@ -153,7 +238,10 @@ fn object(name: &str, schema: &Value) -> String {
 
 /// A table. The cells are HTML.
 pub(super) fn table(head: [&str; 3], rows: impl Iterator<Item = [String; 3]>) -> String {
-    let row = |cells: [String; 3]| format!("<tr>{}</tr>\n", cells.map(|cell| format!("<td>{cell}</td>")).concat());
+    let row = |cells: [String; 3]| {
+        let [name, value, meaning] = cells;
+        format!("<tr><td>{name}</td><td>{value}</td><td class=\"long\">{meaning}</td></tr>\n")
+    };
     let head = head.map(|cell| format!("<th>{cell}</th>")).concat();
     format!(
         "<table>\n<thead><tr>{head}</tr></thead>\n<tbody>\n{}</tbody>\n</table>\n",
@@ -164,7 +252,7 @@ pub(super) fn table(head: [&str; 3], rows: impl Iterator<Item = [String; 3]>) ->
 /// The kind of a value in words, as HTML.
 fn kind(schema: &Value) -> String {
     if let Some(name) = text(schema, "$ref").rsplit('/').next().filter(|name| !name.is_empty()) {
-        return format!("<a href=\"#{name}\">{name}</a>");
+        return format!("<a href=\"/docs/{name}\">{name}</a>");
     }
     for joined in ["anyOf", "oneOf", "allOf"] {
         if let Some(kinds) = schema[joined].as_array() {
@@ -190,5 +278,28 @@ fn kind(schema: &Value) -> String {
         ("array", items, _) if !items.is_null() => format!("array of {}", kind(items)),
         ("object", _, values) if values.is_object() => format!("map of {}", kind(values)),
         _ => types,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::openapi::document::DOCUMENT;
+
+    #[test]
+    fn every_operation_is_on_one_page() {
+        let paths = members(&DOCUMENT["paths"]).flat_map(|(_, methods)| members(methods));
+        let webhooks = members(&DOCUMENT["webhooks"]).map(|(name, _)| format!("webhook:{name}"));
+        let mut all: Vec<String> = paths
+            .map(|(_, call)| text(call, "operationId").to_owned())
+            .chain(webhooks)
+            .collect();
+        let mut listed: Vec<&str> = RESOURCES
+            .iter()
+            .flat_map(|resource| resource.operations.split(' '))
+            .collect();
+        all.sort_unstable();
+        listed.sort_unstable();
+        assert_eq!(listed, all);
     }
 }

@@ -23,6 +23,11 @@ static DOCS: Operation = Operation {
     summary: "Show the API reference",
     ..Operation::public("/docs")
 };
+static DOCS_PAGE: Operation = Operation {
+    id: "docsPage",
+    summary: "Show a page of the API reference",
+    ..Operation::public("/docs/{name}")
+};
 static PROBLEMS: Operation = Operation {
     id: "problems",
     summary: "List the problem codes",
@@ -39,8 +44,20 @@ pub(crate) fn routes<S: RouteState>() -> Routes<S> {
     Routes::default()
         .route(&OPENAPI, openapi)
         .route(&DOCS, docs)
+        .route(&DOCS_PAGE, docs_page)
         .route(&PROBLEMS, problems)
         .route(&PROBLEM, problem)
+}
+
+struct PageName(String);
+
+impl PathParameter for PageName {
+    const DESCRIPTION: &str = "A resource, or the name of a schema.";
+    const EXAMPLE: &str = "tasks";
+
+    fn parse(text: String) -> Result<Self, ApiError> {
+        Ok(Self(text))
+    }
 }
 
 impl PathParameter for Code {
@@ -63,7 +80,18 @@ async fn openapi<S>(_: State<Arc<S>>) -> Result<JsonBytes<Map<String, Value>>, A
 }
 
 async fn docs<S>(_: State<Arc<S>>) -> Result<Html<200>, ApiError> {
-    Ok(Html::new("xcron API", &operations::html(&DOCUMENT)))
+    Ok(Html::new("/docs", "Introduction", &operations::index(&DOCUMENT)))
+}
+
+async fn docs_page<S>(
+    _: State<Arc<S>>,
+    name: Result<Path<PageName>, ApiError>,
+) -> Result<Either<Html<200>, Html<404>>, ApiError> {
+    let name = name.map(|Path(PageName(name))| name).unwrap_or_default();
+    Ok(match operations::page(&DOCUMENT, &name) {
+        Some((title, body)) => Either::Left(Html::new(&format!("/docs/{name}"), title, &body)),
+        None => Either::Right(Html::new("", "Unknown page", "<h1>Unknown page</h1>\n")),
+    })
 }
 
 async fn problems<S>(_: State<Arc<S>>) -> Result<Html<200>, ApiError> {
@@ -72,7 +100,11 @@ async fn problems<S>(_: State<Arc<S>>) -> Result<Html<200>, ApiError> {
         [link, code.status().to_string(), escaped(code.title())]
     };
     let table = operations::table(["Code", "Status", "Meaning"], Code::ALL.iter().map(row));
-    Ok(Html::new("Problems", &format!("<h1>Problems</h1>\n{table}")))
+    Ok(Html::new(
+        "/problems",
+        "Problems",
+        &format!("<div class=\"head\"><h1>Problems</h1></div>\n<section class=\"card flush\">{table}</section>\n"),
+    ))
 }
 
 async fn problem<S>(
@@ -81,7 +113,7 @@ async fn problem<S>(
 ) -> Result<Either<Html<200>, Html<404>>, ApiError> {
     let Some(Path(code)) = code.ok().filter(|Path(code)| Code::ALL.contains(code)) else {
         let body = "<h1>Unknown problem code</h1>\n<p><a href=\"/problems\">All problem codes</a></p>\n";
-        return Ok(Either::Right(Html::new("Unknown problem code", body)));
+        return Ok(Either::Right(Html::new("/problems", "Unknown problem code", body)));
     };
     let example = Problem::new(code.clone(), "...");
     let retry = match example.retry {
@@ -94,13 +126,13 @@ async fn problem<S>(
         Certainty::NotDone => "The request had no effect.",
     };
     let body = format!(
-        "<h1>{}</h1>\n<p><code>{code}</code>, status {}</p>\n<p>{}</p>\n<h2>What to do</h2>\n<p>{}</p>\n<p>{effect} {retry}</p>\n\
-         <h2>Example</h2>\n<pre><code>{}</code></pre>\n",
+        "<div class=\"head\"><h1>{}</h1></div>\n<section class=\"card\"><p><code>{code}</code>, status {}</p>\n<p>{}</p>\n<h2>What to do</h2>\n<p>{}</p>\n<p>{effect} {retry}</p>\n\
+         <h2>Example</h2>\n<pre>{}</pre></section>\n",
         escaped(code.title()),
         code.status(),
         prose(code.explanation()),
         prose(code.advice()),
         escaped(&serde_json::to_string_pretty(&example).expect("plain structs always encode")),
     );
-    Ok(Either::Left(Html::new(code.title(), &body)))
+    Ok(Either::Left(Html::new("/problems", code.title(), &body)))
 }

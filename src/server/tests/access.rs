@@ -36,6 +36,7 @@ fn these_calls_alone_need_no_token() {
         "/readyz",
         "/openapi.json",
         "/docs",
+        "/docs/{name}",
         "/problems",
         "/problems/{code}",
     ];

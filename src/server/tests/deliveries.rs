@@ -1,13 +1,15 @@
-//! Groups that take every rule and calendar, and have had no alert yet.
+//! Groups that take every rule and calendar, and have had no alert yet, and a target for test calls.
 
 use xcron_cluster::peer::BoxFuture;
 use xcron_cluster::router::CallResult;
 use xcron_cluster::router::alerts::AlertCalls;
 use xcron_cluster::router::calendars::CalendarCalls;
-use xcron_core::alert::rows::Delivery;
+use xcron_core::alert::rows::{Delivery, KeptMessage};
 use xcron_core::calendar::CalendarId;
 use xcron_core::directory::Directory;
 use xcron_core::op::calendar::CalendarUpdate;
+use xcron_core::retry::{TargetAnswer, Wish};
+use xcron_fire::deliver::{Attempt, Deliver, Delivered, Delivering, MaySend};
 use xcron_types::id::GroupId;
 
 pub(super) struct FakeAlerts;
@@ -20,6 +22,10 @@ impl AlertCalls for FakeAlerts {
     fn deliveries<'a>(&'a self, _namespace: &'a str) -> BoxFuture<'a, CallResult<Vec<Delivery>>> {
         Box::pin(async { Ok(Vec::new()) })
     }
+
+    fn messages<'a>(&'a self, _namespace: &'a str, _rule: &'a str) -> BoxFuture<'a, CallResult<Vec<KeptMessage>>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
 }
 
 impl CalendarCalls for FakeAlerts {
@@ -29,5 +35,20 @@ impl CalendarCalls for FakeAlerts {
 
     fn users(&self, _id: CalendarId) -> BoxFuture<'_, CallResult<u64>> {
         Box::pin(async { Ok(0) })
+    }
+}
+
+/// Responds to every callback with 200.
+#[derive(Debug)]
+pub(crate) struct FakeTarget;
+
+impl Deliver for FakeTarget {
+    fn deliver(&self, _attempt: Attempt, _may_send: MaySend) -> Delivering {
+        let answer = TargetAnswer::Status {
+            code: 200,
+            retry_after_ms: None,
+            wish: Wish::Nothing,
+        };
+        Box::pin(async move { Delivered::Ended { answer, is_sent: true } })
     }
 }

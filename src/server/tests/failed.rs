@@ -14,6 +14,7 @@ pub(super) fn failures(pages: &[Vec<TaskView>], (from, before_ms): (DueCursor, u
             outcome: *outcome,
             labels: view.state.extract.labels.clone(),
             target: view.state.target,
+            origin: xcron_core::origin::origin_text(&view.task.definition.callback.url),
         };
         view.state.failed.iter().map(fire).collect::<Vec<_>>()
     };

@@ -201,7 +201,7 @@ async fn invalid_list_parameters_are_refused_by_name() {
     for (query, part) in [
         ("limit=3", "unknown parameter \"limit\""),
         ("status=done", "invalid `status` \"done\""),
-        ("order=name", "invalid `order` \"name\""),
+        ("order=size", "invalid `order` \"size\""),
         ("page_size=0", "from 1 to 1000"),
         ("page_size=1&page_size=2", "given only once"),
         ("label=team", "invalid `label` \"team\""),

@@ -1,8 +1,6 @@
-//! The pages for people: every link leads somewhere, and only their own style sheet is allowed.
+//! The pages for people: every link leads somewhere, and only the dashboard's style sheet is allowed.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
 
 use super::*;
 use xcron_types::problem::Code;
@@ -21,27 +19,26 @@ async fn every_link_of_the_pages_leads_somewhere() {
         let request = request(Method::GET, path).header("accept", "text/html,*/*");
         send(&app, request.body(Body::empty()).expect("a request")).await
     };
-    let mut links = 0;
-    for path in ["/docs", "/problems", "/problems/unknown"] {
-        let shown = page(path).await;
-        assert_eq!(shown.status, StatusCode::OK, "{path}");
-        let style = between(&shown.text, "<style>", "</style>")[0];
-        let digest = STANDARD.encode(Sha256::digest(style));
-        let policy = shown.headers["content-security-policy"].to_str().expect("text");
-        assert!(
-            policy.starts_with(&format!("default-src 'none'; style-src 'sha256-{digest}'")),
-            "{policy}"
-        );
-        for link in between(&shown.text, "href=\"", "\"") {
-            links += 1;
-            assert!(link.starts_with(['/', '#']), "{link} is on another host");
-            match link.strip_prefix('#') {
-                Some(id) => assert!(shown.text.contains(&format!("id=\"{id}\"")), "{path}: {link}"),
-                None => assert_eq!(page(link).await.status, StatusCode::OK, "{path}: {link}"),
+    let (mut pages, mut links) = (BTreeMap::new(), vec!["/docs".to_owned()]);
+    while let Some(link) = links.pop() {
+        assert!(link.starts_with('/'), "{link} is on another host");
+        let (path, id) = link.split_once('#').unwrap_or((&link, ""));
+        if !pages.contains_key(path) {
+            let shown = page(path).await;
+            assert_eq!(shown.status, StatusCode::OK, "{path}");
+            if path.starts_with("/docs") || path.starts_with("/problems") {
+                let policy = shown.headers["content-security-policy"].to_str().expect("text");
+                assert!(policy.starts_with("default-src 'none'; style-src 'self';"), "{policy}");
+                let own = between(&shown.text, "href=\"", "\"")
+                    .into_iter()
+                    .filter(|link| !link.starts_with("/assets/"));
+                links.extend(own.map(str::to_owned));
             }
+            pages.insert(path.to_owned(), shown.text);
         }
+        assert!(id.is_empty() || pages[path].contains(&format!("id=\"{id}\"")), "{link}");
     }
-    assert!(links > 150, "{links}");
+    assert!(pages.len() > 150, "{}", pages.len());
 }
 
 #[tokio::test]

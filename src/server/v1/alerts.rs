@@ -1,16 +1,23 @@
 //! `/v1/alerts`: the alert rules. `core/rule.rs` has their meaning.
 
+use std::cmp::Reverse;
+
 use axum::extract::State;
 
 use crate::auth::audit::Change;
-use crate::http::{ApiError, Context, Extended, Json, Operation, Path, PathParameter, Routes};
+use crate::auth::url_visibility::Sight;
+use crate::http::call::{timed_out, within};
+use crate::http::error::read_error;
+use crate::http::{ApiError, Context, Extended, Json, Operation, Path, PathParameter, READS, Routes};
 use crate::v1::directory::{Editor, fresh, newest};
 use crate::{ApiState, Shared};
+use xcron_core::alert::rows::KeptMessage;
+use xcron_core::channel::notification;
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::flow::{flow_key, parts_of};
 use xcron_core::form::rule::{read, show};
 use xcron_core::rule::Rule;
-use xcron_types::alerts::{Alert, AlertDefinition, AlertList, Removed};
+use xcron_types::alerts::{Alert, AlertDefinition, AlertList, AlertMessageList, ListedMessage, Removed};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
@@ -22,6 +29,7 @@ pub(crate) fn routes() -> Routes {
         .route(&GET, get)
         .route(&PUT, put)
         .route(&DELETE, delete)
+        .route(&MESSAGES, messages)
 }
 
 struct RuleName(String);
@@ -120,6 +128,46 @@ async fn delete(
         deleted: true,
         unconfirmed_groups: spread(&api, &editor).await?,
     }))
+}
+
+static MESSAGES: Operation = Operation {
+    id: "listAlertMessages",
+    summary: "List an alert rule's latest messages",
+    problems: &[READS, &[Code::AlertNotFound]],
+    ..Operation::get("/v1/alerts/{name}/messages")
+};
+
+async fn messages(
+    State(api): Shared,
+    Context { limit, .. }: Context,
+    sight: Sight,
+    Path(RuleName(name)): Path<RuleName>,
+    namespace: Namespace,
+) -> Result<Json<AlertMessageList>, ApiError> {
+    find(&*fresh(&api, limit).await?, &flow_key(&namespace, &name))?;
+    let kept = within(limit, api.alerts.messages(namespace.as_str(), &name)).await;
+    let kept = kept.ok_or_else(|| timed_out(limit, "could not read the messages", "retry"))?;
+    let mut kept = kept.map_err(|failed| read_error(failed, "name"))?;
+    kept.sort_by_key(|kept| Reverse(kept.message.created_ms));
+    let listed = |mut kept: KeptMessage| {
+        for event in kept
+            .message
+            .events
+            .samples
+            .iter_mut()
+            .filter(|_| sight == Sight::Masked)
+        {
+            event.excerpt.clear();
+        }
+        ListedMessage {
+            channel: kept.channel,
+            sent_at: kept.sent_ms.map(Timestamp::from_millis),
+            error: kept.failure,
+            message: notification(&kept.message, None),
+        }
+    };
+    let messages = kept.into_iter().map(listed).collect();
+    Ok(Json(AlertMessageList { messages }))
 }
 
 /// Gives the changed rules to every group, and returns those that may lack them.

@@ -118,6 +118,7 @@ async fn failed(
     let fires = fires.map(|fire| FailedFire {
         task: fire.task.id().to_owned(),
         namespace: fire.task.namespace().to_owned(),
+        target: fire.origin.clone(),
         outcome: show::outcome(&fire.outcome, fire.task.key()),
     });
     let page = FailedPage {

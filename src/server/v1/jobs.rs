@@ -20,7 +20,9 @@ use crate::{ApiState, Shared};
 use xcron_cluster::router::jobs::{CancelRuns, JobCalls};
 use xcron_cluster::router::{Failed, NotDone};
 use xcron_core::intent::Condition;
+use xcron_core::op::job::JobTicket;
 use xcron_core::task::{Definition, HIDDEN, StoredReport};
+use xcron_fire::deliver::ReportTo;
 use xcron_fire::jobs::ReportUrls;
 use xcron_runtime::clock::Clock;
 use xcron_types::id::FireId;
@@ -51,6 +53,10 @@ impl Jobs {
             has_public_url,
             rate: RequestRate::new(per_second, clock),
         }
+    }
+
+    pub(super) fn report_to(&self, ticket: &JobTicket) -> ReportTo {
+        self.urls.headers(ticket)
     }
 
     /// Refuses a task whose jobs would not know where to report.

@@ -1,9 +1,11 @@
-//! `GET /v1/tasks`: pages of tasks from the whole cluster, in stored order, by next run, or by creation time.
+//! `GET /v1/tasks`: pages of tasks from the whole cluster, in stored order, by next run, by creation time or by name.
 
 use std::fmt;
 use std::time::Duration;
 
 use axum::extract::State;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hyper::Uri;
 
 use crate::auth::url_visibility::Sight;
@@ -12,20 +14,22 @@ use crate::http::error::read_error;
 use crate::http::{ApiError, Context, JsonBytes, Operation, Page, Query, READS, Routes, next_page};
 use crate::v1::page_tokens::PageTokens;
 use crate::v1::paging::{due_text, incomplete, read_due, target};
-use crate::v1::tasks::view;
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{self, CallResult, Consistency, Cursor, DueCursor, Failed, Missing, NotDone, task_bytes};
 use xcron_core::secondary_index::{self, Facet, FoundBy, label as label_hash};
 use xcron_core::target::Target;
 use xcron_core::task::{Definition, Life, TaskView};
 use xcron_types::common::PageQuery;
-use xcron_types::id::{GroupId, Namespace, TaskId};
+use xcron_types::id::{GroupId, Namespace, TaskId, TaskKey};
 use xcron_types::json::{Timestamp, one_of};
-use xcron_types::limits::LIST_PAGE_BYTES_MAX;
+use xcron_types::limits::{DETAILED_TASKS_MAX, LIST_PAGE_BYTES_MAX, NAME_CHARS_MAX};
 use xcron_types::problem::Code;
-use xcron_types::tasks::{self, Health, KindFilter, ListOrder, StatusFilter, TaskPage};
+use xcron_types::tasks::{self, Health, KindFilter, ListDetails, ListOrder, StatusFilter, TaskPage};
 
-mod created;
+mod count;
+mod details;
+mod scan;
+mod sorted;
 
 /// After this time a page is sent with the tasks that it has. Few tasks may match, or some groups may not respond.
 const PAGE_TIME: Duration = Duration::from_secs(1);
@@ -33,7 +37,7 @@ const PAGE_TIME: Duration = Duration::from_secs(1);
 const MATCHING_PAGE: usize = 250;
 
 pub(super) fn routes() -> Routes {
-    Routes::default().route(&LIST, list)
+    Routes::default().route(&LIST, list).merge(count::routes())
 }
 
 static LIST: Operation = Operation {
@@ -62,6 +66,8 @@ struct Filter {
     due_before_ms: Option<u64>,
     health: Option<Health>,
     owner: Option<String>,
+    /// In lower case.
+    search: Option<String>,
 }
 
 /// Page tokens depend on this text, so it is frozen. A newer field appears only if it is set.
@@ -85,6 +91,9 @@ impl fmt::Debug for Filter {
         if let Some(owner) = &self.owner {
             text.field("owner", owner);
         }
+        if let Some(search) = &self.search {
+            text.field("search", search);
+        }
         text.finish()
     }
 }
@@ -95,6 +104,8 @@ enum Position {
     Stored(Cursor),
     Due(DueCursor),
     Created(DueCursor),
+    /// A name in lower case, and a task.
+    Name(String, TaskKey),
 }
 
 /// The tasks of one page, as they are stored.
@@ -114,6 +125,7 @@ async fn list(
     namespace: Namespace,
     Query(filter): Query<tasks::Filter>,
     Query(page): Query<PageQuery>,
+    Query(details): Query<ListDetails>,
 ) -> Result<Page<JsonBytes<TaskPage>>, ApiError> {
     let filter = Filter::new(namespace, filter)?;
     let tokens = PageTokens::new(&api, format!("{:x} {filter:?}", api.cluster.id()));
@@ -121,32 +133,50 @@ async fn list(
         Some(token) => tokens.read(token, Position::read)?,
         None => filter.first(),
     };
-    let page = within(limit, find(&api, &filter, from, page.size())).await;
+    let is_detailed = details != ListDetails::default();
+    let page_size = page
+        .size()
+        .min(if is_detailed { DETAILED_TASKS_MAX } else { usize::MAX });
+    let page = within(limit, find(&api, &filter, from, page_size)).await;
     let page = page.ok_or_else(|| timed_out(limit, "could not read the tasks", "retry"))??;
-    let (json, token) = encode(page, &tokens, sight)?;
+    let views = page.tasks.iter().map(|(_, view)| view).collect();
+    let mut outcomes = details::outcomes(&api, views, details).await.into_iter();
+    let show = |view: &TaskView| details::task(view, outcomes.next().flatten(), details, sight);
+    let (json, token) = encode(page, &tokens, show)?;
     Ok(Page(JsonBytes::new(json), token.map(|token| next_page(&uri, &token))))
 }
 
 async fn find(api: &ApiState, filter: &Filter, from: Position, page_size: usize) -> Result<StoredPage, ApiError> {
     match from {
         Position::Stored(from) => stored(api, filter, from, page_size).await,
-        Position::Created(from) => created::created(api, filter, from, page_size).await,
+        Position::Created(from) => sorted::by_creation(api, filter, from, page_size).await,
+        Position::Name(name, key) => sorted::by_name(api, filter, (name, key), page_size).await,
         Position::Due(from) => {
-            let before_ms = filter.due_before_ms.unwrap_or(u64::MAX);
-            let found = (api.tasks)
-                .next_dues_of(&filter.namespace, from, before_ms, page_size)
-                .await;
-            let matching = found.tasks.into_iter().filter(|task| filter.matches(task));
-            let placed = |view: TaskView| {
-                let (at_ms, key) = (view.state.next_start_ms()?, view.task.id.key());
-                Some((Position::Due(DueCursor { at_ms, key }), view))
-            };
-            Ok(StoredPage {
-                tasks: matching.filter_map(placed).collect(),
-                next: found.next.map(Position::Due),
-                missing: found.missing,
-            })
+            let page = due(api, filter, from, page_size).await;
+            // In the due index, a few recurring tasks can lie among millions of one-shots.
+            let is_sparse = page.next.is_some() && page.tasks.len() < page_size.div_ceil(2);
+            if is_sparse && filter.is_periodic == Some(true) {
+                return Ok(sorted::by_start(api, filter, from, page_size).await.unwrap_or(page));
+            }
+            Ok(page)
         }
+    }
+}
+
+async fn due(api: &ApiState, filter: &Filter, from: DueCursor, page_size: usize) -> StoredPage {
+    let before_ms = filter.due_before_ms.unwrap_or(u64::MAX);
+    let found = (api.tasks)
+        .next_dues_of(&filter.namespace, from, before_ms, page_size)
+        .await;
+    let matching = found.tasks.into_iter().filter(|task| filter.matches(task));
+    let placed = |view: TaskView| {
+        let (at_ms, key) = (view.state.next_start_ms()?, view.task.id.key());
+        Some((Position::Due(DueCursor { at_ms, key }), view))
+    };
+    StoredPage {
+        tasks: matching.filter_map(placed).collect(),
+        next: found.next.map(Position::Due),
+        missing: found.missing,
     }
 }
 
@@ -193,13 +223,17 @@ async fn stored(api: &ApiState, filter: &Filter, mut from: Cursor, page_size: us
 
 /// Encodes a [`TaskPage`] task by task, and returns its token. Escapes can make a task's JSON six times as large as the task, so the
 /// page may end earlier here.
-fn encode(mut page: StoredPage, tokens: &PageTokens<'_>, sight: Sight) -> Result<(Vec<u8>, Option<String>), ApiError> {
+fn encode(
+    mut page: StoredPage,
+    tokens: &PageTokens<'_>,
+    mut show: impl FnMut(&TaskView) -> Result<tasks::Task, ApiError>,
+) -> Result<(Vec<u8>, Option<String>), ApiError> {
     const START: &[u8] = br#"{"tasks":["#;
     let mut json = START.to_vec();
     for (index, (position, stored)) in page.tasks.into_iter().enumerate() {
         let before = json.len();
         json.extend((index > 0).then_some(b','));
-        serde_json::to_writer(&mut json, &view::task(&stored, sight)?).expect("a task always encodes");
+        serde_json::to_writer(&mut json, &show(&stored)?).expect("a task always encodes");
         if index > 0 && json.len() - START.len() >= LIST_PAGE_BYTES_MAX {
             json.truncate(before);
             page.next = Some(position);
@@ -238,6 +272,10 @@ impl Filter {
             let names = one_of(&Health::ALL.map(|(name, _)| name));
             return Err(ApiError::malformed(format!("invalid `health`: must be {names}")));
         }
+        if (given.search.as_ref()).is_some_and(|text| text.chars().count() > NAME_CHARS_MAX) {
+            let message = format!("`search` must have at most {NAME_CHARS_MAX} characters");
+            return Err(ApiError::malformed(message));
+        }
         Ok(Self {
             health: given.health,
             status: given.status,
@@ -246,6 +284,7 @@ impl Filter {
             target: target(&namespace, given.target.as_deref())?,
             flow: given.flow,
             owner: given.owner,
+            search: given.search.map(|text| text.to_lowercase()),
             id_prefix: given.id_prefix.unwrap_or_default(),
             labels: given.label.into_iter().map(|label| (label.name, label.value)).collect(),
             order,
@@ -264,6 +303,7 @@ impl Filter {
             Some(StatusFilter::Finished) => state.life == Life::Finished,
         };
         let Definition {
+            name,
             labels,
             schedule,
             flow,
@@ -280,6 +320,20 @@ impl Filter {
             && (self.owner.is_none() || self.owner.as_deref() == owner.as_deref())
             && view.task.id.id().starts_with(&self.id_prefix)
             && self.labels.iter().all(|wanted| labels.contains(wanted))
+            && (self.search.as_ref()).is_none_or(|text| {
+                [view.task.id.id(), name]
+                    .iter()
+                    .any(|own| own.to_lowercase().contains(text))
+            })
+    }
+
+    /// The task's place in the order of `due`, if that has it in the filter's range.
+    fn start_of(&self, view: &TaskView) -> Option<DueCursor> {
+        let range = self.due_after_ms.unwrap_or(0)..self.due_before_ms.unwrap_or(u64::MAX);
+        let is_listed = view.state.life == Life::Pending && view.state.pause.is_none();
+        let at_ms = (view.state.next_start_ms()).filter(|at_ms| is_listed && range.contains(at_ms))?;
+        let key = view.task.id.key();
+        Some(DueCursor { at_ms, key })
     }
 
     /// What is read instead of all tasks. `None`: all tasks of the namespace. Of several filters the one with the fewest tasks is
@@ -344,6 +398,7 @@ impl Filter {
             ListOrder::Id => Position::Stored(Cursor::default()),
             ListOrder::Due => Position::Due(DueCursor::at(self.due_after_ms.unwrap_or(0))),
             ListOrder::Created => Position::Created(DueCursor::at(0)),
+            ListOrder::Name => Position::Name(String::new(), TaskKey([0; 16])),
         }
     }
 }
@@ -354,6 +409,7 @@ impl Position {
             Self::Stored(cursor) => format!("i.{cursor}"),
             Self::Due(due) => format!("d.{}", due_text(*due)),
             Self::Created(place) => format!("c.{}", due_text(*place)),
+            Self::Name(name, key) => format!("n.{}", URL_SAFE_NO_PAD.encode([&key.0, name.as_bytes()].concat())),
         }
     }
 
@@ -362,6 +418,11 @@ impl Position {
             ("i", cursor) => Some(Self::Stored(cursor.parse().ok()?)),
             ("d", due) => read_due(due).map(Self::Due),
             ("c", place) => read_due(place).map(Self::Created),
+            ("n", place) => {
+                let bytes = URL_SAFE_NO_PAD.decode(place).ok()?;
+                let (key, name) = bytes.split_first_chunk()?;
+                Some(Self::Name(str::from_utf8(name).ok()?.to_owned(), TaskKey(*key)))
+            }
             _ => None,
         }
     }

@@ -98,7 +98,8 @@ async fn get(
     QueryFirst(query): QueryFirst<ReadQuery>,
 ) -> Result<Tagged<Json<Task>>, ApiError> {
     let consistency = query.consistency.unwrap_or_default();
-    let task = view::task(&call::show(&api, context.limit, id, consistency, "id").await?, sight)?;
+    let stored = call::show(&api, context.limit, id, consistency, "id").await?;
+    let task = view::described(&stored, sight, query.describe)?;
     Ok(Tagged(task.revision, Json(task)))
 }
 

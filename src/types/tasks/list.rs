@@ -1,11 +1,14 @@
 //! Lists of tasks.
 
+use std::collections::BTreeMap;
+
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use crate::common::{Label, MissingGroup, Page};
-use crate::json::Timestamp;
-use crate::limits::{TASK_ID_BYTES_MAX, URL_BYTES_MAX};
+use crate::explain::TextLanguage;
+use crate::json::{Bounded, Timestamp};
+use crate::limits::{LISTED_OUTCOMES_MAX, NAME_CHARS_MAX, SORTED_TASKS_MAX, TASK_ID_BYTES_MAX, URL_BYTES_MAX};
 use crate::named_enum;
 use crate::task::ID_PATTERN;
 use crate::tasks::Task;
@@ -25,6 +28,10 @@ pub struct Filter {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = TASK_ID_BYTES_MAX), example = &"order-")]
     pub id_prefix: Option<String>,
+    /// Only tasks whose id or name contains this, in upper or lower case. It has no index, so combine it with another filter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = NAME_CHARS_MAX), example = &"clearing")]
+    pub search: Option<String>,
     /// Only tasks that have all of these labels, each as `name=value`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "one_or_more_labels", example = &"team=billing")]
@@ -124,6 +131,7 @@ named_enum! {
 
 named_enum! {
     /// `id`: a stable but arbitrary order. `due`: by the next run, without paused and finished tasks. `created`: oldest first.
+    /// `name`: alphabetical, by the name or else the id.
     #[derive(Default)]
     pub enum ListOrder {
         /// By a hash of the id, as the tasks are stored.
@@ -133,7 +141,45 @@ named_enum! {
         Due = "due",
         /// By creation time, oldest first.
         Created = "created",
+        /// By the name or else the id, ignoring case.
+        Name = "name",
     }
+}
+
+/// What a list adds to each task.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ListDetails {
+    /// Fill `outcomes` with up to this many, from the history. A page then has at most 100 tasks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = 10)]
+    pub outcomes: Option<Bounded<1, LISTED_OUTCOMES_MAX>>,
+    /// Add `schedule_text` in this language. A page then has at most 100 tasks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = &"en")]
+    pub describe: Option<TextLanguage>,
+}
+
+/// How far a count goes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CountQuery {
+    /// Stop after reading about this many tasks. Defaults to 10,000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = 1000)]
+    pub limit: Option<Bounded<1, { SORTED_TASKS_MAX as u64 }>>,
+}
+
+/// How many tasks match a filter.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TaskCounts {
+    /// The number of tasks.
+    pub total: u64,
+    /// The same for each `health` that any of them has.
+    pub health: BTreeMap<String, u64>,
+    /// Whether the numbers are lower bounds, because the count stopped at its limit.
+    pub more: bool,
+    /// The groups whose tasks are not counted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub incomplete: Vec<MissingGroup>,
 }
 
 /// A page of tasks.

@@ -12,7 +12,6 @@ use crate::harness::sink::Sink;
 async fn forms_do_what_they_say_and_no_more() {
     let (cluster, sink) = (Cluster::start(1).await, Sink::start().await);
     let mut browser = cluster.client(0).with_cookies("");
-    // A node that has just started fires nothing for some seconds, and a test call does not wait for that.
     edit(&mut browser, &sink).await;
     test_call(&mut browser, &sink).await;
     bulk(&mut browser, &sink).await;
@@ -39,30 +38,10 @@ async fn forms_do_what_they_say_and_no_more() {
 }
 
 async fn test_call(browser: &mut Client, sink: &Sink) {
-    let fields = [
-        ("do", "test"),
-        ("url", &sink.url("/fail")),
-        ("headers", "x-a: b"),
-        ("test_key", "k"),
-    ];
+    let fields = [("do", "test"), ("url", &sink.url("/fail")), ("headers", "x-a: b")];
     let shown = submit(browser, "/new", &fields).await.0.text();
-    assert!(shown.contains("Test request: failed (http_500)"), "{shown}");
+    assert!(shown.contains("Failed after") && shown.contains("HTTP 500"), "{shown}");
     assert_eq!(sink.arrivals().last().expect("one").headers["x-a"], "b");
-    assert!(!shows(browser, "/tasks", "/tasks/order").await.contains("test request"));
-    assert!(
-        submit(browser, "/new", &fields)
-            .await
-            .0
-            .text()
-            .contains("has already been sent")
-    );
-    shows(browser, "/", "The last callback to").await;
-    shows(
-        browser,
-        "/?namespace=other",
-        "Callbacks are failing in namespace default",
-    )
-    .await;
     shows(browser, "/failed", "No failed runs").await;
 }
 
@@ -71,6 +50,12 @@ async fn edit(browser: &mut Client, sink: &Sink) {
     let task = |path| json!({"schedule": {"after": "1s"}, "callback": {"url": sink.url(path), "body": {}}, "delivery": "at_most_once"});
     call(browser, Method::PUT, "/v1/tasks/order", task("/fail")).await;
     shows(browser, "/failed", "/tasks/order").await;
+    shows(
+        browser,
+        "/?namespace=other",
+        "Callbacks are failing in namespace default",
+    )
+    .await;
     let mut send = async |path, compared: &str| {
         let fields = [
             ("do", "save"),

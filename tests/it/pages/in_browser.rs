@@ -33,33 +33,32 @@ async fn a_person_works_with_a_cluster_while_its_nodes_die() {
 
 async fn life_of_a_task(browser: &mut Browser, nodes: &[String], sink: &Sink) {
     browser.open(&format!("{}/new?kind=every", nodes[0])).await;
-    browser.write("[name=value]", "1s").await;
+    browser.write("[name=every]", "1s").await;
     browser.shows("#preview", "Runs every 1s").await;
     browser.write("[name=url]", &sink.url("/ok")).await;
     browser.write("[name=id]", "watched").await;
     browser.press("[value=create]").await;
-    browser.shows("#explain", "delivered at").await;
+    browser.shows("#fires", "Delivered").await;
     // Each node shows the fires, whichever has made them.
     for node in nodes {
         browser.open(node).await;
-        browser.shows("#reasons", "http_2xx").await;
         browser
-            .until("document.querySelector('.chart rect') && document.querySelector('.heat .shade5')")
+            .until("document.querySelector('.chart rect') && document.querySelector('#day .bars rect')")
             .await;
     }
     browser.write("body", "?").await;
     browser.press("dialog button").await;
-    browser.write("body", "gt").await;
-    browser.shows("h1", "Tasks").await;
+    browser.write("body", "gs").await;
+    browser.shows("h1", "Schedules").await;
     browser.press("td a").await;
-    browser.press("details:has([value=pause]) summary").await;
-    browser.write("[name=note]", "the bank is closed").await;
-    browser.press("[value=pause]").await;
-    browser.shows("#explain", "the bank is closed").await;
+    browser.press("#actions [value^=pause]").await;
+    browser.write("dialog [name=note]", "the bank is closed").await;
+    browser.press("dialog .primary").await;
+    browser.shows("#state", "the bank is closed").await;
     browser.press("[value=resume]").await;
-    browser.shows("#state", "pending").await;
-    browser.press("details:has([value=delete]) summary").await;
-    browser.press("[value=delete]").await;
+    browser.shows("#state", "Healthy").await;
+    browser.press("[value^=delete]").await;
+    browser.press("dialog .danger").await;
     browser.shows("main", "Task deleted").await;
 }
 
@@ -71,15 +70,15 @@ async fn failed_fire(browser: &mut Browser, node: &str, sink: &Sink) {
         ))
         .await;
     browser.press("[value=create]").await;
-    browser.shows("#fires", "http_500").await;
+    browser.shows("#fires", "HTTP 500").await;
     eventually("the fire is listed", async || {
         browser.open(&format!("{node}/failed")).await;
         (browser.value("document.querySelector('[name=fire]') != null").await == true).then_some(())
     })
     .await;
-    browser.press("[name=fire]").await;
+    browser.press("#select-all").await;
     browser.press("[value=marked]").await;
-    browser.shows("main", "1 redriven").await;
+    browser.shows("main", "Retries started: 1").await;
     sink.wait_for("fails", 2).await;
 }
 
@@ -102,8 +101,8 @@ async fn nodes_die(browser: &mut Browser, node: &str, cluster: &mut Cluster) {
 async fn each_scope(browser: &mut Browser, node: &str, cluster: &Cluster) {
     let controls = [
         ("/tasks/fails", "#explain"),
-        ("/tasks/fails", "[value=run]"),
-        ("/cluster", "[name=sure]"),
+        ("/tasks/fails", "[value^=run]"),
+        ("/cluster", "[value^=drain]"),
         ("/tokens", "[name=scope]"),
     ];
     for (rank, scope) in ["read", "write", "operate", "admin"].into_iter().enumerate() {

@@ -5,7 +5,7 @@ use crate::router::alerts::{AlertCalls, AlertsCall, AlertsReply};
 use crate::router::call::{Router, unavailable};
 use crate::router::wire::{GroupCall, GroupReply};
 use crate::router::{CallResult, Failed};
-use xcron_core::alert::rows::Delivery;
+use xcron_core::alert::rows::{Delivery, KeptMessage};
 use xcron_core::alert::rules::{RuleSet, home_of};
 use xcron_core::directory::Directory;
 use xcron_core::op::alert::AlertOp;
@@ -49,6 +49,19 @@ impl AlertCalls for Router {
             let call = GroupCall::Alerts(AlertsCall::Deliveries(namespace.to_owned()));
             match self.search(self.groups().group_of(home_of(namespace)), &call).await? {
                 GroupReply::Alerts(AlertsReply::Deliveries(deliveries)) => Ok(deliveries),
+                _ => Err(unavailable("unexpected response from the group")),
+            }
+        })
+    }
+
+    fn messages<'a>(&'a self, namespace: &'a str, rule: &'a str) -> BoxFuture<'a, CallResult<Vec<KeptMessage>>> {
+        Box::pin(async move {
+            let call = GroupCall::Alerts(AlertsCall::Messages {
+                namespace: namespace.to_owned(),
+                rule: rule.to_owned(),
+            });
+            match self.search(self.groups().group_of(home_of(namespace)), &call).await? {
+                GroupReply::Alerts(AlertsReply::Messages(messages)) => Ok(messages),
                 _ => Err(unavailable("unexpected response from the group")),
             }
         })

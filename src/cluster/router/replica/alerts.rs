@@ -3,7 +3,7 @@
 use crate::router::alerts::{AlertsCall, AlertsReply, alert_rows};
 use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
-use xcron_core::alert::rows::{Delivery, Mailbox, MailboxId};
+use xcron_core::alert::rows::{Delivery, KeptMessage, Mailbox, MailboxId, SentMessages};
 use xcron_core::alert::rules::{RuleSet, home_of};
 use xcron_core::apply::View;
 use xcron_core::op::{Op, Reply};
@@ -23,6 +23,30 @@ impl Replicas {
                 let mailboxes = alert_rows::<Mailbox>(store, &MailboxId::prefix(namespace)).await?;
                 let deliveries = (mailboxes.into_iter()).filter_map(|(_, mailbox)| Delivery::of(mailbox, &rules));
                 Ok(AlertsReply::Deliveries(deliveries.collect()))
+            }
+            AlertsCall::Messages { namespace, rule } => {
+                let group = self.led(self.groups().group_of(home_of(namespace)))?;
+                let store = group.store();
+                let RuleSet { rules, .. } = store.row(&RuleSet::row(store.home()))?.unwrap_or_default();
+                let Some(rule) = rules
+                    .iter()
+                    .find(|own| own.namespace == *namespace && own.name == *rule)
+                else {
+                    return Ok(AlertsReply::Messages(Vec::new()));
+                };
+                let mut messages = Vec::new();
+                for channel in &rule.channels {
+                    let id = MailboxId {
+                        namespace: namespace.clone(),
+                        channel: channel.clone(),
+                        rule: rule.id,
+                    };
+                    let mailbox: Option<Mailbox> = store.row(&id.row())?;
+                    messages.extend(mailbox.and_then(|mailbox| KeptMessage::of(&mailbox, None)));
+                }
+                let SentMessages(sent) = store.row(&SentMessages::row(namespace, rule.id))?.unwrap_or_default();
+                messages.extend(sent);
+                Ok(AlertsReply::Messages(messages))
             }
         }
     }

@@ -4,7 +4,9 @@
 use std::mem::take;
 
 use crate::alert::message::AlertMessage;
-use crate::alert::rows::{BatchNumber, Collected, EventBatch, Mailbox, MailboxId, Outbox, OutboxId, SendFailure};
+use crate::alert::rows::{
+    BatchNumber, Collected, EventBatch, KeptMessage, Mailbox, MailboxId, Outbox, OutboxId, SendFailure, SentMessages,
+};
 use crate::alert::sending::is_digest_due;
 use crate::apply::{Batch, View};
 use xcron_types::id::{FireId, TaskKey};
@@ -97,6 +99,14 @@ impl<V: View> Batch<'_, V> {
         };
         mailbox.failure = result.err().cloned();
         if let Ok(at_ms) = result {
+            // Nothing would remove the history of a rule that was deleted meanwhile.
+            let is_current = self.alert_rules()?.get(id.rule).is_some();
+            if let Some(kept) = KeptMessage::of(&mailbox, Some(at_ms)).filter(|_| is_current) {
+                let row = SentMessages::row(&id.namespace, id.rule);
+                let mut sent: SentMessages = self.row(&row)?.unwrap_or_default();
+                sent.add(kept);
+                self.put_row(row, &sent)?;
+            }
             (mailbox.message, mailbox.sent_ms) = (None, Some(at_ms));
         }
         self.put_row(id.row(), &mailbox)?;

@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::alert::message::{AlertMessage, EventDigest};
-use crate::alert::rows::{BatchNumber, Collected, EventBatch, Mailbox, MailboxId, SendFailure};
+use crate::alert::rows::{
+    BatchNumber, Collected, EventBatch, KeptMessage, Mailbox, MailboxId, SendFailure, SentMessages,
+};
 use crate::apply::testing::MemoryGroup;
 use crate::auxiliary::AuxRow;
 use crate::directory::Directory;
@@ -299,4 +301,18 @@ fn the_stored_bytes_are_frozen() {
     let ops = ops.iter().map(|op| postcard::to_stdvec(op).expect("it encodes"));
     let lines: Vec<String> = rows.into_iter().chain(ops).map(|bytes| hex(&bytes) + "\n").collect();
     assert_eq!(lines.concat(), include_str!("tests/golden.txt"));
+}
+
+#[test]
+fn the_bytes_of_sent_messages_are_frozen() {
+    let message = full_message(FireId::parse(&"77".repeat(16)).expect("valid"), FireKey::scheduled(6));
+    // The test above has the bytes of a message.
+    let inner = hex(&postcard::to_stdvec(&message).expect("it encodes"));
+    let sent = SentMessages(vec![KeptMessage {
+        channel: "c".to_owned(),
+        message,
+        sent_ms: Some(3),
+        failure: Some("x".to_owned()),
+    }]);
+    assert_eq!(hex(&sent.encode()), format!("01010163{inner}0103010178"));
 }

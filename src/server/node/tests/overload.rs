@@ -36,6 +36,7 @@ fn api_of(node: &Node) -> crate::ApiState {
         operations: Arc::default(),
         forecast: Arc::default(),
         jobs: node.jobs(),
+        test_calls: node.test_calls.clone(),
         runs: node.router.clone(),
         signing_secrets: Arc::new(|_, _| None),
         clock: node.clock.clone(),

@@ -2,8 +2,11 @@
 
 use crate::auth::url_visibility::Sight;
 use crate::http::ApiError;
+use xcron_core::explain;
 use xcron_core::form::show;
+use xcron_core::schedule::Seed;
 use xcron_core::task::{Life, LiveFire, Phase, TaskView};
+use xcron_types::explain::TextLanguage;
 use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
 use xcron_types::tasks::{ClaimedRun, Pause, QueuedRun, RetryingRun, RunCounts, Task, TaskStatus};
@@ -47,7 +50,24 @@ pub(crate) fn task(TaskView { task, state }: &TaskView, sight: Sight) -> Result<
         claimed: state.live.iter().rev().find_map(claimed),
         running: crate::v1::tasks::running::jobs(state, key, sight),
         outcomes: state.outcomes.iter().map(|ended| show::outcome(ended, key)).collect(),
+        schedule_text: Vec::new(),
     })
+}
+
+/// The same with its schedule in words, if a language is given.
+pub(crate) fn described(stored: &TaskView, sight: Sight, language: Option<TextLanguage>) -> Result<Task, ApiError> {
+    let (own, mut task) = (&stored.task, task(stored, sight)?);
+    if let Some(language) = language {
+        let (definition, seed) = (&own.definition, Seed::of(own.id.key()));
+        task.schedule_text = explain::schedule(
+            &definition.schedule,
+            &definition.bounds,
+            seed,
+            own.created_ms,
+            language.into(),
+        );
+    }
+    Ok(task)
 }
 
 fn queued(live: &LiveFire) -> Option<QueuedRun> {

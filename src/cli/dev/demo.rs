@@ -1,0 +1,191 @@
+//! `xcron dev --demo`: a shop's three stories, as real tasks with real receivers, so that the dashboard has something to show.
+
+mod services;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::tz::TimeZone;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use self::services::Services;
+use xcron_client::Client;
+use xcron_runtime::clock::Clock;
+use xcron_types::json::Timestamp;
+use xcron_types::task::{BatchItem, NewTask};
+use xcron_types::tasks::{BackfillRequest, PauseRequest};
+
+const ZONE: &str = "Asia/Shanghai";
+const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+/// The days of the clearing's history, which a backfill makes.
+const HISTORY_DAYS: u64 = 14;
+const PRICES: u32 = 400;
+/// Orders that are waiting at the start, and the time between two new ones. Nine in ten are paid a little later.
+const ORDERS: u64 = 300;
+const ORDER_INTERVAL: Duration = Duration::from_millis(500);
+const PAID_AFTER_ORDERS: u64 = 20;
+
+/// Creates everything, and keeps the orders coming until the runtime ends.
+pub async fn start(apis: &[String], clock: Arc<dyn Clock>) -> anyhow::Result<()> {
+    let client = Client::builder().endpoints(apis).build()?;
+    let (services, now_ms) = (Services::start(apis, client.clone())?, clock.wall_ms());
+    let now = jiff::Timestamp::from_millisecond(now_ms.try_into()?)?.to_zoned(TimeZone::get(ZONE)?);
+    let days = [
+        "01-01", "05-01", "05-02", "05-03", "10-01", "10-02", "10-03", "10-04", "10-05", "10-06", "10-07",
+    ];
+    let years = now.year()..=now.year() + 1;
+    let holidays: Vec<_> = years.flat_map(|year| days.map(|day| format!("{year}-{day}"))).collect();
+    let calendar = json!({"holidays": holidays, "valid_until": format!("{}-12-31", now.year() + 1)});
+    client.put_calendar("bank", &serde_json::from_value(calendar)?).await?;
+    let channel = json!({"kind": "webhook", "url": format!("{}/alerts", services.shop)});
+    client.put_channel("on-call", &serde_json::from_value(channel)?).await?;
+    let rule = json!({"match": {"labels": {"team": "warehouse"}}, "channels": ["on-call"]});
+    client.put_alert("warehouse", &serde_json::from_value(rule)?).await?;
+    for (id, definition) in schedules(&services) {
+        client
+            .replace_task(id, &serde_json::from_str(&definition.to_string())?)
+            .revive()
+            .await?;
+    }
+    let note = Some("Waiting for the new template".to_owned());
+    client
+        .pause_task("newsletter", &PauseRequest { until: None, note })
+        .await?;
+    let (from, to) = (
+        Timestamp::from_millis(now_ms - HISTORY_DAYS * DAY_MS),
+        Timestamp::from_millis(now_ms),
+    );
+    client.backfill("clearing", &BackfillRequest { from, to }).await?;
+    client.run_task("stock-sync").await?;
+
+    let day = if now.hour() < 7 {
+        now.date()
+    } else {
+        now.date().tomorrow()?
+    };
+    let price = |sku: u32| {
+        json!({
+            "id": format!("price-{day}-{}", 4_700 + sku), "labels": {"team": "catalog"},
+            "schedule": {"at": format!("{day} 08:00:00"), "timezone": ZONE}, "misfire": {"grace": "1m"},
+            "callback": {"url": format!("{}/price", services.shop), "body": {"sku": 4_700 + sku, "cents": 999}},
+        })
+    };
+    // Seconds since the epoch give each start its own numbers.
+    let first = now_ms / 1_000 % 1_000_000 * 10;
+    let waiting = (0..ORDERS).map(|number| order(&services.shop, first + number, 10 + number * 6));
+    let tasks = (0..PRICES)
+        .map(price)
+        .chain(waiting)
+        .map(|task| Ok(BatchItem::Create(new_task(&task)?)));
+    client.batch(&tasks.collect::<anyhow::Result<Vec<_>>>()?).await?;
+    tokio::spawn(take_orders(client, services.shop, first + ORDERS));
+    Ok(())
+}
+
+/// A body keeps its text, so it is read from text.
+fn new_task(json: &Value) -> serde_json::Result<NewTask> {
+    serde_json::from_str(&json.to_string())
+}
+
+fn schedules(
+    Services {
+        ledger,
+        shop,
+        warehouse,
+    }: &Services,
+) -> [(&'static str, Value); 7] {
+    let task = |name: &str, team: &str, schedule: Value, callback: Value| json!({"name": name, "labels": {"team": team}, "schedule": schedule, "callback": callback, "retry": "quick"});
+    let cron = |cron: &str| json!({"cron": cron, "timezone": ZONE});
+    let by_calendar = |cron: &str, calendar: Value| json!({"cron": cron, "timezone": ZONE, "calendar": calendar});
+    let to = |url: String| json!({ "url": url });
+    let clear = json!({
+        "url": format!("{ledger}/clear"), "headers": {"x-api-key": "not-a-real-key"}, "sign_with": "ledger",
+        "body": {"day": "{{due:%Y-%m-%d}}"}, "template": true, "completion": {"timeout": "2h", "heartbeat": "1m"},
+    });
+    let (nightly, monthly) = (json!({"name": "bank"}), json!({"name": "bank", "on_holiday": "next"}));
+    [
+        (
+            "clearing",
+            task("Nightly clearing", "payments", by_calendar("0 1 * * *", nightly), clear),
+        ),
+        (
+            "statements",
+            task(
+                "Monthly statements",
+                "payments",
+                by_calendar("0 1 1 * *", monthly),
+                to(format!("{ledger}/statements")),
+            ),
+        ),
+        (
+            "rates",
+            task(
+                "Exchange rates",
+                "payments",
+                cron("*/20 * * * * *"),
+                to(format!("{ledger}/rates")),
+            ),
+        ),
+        (
+            "stock-sync",
+            task(
+                "Stock sync",
+                "warehouse",
+                cron("* * * * *"),
+                to(format!("{warehouse}/sync")),
+            ),
+        ),
+        (
+            "search-index",
+            task(
+                "Search index",
+                "catalog",
+                cron("30 * * * * *"),
+                to(format!("{shop}/reindex")),
+            ),
+        ),
+        (
+            "sales-report",
+            task(
+                "Sales report",
+                "catalog",
+                cron("0 9 * * MON"),
+                to(format!("{shop}/report")),
+            ),
+        ),
+        (
+            "newsletter",
+            task(
+                "Newsletter",
+                "catalog",
+                cron("0 10 * * FRI"),
+                to(format!("{shop}/newsletter")),
+            ),
+        ),
+    ]
+}
+
+fn order(shop: &str, number: u64, after_secs: u64) -> Value {
+    json!({
+        "id": format!("order-{number}"), "labels": {"team": "orders"}, "schedule": {"after": format!("{after_secs}s")},
+        "callback": {"url": format!("{shop}/release"), "body": {"order": number}}, "misfire": {"grace": "1m"}, "retention": "10m",
+    })
+}
+
+/// A request that fails, for example while a node is killed, is one order more or less.
+async fn take_orders(client: Client, shop: String, first: u64) {
+    for number in first.. {
+        if let Ok(task) = new_task(&order(&shop, number, 30 * 60)) {
+            drop(client.create_task(&task).await);
+        }
+        if number >= first + PAID_AFTER_ORDERS && number % 10 != 0 {
+            drop(
+                client
+                    .delete_task(&format!("order-{}", number - PAID_AFTER_ORDERS))
+                    .await,
+            );
+        }
+        sleep(ORDER_INTERVAL).await;
+    }
+}

@@ -1,0 +1,134 @@
+//! The receivers of the sample tasks. Each has its own port, so that it is a target of its own.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
+
+use anyhow::Context;
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use hyper::header::CONTENT_TYPE;
+use hyper::{Request, Response};
+use tokio::time::sleep;
+
+use crate::cli::receiver::{Receive, serve};
+use xcron_client::{Client, JobHeaders, Reporter};
+use xcron_server::node::listen;
+use xcron_types::jobs::{ReportRequest, ReportStatus};
+use xcron_types::limits::BATCHED_BYTES_MAX;
+use xcron_types::webhook::TRIGGER;
+
+/// A clearing that the schedule or a person starts has so many steps, of this length. It begins a third of the way in.
+const BATCHES: u32 = 120;
+const BATCH_TIME: Duration = Duration::from_secs(5);
+/// A day of the backfill takes this long, and this one of them fails.
+const PAST_DAY_TIME: Duration = Duration::from_millis(300);
+const FAILING_DAY: u32 = 6;
+
+/// Their origins.
+pub(super) struct Services {
+    pub(super) ledger: String,
+    pub(super) shop: String,
+    pub(super) warehouse: String,
+}
+
+struct Service {
+    reporter: Reporter,
+    client: Client,
+    days: AtomicU32,
+    has_begun: AtomicBool,
+}
+
+impl Services {
+    pub(super) fn start(apis: &[String], client: Client) -> anyhow::Result<Self> {
+        let (days, has_begun) = Default::default();
+        let service = Arc::new(Service {
+            reporter: Reporter::new(apis)?,
+            client,
+            days,
+            has_begun,
+        });
+        let start = || {
+            let listener = listen((Ipv4Addr::LOCALHOST, 0).into()).context("cannot listen for callbacks")?;
+            let origin = format!("http://{}", listener.local_addr()?);
+            tokio::spawn(serve(listener, Arc::new(service.clone())));
+            anyhow::Ok(origin)
+        };
+        Ok(Self {
+            ledger: start()?,
+            shop: start()?,
+            warehouse: start()?,
+        })
+    }
+}
+
+impl Receive for Arc<Service> {
+    async fn receive(&self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, &'static str> {
+        let (head, body) = request.into_parts();
+        drop(Limited::new(body, BATCHED_BYTES_MAX).collect().await);
+        let (status, body) = match (head.uri.path(), JobHeaders::parse(&head.headers)) {
+            ("/clear", Ok(job)) => {
+                let trigger = head.headers.get(TRIGGER).and_then(|trigger| trigger.to_str().ok());
+                tokio::spawn(self.clone().clear(job, trigger.unwrap_or_default().to_owned()));
+                (202, r#"{"accepted": true}"#)
+            }
+            ("/sync", _) => (500, r#"{"error": "connection pool exhausted", "database": "stock-db"}"#),
+            _ => (200, r#"{"ok": true}"#),
+        };
+        let response = Response::builder()
+            .status(status)
+            .header(CONTENT_TYPE, "application/json");
+        Ok(response.body(body.into()).expect("a valid status"))
+    }
+}
+
+impl Service {
+    async fn clear(self: Arc<Self>, job: JobHeaders, trigger: String) {
+        let is_past = ["backfill", "redrive"].contains(&trigger.as_str());
+        for batch in (BATCHES / 3..BATCHES).filter(|_| !is_past) {
+            let heartbeat = ReportRequest {
+                progress: Some(f64::from(batch) / f64::from(BATCHES)),
+                message: Some(format!("clearing batch {batch} of {BATCHES}")),
+                ..ReportRequest::new(ReportStatus::Running)
+            };
+            if (self.reporter.send(&job.report_path, &heartbeat).await).is_ok_and(|response| response.cancel) {
+                return;
+            }
+            sleep(BATCH_TIME).await;
+        }
+        sleep(PAST_DAY_TIME).await;
+        let day = if trigger == "backfill" {
+            self.days.fetch_add(1, Ordering::Relaxed) + 1
+        } else {
+            0
+        };
+        let (status, message) = match day {
+            FAILING_DAY => (ReportStatus::Failed, "ledger is locked by job J-771".to_owned()),
+            _ => (
+                ReportStatus::Succeeded,
+                format!("cleared {} payments", 18_204 + day * 731 % 2_000),
+            ),
+        };
+        let report = ReportRequest {
+            output: Some(format!("opening the ledger\nreading the day's payments\n{message}\n")),
+            ..ReportRequest::new(status)
+        };
+        drop(self.reporter.send(&job.report_path, &report).await);
+        self.keep_busy(trigger != "backfill").await;
+    }
+
+    /// Starts a clearing once the backfill is done, and another after each, so that a job is always running.
+    async fn keep_busy(&self, was_own: bool) {
+        let Ok(task) = self.client.get_task("clearing").await else {
+            return;
+        };
+        if task.queued.is_empty()
+            && task.running.is_empty()
+            && (!self.has_begun.swap(true, Ordering::Relaxed) || was_own)
+        {
+            drop(self.client.run_task("clearing").await);
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! `/alerts/channel` and `/alerts/rule`: the forms for a new one, or with `edit` for an existing one.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::http::StatusCode;
+
+use crate::error::PageError;
+use crate::form::{Field, Form, Kind, Section};
+use crate::visit::{PageResult, Visit};
+use xcron_types::alerts::{AlertDefinition, ChannelDefinition, ChannelKind};
+use xcron_types::language::Phrase;
+
+#[derive(Template)]
+#[template(path = "alert_form.html")]
+struct AlertForm<'a> {
+    v: &'a Visit,
+    title: Phrase<'a>,
+    form: Form,
+}
+
+pub(crate) fn service(v: &Visit, kind: ChannelKind) -> Phrase<'static> {
+    match kind {
+        ChannelKind::Slack => v.t("Slack"),
+        ChannelKind::Dingtalk => v.t("DingTalk"),
+        ChannelKind::Feishu => v.t("Feishu or Lark"),
+        ChannelKind::Wecom => v.t("WeCom"),
+        ChannelKind::Webhook => v.t("Webhook"),
+        ChannelKind::Email => v.t("Email"),
+    }
+}
+
+fn channel_fields(v: &Visit) -> Vec<Field> {
+    let kinds = ChannelKind::ALL.into_iter();
+    let kind = kinds.fold(
+        Field::new("kind", "kind", Kind::Switch, v.t("Service")),
+        |field, (name, kind)| field.option(name, service(v, kind)),
+    );
+    let url = Field::new("url", "url", Kind::Text, v.t("URL")).wide();
+    let starttls = Field::new("starttls", "starttls", Kind::Json, v.t("STARTTLS")).example("true");
+    vec![
+        kind,
+        url.help(v.t("The webhook URL from the service. For email, the server, such as smtp://mail.example:587. *** keeps a stored secret.")),
+        Field::new("secret", "secret", Kind::Text, v.t("The robot’s signing secret")).only("dingtalk feishu"),
+        Field::new("sign_with", "sign_with", Kind::Text, v.t("Signing secret")).help(v.t("Its name, such as billing.")).only("webhook"),
+        Field::new("from", "from", Kind::Text, v.t("Sender")).example("xcron@example.com").only("email"),
+        Field::new("to", "to", Kind::List, v.t("Recipients")).example("ops@example.com").only("email"),
+        Field::new("username", "username", Kind::Text, v.t("User name")).only("email"),
+        Field::new("password", "password", Kind::Text, v.t("Password")).only("email"),
+        starttls.option("", v.t("Required")).option("false", v.t("Off: send unencrypted")).only("email"),
+    ]
+}
+
+/// The field for the name of something new. It has no place in the definition.
+fn named(v: &Visit, field: &'static str, mut fields: Vec<Field>) -> Vec<Field> {
+    if v.fields.given("edit").is_none() || field != "name" {
+        fields.insert(
+            0,
+            Field::new(field, "", Kind::Text, v.t("Name")).help(v.t("Letters, digits and ._:-")),
+        );
+    }
+    fields
+}
+
+fn rule_sections(v: &Visit, channels: &[&str]) -> Vec<Section> {
+    let tasks = Field::new("tasks", "match.tasks", Kind::List, v.t("Task IDs")).wide();
+    let labels = Field::new(
+        "labels",
+        "match.labels",
+        Kind::Pairs('='),
+        v.t("Or tasks with these labels"),
+    );
+    let failed = Field::new(
+        "failed",
+        "when.failed.after",
+        Kind::Number,
+        v.t("This many runs fail in a row"),
+    );
+    let when = vec![
+        failed.help(v.t("Leave it empty to ignore failures.")),
+        Field::new("late", "when.late", Kind::Text, v.t("A run is later than")).example("5m"),
+        Field::new(
+            "longer",
+            "when.running_longer_than",
+            Kind::Text,
+            v.t("A run takes longer than"),
+        )
+        .example("1h"),
+        Field::new(
+            "no_success",
+            "when.no_success_for",
+            Kind::Text,
+            v.t("There is no success for"),
+        )
+        .example("26h"),
+        Field::new("skipped", "when.skipped", Kind::Flag, v.t("A run is skipped")),
+    ];
+    let mut send = vec![Field::new("digest", "digest", Kind::Text, v.t("At most one message every")).example("1m")];
+    if !channels.is_empty() {
+        send.insert(
+            0,
+            Field::new("channels", "channels", Kind::Choices, v.t("Channels")).options(channels.iter().copied()),
+        );
+    }
+    let watched = vec![
+        tasks.help(v.t("Separated by commas. Without IDs or labels, the rule watches all tasks.")),
+        labels.example("team=billing"),
+    ];
+    vec![
+        Section::new(v.t("Rule"), named(v, "name", watched)),
+        Section::new(v.t("Alert when"), when),
+        Section::new(v.t("Send to"), send),
+    ]
+}
+
+fn show(v: &Visit, new: Phrase<'_>, form: Form) -> axum::response::Response {
+    let title = v.fields.given("edit").map_or(new, |name| v.t("Edit {}").with(name));
+    v.show(title.clone(), &AlertForm { v, title, form })
+}
+
+fn typed_channel(v: &Visit, name: &'static str) -> Form {
+    let mut form = Form(vec![Section::new(v.t("Channel"), named(v, name, channel_fields(v)))]);
+    form.read(v);
+    form
+}
+
+pub(crate) async fn channel(v: Arc<Visit>) -> PageResult {
+    v.who.as_ref().map_err(Clone::clone)?;
+    let mut form = typed_channel(&v, "name");
+    if let Some(name) = v.fields.given("edit").filter(|_| !v.is_post) {
+        let stored = v.scoped(v.api.get_channel(name)).await?.definition;
+        form.fill(
+            &serde_json::to_string(&stored).expect("plain structs always encode"),
+            &v.times,
+        );
+    }
+    Ok(show(&v, v.t("New channel"), form))
+}
+
+/// Refuses a missing name, and one that something else has: saving would replace that.
+fn free_name<'v>(v: &'v Visit, field: &str, mut taken: impl Iterator<Item = String>) -> Result<&'v str, PageError> {
+    let name = v
+        .fields
+        .given(field)
+        .ok_or_else(|| PageError::bad_request(v.t("A name is required.")))?;
+    if taken.any(|other| other == name) {
+        return Err(PageError::new(
+            StatusCode::CONFLICT,
+            v.t("The name {} is already taken.").with(name),
+        ));
+    }
+    Ok(name)
+}
+
+async fn channel_names(v: &Visit) -> Result<Vec<String>, PageError> {
+    let channels = v.scoped(v.api.list_channels()).await?.channels;
+    Ok(channels.into_iter().map(|channel| channel.name).collect())
+}
+
+async fn put_channel(v: &Visit, name: &str) -> Result<(), PageError> {
+    let (json, any) = (
+        typed_channel(v, "name").json(v, |_| true)?,
+        ChannelDefinition::new(ChannelKind::Webhook, ""),
+    );
+    v.scoped(v.api.put_channel(name, &any).json(json)).await?;
+    Ok(())
+}
+
+pub(crate) async fn save_channel(v: Arc<Visit>) -> PageResult {
+    let name = match v.fields.given("edit") {
+        Some(name) => name,
+        None => free_name(&v, "name", channel_names(&v).await?.into_iter())?,
+    };
+    put_channel(&v, name).await?;
+    Ok(v.go("/alerts?done=edit"))
+}
+
+/// The first rule of a namespace also asks for a channel, so that one form is enough.
+pub(crate) async fn rule(v: Arc<Visit>) -> PageResult {
+    let channels = channel_names(&v).await?;
+    let mut form = Form(rule_sections(&v, &Vec::from_iter(channels.iter().map(String::as_str))));
+    form.read(&v);
+    match v.fields.given("edit") {
+        _ if v.is_post => {}
+        Some(name) => {
+            let stored = v.scoped(v.api.get_alert(name)).await?.definition;
+            form.fill(
+                &serde_json::to_string(&stored).expect("plain structs always encode"),
+                &v.times,
+            );
+            form.suggest(
+                "failed",
+                if stored.when.is_none_or(|when| when.failed.is_some()) {
+                    "1"
+                } else {
+                    ""
+                },
+            );
+        }
+        None => form.suggest("failed", "1"),
+    }
+    match &channels[..] {
+        [] => {
+            form.0.extend(typed_channel(&v, "channel").0);
+            form.suggest("channel", "ops");
+        }
+        [only] => form.suggest("channels", only),
+        _ => {}
+    }
+    Ok(show(&v, v.t("New alert rule"), form))
+}
+
+pub(crate) async fn save_rule(v: Arc<Visit>) -> PageResult {
+    let name = match v.fields.given("edit") {
+        Some(name) => name,
+        None => free_name(
+            &v,
+            "name",
+            v.scoped(v.api.list_alerts())
+                .await?
+                .alerts
+                .into_iter()
+                .map(|rule| rule.name),
+        )?,
+    };
+    let mut form = Form(rule_sections(&v, &[""]));
+    form.read(&v);
+    if form.json(&v, |path| path.starts_with("when."))? == "{}" {
+        return Err(PageError::bad_request(v.t("Choose at least one condition.")));
+    }
+    if v.fields.given("kind").is_some() {
+        let channel = free_name(&v, "channel", channel_names(&v).await?.into_iter())?;
+        put_channel(&v, channel).await?;
+        form.suggest("channels", channel);
+    }
+    if form.get("channels").is_empty() {
+        return Err(PageError::bad_request(v.t("Choose at least one channel.")));
+    }
+    let request = v
+        .api
+        .put_alert(name, &AlertDefinition::default())
+        .json(form.json(&v, |_| true)?);
+    let is_confirmed = v.scoped(request).await?.unconfirmed_groups.is_empty();
+    Ok(v.go(if is_confirmed {
+        "/alerts?done=edit"
+    } else {
+        "/alerts?done=partly"
+    }))
+}

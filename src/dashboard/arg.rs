@@ -1,0 +1,29 @@
+//! Arguments of the functions that templates call. Askama passes a value behind any number of references.
+
+use jiff::civil::{Date, Weekday};
+
+use xcron_types::json::Timestamp;
+use xcron_types::runs::RunStatus;
+use xcron_types::task::{Trigger, Verdict};
+
+pub(crate) trait Arg<T> {
+    fn value(&self) -> T;
+}
+
+impl<T, A: Arg<T>> Arg<T> for &A {
+    fn value(&self) -> T {
+        A::value(self)
+    }
+}
+
+macro_rules! plain {
+    ($($type:ty),*) => {$(
+        impl Arg<$type> for $type {
+            fn value(&self) -> Self {
+                *self
+            }
+        }
+    )*};
+}
+
+plain!(u64, usize, f64, Timestamp, Date, Weekday, Verdict, Trigger, RunStatus);

@@ -1,0 +1,33 @@
+// @ts-check
+// Many checkboxes at once: "Select all" for failed runs, and the arrow keys in a calendar's year.
+
+/** @type {Record<string, number | undefined>} */
+const STEPS = { ArrowLeft: -1, ArrowRight: 1, ArrowUp: -7, ArrowDown: 7 };
+
+/**
+ * @param {Element | null | undefined} within
+ * @returns {HTMLInputElement[]}
+ */
+const boxes = (within) => [...(within?.querySelectorAll("input") ?? [])].filter((box) => box.type === "checkbox");
+
+const failures = document.getElementById("failures");
+failures?.addEventListener("change", ({ target }) => {
+  if (!(target instanceof HTMLInputElement)) return;
+  const group = target.closest(".group");
+  if (target.name !== "fire") for (const box of boxes(group ?? failures)) box.checked = target.checked;
+  // The box of a group also stands for its runs that are not listed, so it is never checked by itself.
+  if (!target.checked) for (const above of [boxes(group)[0], boxes(failures)[0]]) if (above) above.checked = false;
+});
+
+// The year is one stop of the Tab key.
+const days = boxes(document.querySelector(".year"));
+days.forEach((day, index) => {
+  day.tabIndex = index === 0 ? 0 : -1;
+  day.addEventListener("focus", () => days.forEach((other) => (other.tabIndex = other === day ? 0 : -1)));
+  day.addEventListener("keydown", (event) => {
+    const step = STEPS[event.key];
+    if (!step) return;
+    event.preventDefault();
+    days[index + step]?.focus();
+  });
+});

@@ -1,0 +1,210 @@
+//! `/calendars`: the calendars of a namespace, and one year of each to click days in. A change is reviewed with the runs that it moves.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::http::StatusCode;
+use jiff::ToSpan;
+use jiff::civil::Date;
+
+use crate::error::PageError;
+use crate::fields::encoded;
+use crate::format::grouped;
+use crate::month::{WEEK, is_day_off, is_weekend, weeks};
+use crate::status::Badge;
+use crate::visit::{PageResult, Visit};
+use xcron_types::calendars::{Calendar, CalendarDefinition, CalendarEffect, RunChangeKind};
+use xcron_types::instant::read_date;
+use xcron_types::json;
+use xcron_types::tokens::Scope;
+
+const CHANGES_SHOWN: usize = 30;
+/// The years that a calendar can have dates in.
+const YEARS: (i16, i16) = (1970, 2199);
+
+#[derive(Template)]
+#[template(path = "calendars.html")]
+struct Calendars<'a> {
+    v: &'a Visit,
+    list: Vec<Calendar>,
+}
+
+#[derive(Template)]
+#[template(path = "calendar.html")]
+struct Year<'a> {
+    v: &'a Visit,
+    stored: Calendar,
+    /// With the visitor's changes.
+    draft: CalendarDefinition,
+    year: i16,
+    effect: Option<CalendarEffect>,
+}
+
+fn path(v: &Visit, name: &str, rest: &str) -> String {
+    v.to(format!("/calendars/{}{rest}", encoded(name)))
+}
+
+fn validity(v: &Visit, calendar: &Calendar) -> Badge {
+    match calendar.definition.valid_until {
+        None => Badge::new("idle", v.t("No end date")),
+        Some(day) if day.0 < v.times.today() => Badge::new("bad", v.t("Expired on {}").with(v.times.date(day.0))),
+        Some(day) => {
+            let tone = if calendar.warning.is_some() { "warn" } else { "good" };
+            Badge::new(tone, v.t("Valid until {}").with(v.times.date(day.0)))
+        }
+    }
+}
+
+fn next_holiday(v: &Visit, calendar: &Calendar) -> Option<Date> {
+    let holidays = calendar.definition.holidays.iter().map(|day| day.0);
+    holidays.filter(|day| *day >= v.times.today()).min()
+}
+
+pub(crate) async fn list(v: Arc<Visit>) -> PageResult {
+    let list = v.scoped(v.api.list_calendars()).await?.calendars;
+    Ok(v.show(v.t("Calendars"), &Calendars { v: &v, list }))
+}
+
+pub(crate) async fn change(v: Arc<Visit>) -> PageResult {
+    let name = v.fields.get("name");
+    if v.fields.is("do", "delete-calendar") {
+        v.scoped(v.api.delete_calendar(name)).await?;
+        return Ok(v.go("/calendars?done=remove"));
+    }
+    let existing = v.scoped(v.api.list_calendars()).await?.calendars;
+    if existing.iter().any(|calendar| calendar.name == name) {
+        return Err(PageError::new(
+            StatusCode::CONFLICT,
+            v.t("The name {} is already taken.").with(name),
+        ));
+    }
+    v.scoped(v.api.put_calendar(name, &CalendarDefinition::default()))
+        .await?;
+    Ok(crate::frame::redirect(&path(&v, name, "")))
+}
+
+impl<'a> Year<'a> {
+    async fn read(v: &'a Visit) -> Result<Self, PageError> {
+        let stored = v.scoped(v.api.get_calendar(&v.id)).await?;
+        let year = v.fields.get("year").parse().unwrap_or(v.times.today().year());
+        let (year, draft) = (year.clamp(YEARS.0, YEARS.1), stored.definition.clone());
+        let mut page = Self {
+            v,
+            stored,
+            draft,
+            year,
+            effect: None,
+        };
+        if v.is_post {
+            page.draft.weekend = Some(v.fields.all("weekend").map(str::to_owned).collect());
+            let off: Vec<&str> = v.fields.all("off").collect();
+            toggle(&mut page.draft, &page.stored.definition, page.year, |day| {
+                off.contains(&day.to_string().as_str())
+            });
+            page.draft.valid_until = read_date(v.fields.get("valid_until")).ok().map(json::Date);
+        }
+        Ok(page)
+    }
+
+    fn months(&self) -> impl Iterator<Item = Date> + use<> {
+        jiff::civil::date(self.year, 1, 1).series(1.month()).take(12)
+    }
+
+    /// Changes whenever somebody saves the calendar.
+    fn version(&self) -> String {
+        self.stored.updated_at.unwrap_or_default().to_string()
+    }
+
+    /// Only a reviewed change is saved.
+    fn checksum(&self) -> String {
+        crc32fast::hash(format!("{:?}", self.draft).as_bytes()).to_string()
+    }
+
+    /// The days of this year that become days off, or business days.
+    fn changed_days(&self, to_off: bool) -> Vec<String> {
+        let is_changed =
+            |day: &Date| is_day_off(&self.draft, day) == to_off && is_day_off(&self.stored.definition, day) != to_off;
+        days_of(self.year)
+            .filter(is_changed)
+            .map(|day| self.v.times.date(day))
+            .collect()
+    }
+
+    fn show(&self) -> axum::response::Response {
+        self.v.show(&self.stored.name, self)
+    }
+}
+
+fn days_of(year: i16) -> impl Iterator<Item = Date> {
+    jiff::civil::date(year, 1, 1)
+        .series(1.day())
+        .take_while(move |day| day.year() == year)
+}
+
+/// Gives the draft each day of the year that the visitor has clicked. All other dates stay as they are listed.
+fn toggle(draft: &mut CalendarDefinition, stored: &CalendarDefinition, year: i16, is_off: impl Fn(Date) -> bool) {
+    for day in days_of(year).filter(|day| is_off(*day) != is_day_off(stored, day)) {
+        draft.holidays.retain(|other| other.0 != day);
+        draft.workdays.retain(|other| other.0 != day);
+        match (is_off(day), is_weekend(draft, day.weekday())) {
+            (true, false) => draft.holidays.push(json::Date(day)),
+            (false, true) => draft.workdays.push(json::Date(day)),
+            _ => {}
+        }
+    }
+}
+
+pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
+    Ok(Year::read(&v).await?.show())
+}
+
+pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
+    let mut page = Year::read(&v).await?;
+    if let Some(Err(error)) = v.fields.given("valid_until").map(read_date) {
+        return Err(PageError::bad_request(format!("`valid_until` {error}")));
+    }
+    if !v.fields.is("version", &page.version()) {
+        let detail = v.t("Somebody else has saved this calendar in the meantime.");
+        return Err(PageError::new(StatusCode::PRECONDITION_FAILED, detail));
+    }
+    if v.fields.is("do", "save") && v.fields.is("compared", &page.checksum()) {
+        let saved = v.scoped(v.api.put_calendar(&v.id, &page.draft)).await?;
+        let done = if saved.unconfirmed_groups.is_empty() {
+            "edit"
+        } else {
+            "partly"
+        };
+        return Ok(v.done(done, &path(&v, &v.id, &format!("?year={}", page.year))));
+    }
+    page.effect = v.scoped(v.api.preview_calendar(&v.id, &page.draft)).await?.effect;
+    Ok(page.show())
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::civil::date;
+
+    use super::*;
+
+    #[test]
+    fn a_click_changes_only_its_day() {
+        let listed = |days: &[Date]| days.iter().copied().map(json::Date).collect::<Vec<_>>();
+        let (other_year, saturday, monday, friday, sunday) = (
+            date(2026, 10, 1),
+            date(2027, 10, 2),
+            date(2027, 10, 4),
+            date(2027, 10, 1),
+            date(2027, 10, 10),
+        );
+        let stored = CalendarDefinition {
+            holidays: listed(&[other_year, saturday, monday]),
+            ..CalendarDefinition::default()
+        };
+        let mut draft = stored.clone();
+        toggle(&mut draft, &stored, 2027, |day| {
+            is_day_off(&stored, day) != [monday, friday, sunday].contains(&day)
+        });
+        assert_eq!(draft.holidays, listed(&[other_year, saturday, friday]));
+        assert_eq!(draft.workdays, listed(&[sunday]));
+    }
+}

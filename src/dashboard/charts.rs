@@ -1,0 +1,150 @@
+//! Bar charts over time. The node draws them as SVG, so they need no script.
+
+use askama::Template;
+
+use crate::arg::Arg;
+use crate::format::{grouped, share};
+use crate::visit::Visit;
+use xcron_types::json::Timestamp;
+use xcron_types::runs::{Stats, StatsBucket};
+
+/// The plot's top and bottom, in pixels.
+const TOP: u64 = 20;
+const BOTTOM: u64 = 124;
+/// One failure stays visible beside a million deliveries.
+const HEIGHT_MIN: u64 = 3;
+const TICKS_MAX: usize = 8;
+
+/// The runs of one period.
+pub(crate) struct Bar {
+    pub(crate) at: Timestamp,
+    /// A tone and a value for each part, from the bottom up.
+    pub(crate) parts: Vec<(&'static str, u64)>,
+    pub(crate) title: String,
+    pub(crate) link: String,
+}
+
+#[derive(Template)]
+#[template(path = "chart.html")]
+pub(crate) struct Chart {
+    bars: Vec<Bar>,
+    /// The value at the top of the axis.
+    top: u64,
+    /// The number of a bar, and its label.
+    ticks: Vec<(usize, String)>,
+}
+
+impl askama::filters::HtmlSafe for Chart {}
+
+impl Bar {
+    fn total(&self) -> u64 {
+        self.parts.iter().map(|(_, value)| value).sum()
+    }
+}
+
+impl Chart {
+    /// The bars are of equal length, and in order.
+    pub(crate) fn new(v: &Visit, bars: Vec<Bar>) -> Self {
+        let span_ms = bars
+            .first()
+            .zip(bars.last())
+            .map_or(0, |(first, last)| last.at.as_millis() - first.at.as_millis());
+        let mut minutes = [10, 30, 60, 240, 1_440].into_iter();
+        let every = minutes.find(|minutes| span_ms / (minutes * 60_000) < TICKS_MAX as u64);
+        let every = every.unwrap_or(1_440);
+        let period = |bar: &Bar| {
+            let local = v.times.zoned(bar.at);
+            let minute = i64::from(local.hour()) * 60 + i64::from(local.minute());
+            (local.date(), minute.unsigned_abs() / every)
+        };
+        let tick = |(number, pair): (usize, &[Bar])| {
+            let label = match every {
+                1_440 => v.times.weekday(period(&pair[1]).0.weekday()).into(),
+                _ => v.times.clock(pair[1].at),
+            };
+            (period(&pair[0]) != period(&pair[1])).then_some((number, label))
+        };
+        Self {
+            top: round_up(bars.iter().map(Bar::total).max().unwrap_or(0)),
+            ticks: (1..).zip(bars.windows(2)).filter_map(tick).collect(),
+            bars,
+        }
+    }
+
+    /// Finished runs by verdict. Each bar leads to its runs.
+    pub(crate) fn of_stats(v: &Visit, stats: &Stats) -> Self {
+        let bar = |StatsBucket { at, counts }: &StatsBucket| {
+            let step_ms = stats.step.as_millis();
+            let until = Timestamp::from_millis((at.as_millis() / step_ms + 1) * step_ms);
+            let title = v
+                .t("{}: {} delivered, {} failed, {} skipped")
+                .with(v.times.absolute(at));
+            let title = [counts.delivered, counts.failed, counts.skipped]
+                .map(grouped)
+                .into_iter()
+                .fold(title, xcron_types::language::Phrase::with);
+            Bar {
+                at: *at,
+                parts: vec![
+                    ("good", counts.delivered),
+                    ("off", counts.skipped),
+                    ("bad", counts.failed),
+                ],
+                title: title.into(),
+                link: v.to(format!("/runs?since={at}&until={until}")),
+            }
+        };
+        Self::new(v, stats.buckets.iter().map(bar).collect())
+    }
+
+    fn x(&self, number: impl Arg<usize>) -> String {
+        share(number.value() as u64, self.bars.len() as u64)
+    }
+
+    fn width(&self) -> String {
+        share(3, 4 * self.bars.len() as u64)
+    }
+
+    /// The tone, the top and the height of each part that is not empty.
+    fn rectangles(&self, bar: &Bar) -> Vec<(&'static str, u64, u64)> {
+        let mut y = BOTTOM;
+        let rectangle = |&(tone, value): &(&'static str, u64)| {
+            let height = (value.saturating_mul(BOTTOM - TOP) / self.top).max(HEIGHT_MIN);
+            y = y.saturating_sub(height);
+            (tone, y, height)
+        };
+        bar.parts
+            .iter()
+            .filter(|(_, value)| *value > 0)
+            .map(rectangle)
+            .collect()
+    }
+}
+
+/// The lowest of 4, 6, 10, 20, 40 and so on that is not below the value.
+fn round_up(value: u64) -> u64 {
+    let power = 10_u64.pow(value.max(1).ilog10());
+    let mut steps = [1, 2, 4, 6, 10].into_iter().map(|factor| power.saturating_mul(factor));
+    steps.find(|step| *step >= value.max(4)).unwrap_or(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_failure_is_visible_beside_a_million_deliveries() {
+        let bar = Bar {
+            at: Timestamp::default(),
+            parts: vec![("good", 1_000_000), ("off", 0), ("bad", 1)],
+            title: String::new(),
+            link: String::new(),
+        };
+        let chart = Chart {
+            bars: Vec::new(),
+            top: round_up(bar.total()),
+            ticks: Vec::new(),
+        };
+        assert_eq!(chart.rectangles(&bar), [("good", 72, 52), ("bad", 69, HEIGHT_MIN)]);
+    }
+}

@@ -1,0 +1,168 @@
+//! `/confirm`: the question before an action, which names its effect. The script shows it as a dialog, and without script it is a page.
+//!
+//! `what` is the action and the name of its object, separated by a space, so that one button can carry both.
+
+use std::sync::Arc;
+
+use askama::Template;
+
+use crate::error::PageError;
+use crate::format::{short, title_of};
+use crate::visit::{PageResult, Visit};
+use xcron_types::language::Phrase;
+
+#[derive(Template)]
+#[template(path = "confirm.html")]
+struct Question<'a> {
+    v: &'a Visit,
+    title: Phrase<'a>,
+    effect: Phrase<'a>,
+    button: Phrase<'a>,
+    is_destructive: bool,
+    /// Where the form goes, and its hidden fields.
+    action: String,
+    fields: Vec<(&'a str, &'a str)>,
+    /// Where the visitor goes after the action.
+    then: Option<String>,
+}
+
+pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
+    v.who.as_ref().map_err(Clone::clone)?;
+    let (what, name) = v.fields.get("what").split_once(' ').ok_or_else(|| v.unknown_action())?;
+    let question = match about_setting(&v, what, name) {
+        Some(question) => question,
+        None => about_task(&v, what, name).await?,
+    };
+    Ok(v.show(&question.title, &question))
+}
+
+async fn about_task<'a>(v: &'a Visit, what: &'a str, name: &'a str) -> Result<Question<'a>, PageError> {
+    let (id, fire_id) = name.split_once(' ').unwrap_or((name, ""));
+    let task = v.scoped(v.api.get_task(id)).await?;
+    let (schedule, callback) = (&task.definition.schedule, &task.definition.callback);
+    let next = task
+        .next_due_at
+        .map(|at| v.times.of(schedule).absolute(at))
+        .unwrap_or_default();
+    let (title, effect, button) = match (what, schedule.is_recurring()) {
+        ("run", _) => {
+            let effect = v.t("This sends {} {} now. The schedule stays as it is.");
+            let effect = effect.with(callback.method.unwrap_or_default()).with(&callback.url);
+            (v.t("Run {} now?"), effect, v.t("Run now"))
+        }
+        ("skip-next", is_recurring) => {
+            let effect = if is_recurring {
+                v.t("The run due at {} will not happen. Later runs stay as they are.")
+            } else {
+                v.t("The run due at {} will not happen, and the task finishes.")
+            };
+            (v.t("Skip the next run of {}?"), effect.with(next), v.t("Skip run"))
+        }
+        ("pause", true) => (
+            v.t("Pause {}?"),
+            v.t("Runs that are due during the pause are skipped."),
+            v.t("Pause"),
+        ),
+        ("pause", false) => (
+            v.t("Pause {}?"),
+            v.t("The run waits until the pause ends."),
+            v.t("Pause"),
+        ),
+        ("cancel-run", _) => {
+            let effect = v.t("There are no further attempts, and a running job is told to stop at its next heartbeat. The schedule stays as it is.");
+            (v.t("Cancel this run of {}?"), effect, v.t("Cancel run"))
+        }
+        ("delete", _) => {
+            let effect = v.t("The task stops running and its history is deleted. This cannot be undone.");
+            (v.t("Delete {}?"), effect, v.t("Delete"))
+        }
+        _ => return Err(v.unknown_action()),
+    };
+    let loses_page = what == "delete" && v.back().is_none_or(|back| back.starts_with("/tasks/"));
+    let list = if schedule.is_recurring() {
+        "/schedules"
+    } else {
+        "/timers"
+    };
+    Ok(Question {
+        v,
+        title: title.with(title_of(&task)),
+        effect,
+        button,
+        is_destructive: ["delete", "cancel-run"].contains(&what),
+        action: v.task(id, ""),
+        fields: vec![("do", what), ("fire_id", fire_id)],
+        then: if loses_page {
+            Some(v.to(list))
+        } else {
+            v.back().map(str::to_owned)
+        },
+    })
+}
+
+fn about_setting<'a>(v: &'a Visit, what: &'a str, name: &'a str) -> Option<Question<'a>> {
+    let (title, effect, button, path, fields) = match what {
+        "drain" => (
+            v.t("Drain node {}?").with(short(name)),
+            v.t("All replicas move off this node, and then it stops."),
+            v.t("Drain"),
+            "/cluster",
+            vec![("node", name), ("sure", "yes")],
+        ),
+        "revoke" => (
+            v.t("Revoke token {}?").with(name),
+            v.t("Programs that use it lose access at once. This cannot be undone."),
+            v.t("Revoke"),
+            "/tokens",
+            vec![("revoke", name)],
+        ),
+        "pause-flow" => (
+            v.t("Pause {}?").with(name),
+            v.t("Its callbacks are queued until you resume it."),
+            v.t("Pause"),
+            "/flows",
+            vec![("do", "pause"), ("name", name)],
+        ),
+        "delete-channel" | "delete-rule" | "delete-calendar" => {
+            let (effect, path) = match what {
+                "delete-channel" => (
+                    v.t("The channel and its secrets are deleted. This cannot be undone."),
+                    "/alerts",
+                ),
+                "delete-rule" => (
+                    v.t("The rule stops alerting, and its unsent messages are dropped."),
+                    "/alerts",
+                ),
+                _ => (
+                    v.t("The calendar and its dates are deleted. This cannot be undone."),
+                    "/calendars",
+                ),
+            };
+            (
+                v.t("Delete {}?").with(name),
+                effect,
+                v.t("Delete"),
+                path,
+                vec![("do", what), ("name", name)],
+            )
+        }
+        _ => return None,
+    };
+    let is_destructive = what != "pause-flow";
+    Some(Question {
+        v,
+        title,
+        effect,
+        button,
+        is_destructive,
+        action: v.to(path),
+        fields,
+        then: None,
+    })
+}
+
+impl Question<'_> {
+    fn is(&self, what: &str) -> bool {
+        self.v.fields.get("what").split(' ').next() == Some(what)
+    }
+}

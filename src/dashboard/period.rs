@@ -1,0 +1,42 @@
+//! The period of a list of runs: a preset in `last`, or `since` and `until`.
+
+use crate::error::PageError;
+use crate::visit::Visit;
+use xcron_types::json::{Duration, Timestamp};
+use xcron_types::runs::StatsQuery;
+
+const MINUTE_MS: u64 = 60_000;
+/// A chart has at most about so many bars.
+const BARS_MAX: u64 = 64;
+
+pub(crate) struct Period {
+    pub(crate) since: Timestamp,
+    /// `None`: now.
+    pub(crate) until: Option<Timestamp>,
+}
+
+impl Period {
+    pub(crate) fn of(v: &Visit) -> Result<Self, PageError> {
+        let last: Duration = (v.fields.given("last").unwrap_or("24h").parse())
+            .map_err(|error| PageError::bad_request(format!("`last` {error}")))?;
+        let until = v.instant("until")?;
+        let before_ms = until.map_or(0, |until| v.host.now_ms().saturating_sub(until.as_millis()));
+        let since = v.instant("since")?.unwrap_or(v.times.ago(before_ms + last.as_millis()));
+        Ok(Self { since, until })
+    }
+
+    pub(crate) fn stats(&self, now: Timestamp) -> StatsQuery {
+        let minutes = self
+            .until
+            .unwrap_or(now)
+            .as_millis()
+            .saturating_sub(self.since.as_millis())
+            / MINUTE_MS;
+        let step = [1, 5, 10, 30, 60].into_iter().find(|step| minutes / step <= BARS_MAX);
+        StatsQuery {
+            since: Some(self.since),
+            until: self.until,
+            step: Some(Duration::from_millis(step.unwrap_or(180) * MINUTE_MS)),
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! `/tasks/{id}/runs/{run}`: one run, with its attempts on a time axis. `{run}` is its `webhook-id`, or else its due time.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::http::StatusCode;
+use futures_util::future::join;
+
+use crate::error::PageError;
+use crate::failed;
+use crate::format::{elapsed, lines, offset, percent, share, short, title_of};
+use crate::list;
+use crate::status::Badge;
+use crate::times::Times;
+use crate::visit::{PageResult, Visit};
+use xcron_types::fires::{Attempt, FireInProgress, ReportedStatus};
+use xcron_types::json::Timestamp;
+use xcron_types::runs::{Run, RunFilter, RunStatus};
+use xcron_types::task::{Delivery, Outcome, Trigger, Verdict};
+use xcron_types::tasks::Task;
+use xcron_types::tokens::Scope;
+
+/// The history is searched in pages of this size, up to the most that a task can keep.
+const PAGE_SIZE: usize = 250;
+const PAGES_MAX: usize = 40;
+/// A run that was retried by hand again and again has more.
+const ATTEMPTS_SHOWN: usize = 20;
+
+#[derive(Template)]
+#[template(path = "run.html")]
+struct RunPage<'a> {
+    v: &'a Visit,
+    times: Times,
+    task: Task,
+    due_at: Timestamp,
+    trigger: Trigger,
+    found: Found,
+}
+
+/// A run whose task or history is gone. The list of runs still has it.
+#[derive(Template)]
+#[template(path = "listed_run.html")]
+struct ListedRun<'a> {
+    v: &'a Visit,
+    run: Run,
+}
+
+/// A manual retry keeps the id, so a run can have several entries in the history.
+#[derive(Default)]
+struct Found {
+    open: Option<FireInProgress>,
+    /// The latest.
+    outcome: Option<Outcome>,
+    /// Of all entries, oldest first.
+    attempts: Vec<Attempt>,
+}
+
+fn is_named(v: &Visit, fire_id: Option<&str>, due_at: Timestamp) -> bool {
+    fire_id.map_or_else(|| due_at.as_millis().to_string() == v.run, |id| id == v.run)
+}
+
+async fn find(v: &Visit) -> Result<Found, PageError> {
+    let mut found = Found::default();
+    let mut next = Some(v.scoped(v.api.list_fires(&v.id)).page_size(PAGE_SIZE));
+    for _ in 0..PAGES_MAX {
+        let Some(request) = next.take() else { break };
+        let response = request.send().await?;
+        if let Some(open) = response
+            .value
+            .in_progress
+            .into_iter()
+            .find(|open| open.fire_id == v.run)
+        {
+            found.attempts.clone_from(&open.log);
+            found.open = Some(open);
+        }
+        let mut is_whole = found.open.as_ref().is_some_and(|open| open.trigger != Trigger::Redrive);
+        for fire in response.value.fires {
+            if !is_whole && is_named(v, fire.outcome.fire_id.as_deref(), fire.outcome.due_at) {
+                is_whole = fire.outcome.trigger != Trigger::Redrive;
+                found.attempts.splice(..0, fire.log);
+                found.outcome.get_or_insert(fire.outcome);
+            }
+        }
+        next = response.next.filter(|_| !is_whole);
+    }
+    found
+        .attempts
+        .drain(..found.attempts.len().saturating_sub(ATTEMPTS_SHOWN));
+    Ok(found)
+}
+
+pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
+    let (task, found) = join(v.scoped(v.api.get_task(&v.id)).into_future(), find(&v)).await;
+    let (task, found) = match (task.map_err(PageError::from), found) {
+        (Ok(task), Ok(found)) => (task, found),
+        (Err(error), _) | (_, Err(error)) if error.status == StatusCode::NOT_FOUND => return listed(&v).await,
+        (Err(error), _) | (_, Err(error)) => return Err(error),
+    };
+    let open = found.open.as_ref().map(|open| (open.due_at, open.trigger));
+    let Some((due_at, trigger)) = open.or(found.outcome.as_ref().map(|outcome| (outcome.due_at, outcome.trigger)))
+    else {
+        return listed(&v).await;
+    };
+    let (title, times) = (
+        v.t("Run of {}").with(title_of(&task)),
+        v.times.of(&task.definition.schedule),
+    );
+    Ok(v.show_in(
+        "/runs",
+        title,
+        &RunPage {
+            v: &v,
+            times,
+            task,
+            due_at,
+            trigger,
+            found,
+        },
+    ))
+}
+
+async fn listed(v: &Visit) -> PageResult {
+    let filter = RunFilter {
+        task: Some(v.id.clone()),
+        ..RunFilter::default()
+    };
+    let runs = list::read(
+        v.scoped(v.api.list_runs(&filter)).page_size(PAGE_SIZE),
+        None,
+        4 * PAGE_SIZE,
+    )
+    .await?;
+    let run = runs
+        .entries
+        .into_iter()
+        .find(|run| is_named(v, run.fire_id.as_deref(), run.due_at));
+    let run = run.ok_or_else(|| {
+        PageError::new(
+            StatusCode::NOT_FOUND,
+            v.t("This run is not in the history of task {}.").with(&v.id),
+        )
+    })?;
+    Ok(v.show_in("/runs", v.t("Run of {}").with(&v.id), &ListedRun { v, run }))
+}
+
+pub(crate) async fn retry(v: Arc<Visit>) -> PageResult {
+    let response = v.keyed(v.api.redrive(&failed::request(&[(&v.id, &v.run)]))).await?;
+    match response.refused.first() {
+        Some(refused) => {
+            let status = StatusCode::from_u16(refused.code.status()).unwrap_or(StatusCode::CONFLICT);
+            Err(PageError::new(status, &refused.detail))
+        }
+        None => Ok(v.done("retry", &v.here_without(&[]))),
+    }
+}
+
+impl RunPage<'_> {
+    /// A manual retry that has had no attempt yet.
+    fn is_queued(&self) -> bool {
+        let is_own = |due_at| self.found.open.is_none() && due_at == self.due_at;
+        self.task
+            .queued
+            .iter()
+            .any(|queued| queued.trigger == Trigger::Redrive && is_own(queued.due_at))
+    }
+
+    /// `None` while the run is in progress.
+    fn outcome(&self) -> Option<&Outcome> {
+        (self.found.outcome.as_ref()).filter(|_| self.found.open.is_none() && !self.is_queued())
+    }
+
+    fn badge(&self) -> Badge {
+        match (&self.found.open, self.outcome()) {
+            (Some(open), _) => self.v.in_progress(open.status),
+            (None, Some(outcome)) => self.v.verdict(outcome.verdict),
+            (None, None) => Badge::new("idle", self.v.t("Queued")),
+        }
+    }
+
+    fn has_failed(&self) -> bool {
+        self.outcome().is_some_and(|outcome| outcome.verdict == Verdict::Failed)
+    }
+
+    /// A retry could repeat what the receiver has done.
+    fn is_risky(&self) -> bool {
+        self.task.definition.delivery == Some(Delivery::AtMostOnce)
+            && self.outcome().is_some_and(|outcome| outcome.sent)
+    }
+
+    /// Whether the task's callback is the one that this run has sent. A run in progress and a retry send the current one.
+    fn has_request(&self) -> bool {
+        self.trigger != Trigger::Result
+            && self
+                .outcome()
+                .is_none_or(|outcome| outcome.revision == self.task.revision)
+    }
+
+    fn is_running(&self, attempt: &Attempt) -> bool {
+        let is_last = self.found.attempts.last() == Some(attempt);
+        is_last
+            && self
+                .found
+                .open
+                .as_ref()
+                .is_some_and(|open| open.status == RunStatus::Running)
+    }
+
+    /// Until the end of its job, if it has one.
+    fn took_ms(&self, attempt: &Attempt) -> u64 {
+        let end = if self.is_running(attempt) {
+            Some(self.times.now())
+        } else {
+            attempt.report.as_ref().map(|report| report.at)
+        };
+        let job_ms = end.map_or(0, |end| end.as_millis().saturating_sub(attempt.started_at.as_millis()));
+        job_ms.max(attempt.took_ms)
+    }
+
+    /// The start of the first attempt, and the time from there to the end of the last.
+    fn axis(&self) -> (u64, u64) {
+        let attempts = self.found.attempts.iter();
+        let start_ms = attempts
+            .clone()
+            .map(|attempt| attempt.started_at.as_millis())
+            .min()
+            .unwrap_or(0);
+        let end_ms = attempts
+            .map(|attempt| attempt.started_at.as_millis() + self.took_ms(attempt))
+            .max();
+        (start_ms, end_ms.unwrap_or(0) - start_ms)
+    }
+
+    /// Where an attempt begins on the axis, and its width. Even an instant is a hundredth of the axis.
+    fn extent(&self, attempt: &Attempt) -> (String, String) {
+        let (start_ms, length_ms) = self.axis();
+        let (at, whole) = ((attempt.started_at.as_millis() - start_ms) * 99, length_ms.max(1) * 100);
+        (
+            share(at, whole),
+            share((self.took_ms(attempt) * 99).max(whole / 100), whole),
+        )
+    }
+
+    fn tone(&self, attempt: &Attempt) -> &'static str {
+        let is_last = self.found.attempts.last() == Some(attempt);
+        match self.outcome().filter(|_| is_last) {
+            Some(outcome) => crate::status::tone(outcome.verdict),
+            None if self.is_running(attempt) => "busy",
+            None => "bad",
+        }
+    }
+}

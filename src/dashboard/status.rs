@@ -1,0 +1,133 @@
+//! The words and tones for health, verdicts and reasons. A tone is a colour and a shape.
+
+use crate::arg::Arg;
+use crate::format::grouped;
+use crate::visit::Visit;
+use xcron_types::runs::{Run, RunStatus};
+use xcron_types::task::{Outcome, Trigger, Verdict};
+use xcron_types::tasks::{Health, Task};
+
+pub(crate) struct Badge {
+    /// A class of the style sheet, and an icon: `good`, `bad`, `warn`, `busy`, `idle`, `paused` or `off`.
+    pub(crate) tone: &'static str,
+    pub(crate) text: String,
+}
+
+impl Badge {
+    pub(crate) fn new(tone: &'static str, text: impl Into<String>) -> Self {
+        let text = text.into();
+        Self { tone, text }
+    }
+}
+
+pub(crate) fn tone(verdict: impl Arg<Verdict>) -> &'static str {
+    match verdict.value() {
+        Verdict::Delivered => "good",
+        Verdict::Failed => "bad",
+        Verdict::Skipped | Verdict::Cancelled => "off",
+    }
+}
+
+/// The outcomes of runs, without those of `on_result` notifications.
+pub(crate) fn runs_of(task: &Task) -> Vec<&Outcome> {
+    let outcomes = task.outcomes.iter();
+    outcomes.filter(|outcome| outcome.trigger != Trigger::Result).collect()
+}
+
+impl Visit {
+    pub(crate) fn health(&self, task: &Task) -> Badge {
+        let is_proven = runs_of(task).iter().any(|run| run.verdict == Verdict::Delivered);
+        match task.health {
+            Health::Scheduled if is_proven && task.definition.schedule.is_recurring() => {
+                Badge::new("good", self.t("Healthy"))
+            }
+            Health::Scheduled | Health::Unknown => Badge::new("idle", self.t("Scheduled")),
+            Health::Running => Badge::new("busy", self.t("Running")),
+            Health::Retrying => Badge::new("warn", self.t("Retrying")),
+            Health::Failing => Badge::new("bad", self.t("Failing")),
+            Health::Paused => Badge::new("paused", self.t("Paused")),
+            Health::Succeeded => Badge::new("good", self.t("Succeeded")),
+            Health::Failed => Badge::new("bad", self.t("Failed")),
+            Health::Skipped => Badge::new("off", self.t("Skipped")),
+        }
+    }
+
+    pub(crate) fn verdict(&self, verdict: impl Arg<Verdict>) -> Badge {
+        let text = match verdict.value() {
+            Verdict::Delivered => self.t("Delivered"),
+            Verdict::Failed => self.t("Failed"),
+            Verdict::Skipped => self.t("Skipped"),
+            Verdict::Cancelled => self.t("Cancelled"),
+        };
+        Badge::new(tone(verdict), text)
+    }
+
+    pub(crate) fn in_progress(&self, status: impl Arg<RunStatus>) -> Badge {
+        match status.value() {
+            RunStatus::Retrying => Badge::new("warn", self.t("Retrying")),
+            RunStatus::Running | RunStatus::Finished | RunStatus::Unknown => Badge::new("busy", self.t("Running")),
+        }
+    }
+
+    pub(crate) fn run_status(&self, run: &Run) -> Badge {
+        (run.verdict).map_or_else(|| self.in_progress(run.status), |verdict| self.verdict(verdict))
+    }
+
+    /// `None` for the schedule, which goes without saying.
+    pub(crate) fn trigger(&self, trigger: impl Arg<Trigger>) -> Option<String> {
+        let text = match trigger.value() {
+            Trigger::Schedule | Trigger::Unknown => return None,
+            Trigger::Manual => self.t("manual"),
+            Trigger::Backfill => self.t("backfill"),
+            Trigger::Redrive => self.t("manual retry"),
+            Trigger::Result => self.t("result notification"),
+        };
+        Some(text.into())
+    }
+
+    /// What the dots of a task's latest runs show.
+    pub(crate) fn tally(&self, task: &Task) -> String {
+        let runs = runs_of(task);
+        let count = |verdict| grouped(runs.iter().filter(|run| run.verdict == verdict).count());
+        let text = self.t("Last {} runs: {} delivered, {} failed").with(runs.len());
+        text.with(count(Verdict::Delivered)).with(count(Verdict::Failed)).into()
+    }
+
+    /// A reason of the API in words. One of a later release stays as it is.
+    pub(crate) fn reason(&self, reason: &str) -> String {
+        if let Some(status) = reason.strip_prefix("http_") {
+            return format!("HTTP {status}");
+        }
+        match reason {
+            "bad_url" => self.t("Invalid URL"),
+            "dns" => self.t("DNS lookup failed"),
+            "refused" => self.t("Connection refused"),
+            "unreachable" => self.t("Host unreachable"),
+            "tls" => self.t("TLS error"),
+            "connect_timeout" => self.t("Connection timed out"),
+            "connect" => self.t("Connection failed"),
+            "timeout" => self.t("Timed out"),
+            "reset" => self.t("Connection reset"),
+            "bad_answer" => self.t("Invalid response"),
+            "other" => self.t("No response"),
+            "not_allowed" => self.t("Target not allowed"),
+            "gone" => self.t("Ended by the target"),
+            "misfire" => self.t("Missed"),
+            "overlap" => self.t("Previous run still in progress"),
+            "unknown" => self.t("Result unknown"),
+            "deleted" => self.t("Task deleted"),
+            "updated" => self.t("Task updated"),
+            "paused" => self.t("Task paused"),
+            "grace" => self.t("Grace period exceeded"),
+            "asked" => self.t("Skipped on request"),
+            "rejected" => self.t("Response rejected"),
+            "job_succeeded" => self.t("Job succeeded"),
+            "job_failed" => self.t("Job failed"),
+            "job_timeout" => self.t("Job timed out"),
+            "heartbeat_lost" => self.t("Heartbeat lost"),
+            "cancelled" => self.t("Cancelled on request"),
+            other => return other.to_owned(),
+        }
+        .into()
+    }
+}

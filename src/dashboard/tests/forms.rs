@@ -1,0 +1,50 @@
+//! The form of a task.
+
+use serde_json::Value;
+
+use super::*;
+use crate::task_form;
+use crate::visit::Visit;
+
+/// The paths of the values of a schema, down to those that are not objects with named fields.
+fn leaves(schemas: &Value, schema: &Value, path: &str, found: &mut Vec<String>) {
+    if let Some(name) = schema["$ref"].as_str().and_then(|name| name.rsplit('/').next()) {
+        leaves(schemas, &schemas[name], path, found);
+    } else if let Some(fields) = schema["properties"].as_object() {
+        for (name, field) in fields {
+            leaves(schemas, field, format!("{path}.{name}").trim_start_matches('.'), found);
+        }
+    } else if let Some(kinds) = schema["anyOf"].as_array() {
+        for kind in kinds.iter().filter(|kind| kind["type"] != "null") {
+            leaves(schemas, kind, path, found);
+        }
+    } else {
+        found.push(path.to_owned());
+    }
+}
+
+#[tokio::test]
+async fn the_form_has_a_field_for_every_value_of_a_definition() {
+    let document: Value = serde_json::from_str(include_str!("../../../doc/openapi.json")).expect("JSON");
+    let (schemas, mut wanted) = (&document["components"]["schemas"], Vec::new());
+    leaves(schemas, &schemas["Definition"], "", &mut wanted);
+    let v = Visit::new(Box::new(FakeHost::new(&[])), Request::default()).await;
+    let mut paths = task_form::form(&v, &[], false).paths();
+    paths.retain(|path| !path.is_empty());
+    paths.sort_unstable();
+    wanted.sort_unstable();
+    wanted.dedup();
+    assert_eq!(paths, wanted);
+}
+
+#[tokio::test]
+async fn a_field_of_another_kind_of_schedule_is_not_sent() {
+    let host = FakeHost::new(&[]);
+    host.page(
+        "POST",
+        "/new",
+        "do=create&kind=after&after=5s&cron=@daily&max_runs=3&max_attempts=2",
+    )
+    .await;
+    assert_eq!(host.writes()[0], r#"/v1/tasks {"schedule":{"after":"5s"}}"#);
+}

@@ -1,0 +1,318 @@
+//! Times as the viewer reads them: relative first, and then on the clocks of the chosen zone.
+
+use askama::filters::Safe;
+use axum::http::HeaderMap;
+use jiff::Zoned;
+use jiff::civil::{Date, Weekday};
+use jiff::tz::{TimeZone, TimeZoneDatabase};
+
+use crate::arg::Arg;
+use crate::frame::cookie;
+use crate::language::Locale;
+use xcron_types::instant::{Written, read_instant};
+use xcron_types::json::Timestamp;
+use xcron_types::language::{Language, Phrase};
+use xcron_types::task::Schedule;
+
+/// The viewer's choice: `browser`, `task`, or the name of a zone.
+pub(crate) const TIMES_COOKIE: &str = "xcron_times";
+/// The browser's zone, which `zone.js` sets.
+const ZONE_COOKIE: &str = "xcron_zone";
+/// The length of a timestamp in the API's texts, such as `2027-01-01T00:00:00.000Z`.
+const TIMESTAMP_BYTES: usize = 24;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TimesIn {
+    Browser,
+    /// The zone of each task, and the browser's where there is no task.
+    Task,
+    Chosen,
+}
+
+#[derive(Clone)]
+pub(crate) struct Times {
+    pub(crate) choice: TimesIn,
+    pub(crate) zone: TimeZone,
+    pub(crate) browser: TimeZone,
+    locale: Locale,
+    now_ms: u64,
+}
+
+pub(crate) fn zone_named(name: &str) -> Option<TimeZone> {
+    TimeZoneDatabase::bundled()
+        .get(name)
+        .ok()
+        .filter(|zone| !zone.is_unknown())
+}
+
+pub(crate) fn name_of(zone: &TimeZone) -> &str {
+    zone.iana_name().unwrap_or("UTC")
+}
+
+/// The zone in which a schedule's days and hours count.
+pub(crate) fn zone_of(schedule: &Schedule) -> TimeZone {
+    let first = schedule.any.iter().flatten().next();
+    let cron = schedule
+        .cron
+        .as_deref()
+        .or(first.and_then(|entry| entry.cron.as_deref()));
+    let prefixed = cron
+        .and_then(|cron| cron.split_whitespace().next()?.split_once("TZ="))
+        .map(|(_, name)| name);
+    let name = prefixed
+        .or(schedule.timezone.as_deref())
+        .or(first.and_then(|entry| entry.timezone.as_deref()));
+    name.and_then(zone_named).unwrap_or(TimeZone::UTC)
+}
+
+pub(crate) fn timestamp(zoned: &Zoned) -> Timestamp {
+    Timestamp::from_millis(zoned.timestamp().as_millisecond().try_into().unwrap_or(0))
+}
+
+impl Times {
+    pub(crate) fn new(headers: &HeaderMap, locale: Locale, now_ms: u64) -> Self {
+        let browser = cookie(headers, ZONE_COOKIE)
+            .and_then(zone_named)
+            .unwrap_or(TimeZone::UTC);
+        let chosen = cookie(headers, TIMES_COOKIE);
+        let (choice, zone) = match chosen.and_then(zone_named) {
+            Some(zone) => (TimesIn::Chosen, zone),
+            None if chosen == Some("task") => (TimesIn::Task, browser.clone()),
+            None => (TimesIn::Browser, browser.clone()),
+        };
+        Self {
+            choice,
+            zone,
+            browser,
+            locale,
+            now_ms,
+        }
+    }
+
+    /// The times of a task with this schedule.
+    pub(crate) fn of(&self, schedule: &Schedule) -> Self {
+        match self.choice {
+            TimesIn::Task => Self {
+                zone: zone_of(schedule),
+                ..self.clone()
+            },
+            TimesIn::Browser | TimesIn::Chosen => self.clone(),
+        }
+    }
+
+    pub(crate) fn in_zone(&self, zone: TimeZone) -> Self {
+        Self {
+            choice: TimesIn::Chosen,
+            zone,
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn zone_name(&self) -> &str {
+        name_of(&self.zone)
+    }
+
+    pub(crate) fn browser_name(&self) -> &str {
+        name_of(&self.browser)
+    }
+
+    pub(crate) fn now(&self) -> Timestamp {
+        Timestamp::from_millis(self.now_ms)
+    }
+
+    /// So long ago, rounded down to a minute: viewers then send the same requests, and can share the responses.
+    pub(crate) fn ago(&self, ms: u64) -> Timestamp {
+        Timestamp::from_millis(self.now_ms.saturating_sub(ms) / 60_000 * 60_000)
+    }
+
+    pub(crate) fn zoned(&self, at: impl Arg<Timestamp>) -> Zoned {
+        let instant = i64::try_from(at.value().as_millis()).ok();
+        let instant = instant.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+        instant.unwrap_or(jiff::Timestamp::MAX).to_zoned(self.zone.clone())
+    }
+
+    pub(crate) fn today(&self) -> Date {
+        self.zoned(self.now()).date()
+    }
+
+    pub(crate) fn start_of(&self, date: Date) -> Timestamp {
+        let start = date.to_zoned(self.zone.clone());
+        start.map_or(Timestamp::from_millis(xcron_types::limits::INSTANT_MS_MAX), |start| {
+            timestamp(&start)
+        })
+    }
+
+    pub(crate) fn read(&self, text: &str) -> Result<Timestamp, &'static str> {
+        Ok(match read_instant(text)? {
+            Written::Absolute(ms) => Timestamp::from_millis(ms),
+            Written::Local(ms) => {
+                let clocks = self.in_zone(TimeZone::UTC).zoned(Timestamp::from_millis(ms)).datetime();
+                timestamp(&clocks.to_zoned(self.zone.clone()).map_err(|_| "is out of range")?)
+            }
+        })
+    }
+
+    pub(crate) fn weekday(&self, day: impl Arg<Weekday>) -> Phrase<'static> {
+        match day.value() {
+            Weekday::Monday => self.locale.t("Mon"),
+            Weekday::Tuesday => self.locale.t("Tue"),
+            Weekday::Wednesday => self.locale.t("Wed"),
+            Weekday::Thursday => self.locale.t("Thu"),
+            Weekday::Friday => self.locale.t("Fri"),
+            Weekday::Saturday => self.locale.t("Sat"),
+            Weekday::Sunday => self.locale.t("Sun"),
+        }
+    }
+
+    /// Such as `Mon 28 Dec`, with the year unless it is this one.
+    pub(crate) fn date(&self, date: impl Arg<Date>) -> String {
+        let (date, is_this_year) = (date.value(), date.value().year() == self.today().year());
+        let weekday = self.weekday(date.weekday());
+        match (self.locale.0, is_this_year) {
+            (Language::English, true) => format!("{weekday} {}", date.strftime("%-d %b")),
+            (Language::English, false) => format!("{weekday} {}", date.strftime("%-d %b %Y")),
+            (Language::Chinese, true) => format!("{}月{}日 {weekday}", date.month(), date.day()),
+            (Language::Chinese, false) => format!("{}年{}月{}日 {weekday}", date.year(), date.month(), date.day()),
+        }
+    }
+
+    /// Such as `October 2027`.
+    pub(crate) fn month(&self, date: impl Arg<Date>) -> String {
+        let date = date.value();
+        match self.locale.0 {
+            Language::English => date.strftime("%B %Y").to_string(),
+            Language::Chinese => format!("{}年{}月", date.year(), date.month()),
+        }
+    }
+
+    /// Such as `08:00`.
+    pub(crate) fn clock(&self, at: impl Arg<Timestamp>) -> String {
+        self.zoned(at).strftime("%H:%M").to_string()
+    }
+
+    /// Such as `Mon 28 Dec 01:00:00`. It names its offset if the times of a page may be in several zones.
+    pub(crate) fn absolute(&self, at: impl Arg<Timestamp>) -> String {
+        let zoned = self.zoned(at);
+        let text = format!("{} {}", self.date(zoned.date()), zoned.strftime("%H:%M:%S"));
+        match self.choice {
+            TimesIn::Task => format!("{text} UTC{}", zoned.offset())
+                .trim_end_matches("+00")
+                .to_owned(),
+            TimesIn::Browser | TimesIn::Chosen => text,
+        }
+    }
+
+    /// As a field of a form has it, with its offset.
+    pub(crate) fn typed(&self, at: impl Arg<Timestamp>) -> String {
+        self.zoned(at).strftime("%Y-%m-%d %H:%M:%S%.f%:z").to_string()
+    }
+
+    /// Has the words and the rounding of the script, which keeps it up to date.
+    fn relative(&self, at: Timestamp) -> Phrase<'static> {
+        let (t, secs) = (self.locale, (at.as_millis().abs_diff(self.now_ms) + 500) / 1_000);
+        let (unit, ahead, past) = match secs {
+            0 => return t.t("now"),
+            1 => (1, t.t("in {} second"), t.t("{} second ago")),
+            2..120 => (1, t.t("in {} seconds"), t.t("{} seconds ago")),
+            120..7_200 => (60, t.t("in {} minutes"), t.t("{} minutes ago")),
+            7_200..172_800 => (3_600, t.t("in {} hours"), t.t("{} hours ago")),
+            _ => (86_400, t.t("in {} days"), t.t("{} days ago")),
+        };
+        if at.as_millis() > self.now_ms { ahead } else { past }.with((secs + unit / 2) / unit)
+    }
+
+    /// The relative time, with the absolute one as its tooltip.
+    pub(crate) fn short(&self, at: impl Arg<Timestamp>) -> Safe<String> {
+        let at = at.value();
+        let (absolute, relative) = (self.absolute(at), self.relative(at));
+        Safe(format!(
+            "<time datetime=\"{at}\" title=\"{absolute}\">{relative}</time>"
+        ))
+    }
+
+    /// The relative time, and the absolute one after it.
+    pub(crate) fn when(&self, at: impl Arg<Timestamp>) -> Safe<String> {
+        let at = at.value();
+        let (absolute, relative) = (self.absolute(at), self.relative(at));
+        Safe(format!(
+            "<span class=\"when\"><time datetime=\"{at}\">{relative}</time> <small>{absolute}</small></span>"
+        ))
+    }
+
+    /// Rewrites the timestamps in a sentence of the API.
+    pub(crate) fn in_text(&self, text: &str) -> String {
+        let (mut rewritten, mut done) = (String::new(), 0);
+        for (last, _) in text.match_indices('Z') {
+            let start = (last + 1).checked_sub(TIMESTAMP_BYTES).filter(|start| *start >= done);
+            if let Some((start, at)) =
+                start.and_then(|start| Some((start, text.get(start..=last)?.parse::<Timestamp>().ok()?)))
+            {
+                rewritten.extend([&text[done..start], &self.absolute(at)]);
+                done = last + 1;
+            }
+        }
+        rewritten + &text[done..]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::header::COOKIE;
+
+    use super::*;
+
+    fn at(text: &str) -> Timestamp {
+        text.parse().expect("a timestamp")
+    }
+
+    fn times(cookies: &'static str, language: Language) -> Times {
+        let headers = HeaderMap::from_iter([(COOKIE, cookies.parse().expect("a header"))]);
+        Times::new(&headers, Locale(language), at("2026-12-27T12:00:00Z").as_millis())
+    }
+
+    #[test]
+    fn a_time_is_in_the_chosen_zone() {
+        let schedule = Schedule::cron("CRON_TZ=Asia/Kolkata 0 1 * * *");
+        for (cookies, expected) in [
+            ("", "Sun 27 Dec 17:00:00"),
+            ("xcron_zone=Asia/Shanghai", "Mon 28 Dec 01:00:00"),
+            ("xcron_zone=<b>", "Sun 27 Dec 17:00:00"),
+            ("xcron_zone=Asia/Shanghai; xcron_times=UTC", "Sun 27 Dec 17:00:00"),
+            (
+                "xcron_zone=Asia/Shanghai; xcron_times=task",
+                "Sun 27 Dec 22:30:00 UTC+05:30",
+            ),
+        ] {
+            let times = times(cookies, Language::English).of(&schedule);
+            assert_eq!(times.absolute(at("2026-12-27T17:00:00.250Z")), expected, "{cookies}");
+        }
+    }
+
+    #[test]
+    fn a_distance_has_the_largest_unit_of_which_there_are_two() {
+        let times = times("", Language::English);
+        for (text, expected) in [
+            ("2026-12-27T12:00:00.400Z", "now"),
+            ("2026-12-27T11:59:59Z", "1 second ago"),
+            ("2026-12-27T12:01:59Z", "in 119 seconds"),
+            ("2026-12-27T17:00:00Z", "in 5 hours"),
+            ("2026-12-24T12:00:00Z", "3 days ago"),
+        ] {
+            assert_eq!(times.relative(at(text)).to_string(), expected);
+        }
+    }
+
+    #[test]
+    fn the_timestamps_in_a_sentence_are_rewritten() {
+        let text = times("xcron_zone=Asia/Shanghai", Language::Chinese).in_text("Z 从2027-10-01T00:00:00.000Z起，Zone");
+        assert_eq!(text, "Z 从2027年10月1日 周五 08:00:00起，Zone");
+    }
+
+    #[test]
+    fn a_typed_time_without_an_offset_is_in_the_viewers_zone() {
+        let times = times("xcron_zone=Asia/Shanghai", Language::English);
+        assert_eq!(times.read("2027-01-01T08:00"), Ok(at("2027-01-01T00:00:00Z")));
+        let exact = at("2027-01-01T00:00:00.250Z");
+        assert_eq!(times.read(&times.typed(exact)), Ok(exact));
+    }
+}

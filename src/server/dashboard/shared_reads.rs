@@ -1,0 +1,146 @@
+//! Lets viewers with the same permissions share a response of the API for a moment, so that its cost does not grow with their number.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use axum::response::Response;
+use bytes::Bytes;
+use hyper::header::CACHE_CONTROL;
+use hyper::{Method, StatusCode, Uri};
+use parking_lot::Mutex;
+
+use crate::auth::access::Caller;
+use xcron_core::access::Scope;
+use xcron_dashboard::ACCEPTS_RECENT;
+use xcron_runtime::clock::Clock;
+use xcron_runtime::recent::Recent;
+use xcron_types::id::Namespace;
+
+/// The age that [`ACCEPTS_RECENT`] allows.
+const KEPT: Duration = Duration::from_secs(2);
+/// Responses that are kept, in all and for the tokens of one namespace, and the size of each. Others are not shared.
+const ENTRIES_MAX: usize = 128;
+const ENTRIES_PER_NAMESPACE_MAX: usize = 32;
+const BYTES_MAX: usize = 256 << 10;
+
+/// All that decides what a caller may read, and what is read.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Key {
+    scope: Scope,
+    namespace: Option<Namespace>,
+    uri: Uri,
+}
+
+struct Entry {
+    key: Key,
+    /// By the monotonic clock.
+    used: Duration,
+    response: Arc<Recent<Response<Bytes>>>,
+}
+
+#[derive(Default)]
+pub(super) struct SharedReads(Mutex<Vec<Entry>>);
+
+impl SharedReads {
+    /// `None` unless the request is a read that accepts a recent response, from a known caller.
+    pub(super) fn key(request: &Request<Bytes>) -> Option<Key> {
+        let accepts = request.headers().get(CACHE_CONTROL)? == ACCEPTS_RECENT && request.method() == Method::GET;
+        let caller = Caller::of(request.extensions()).ok().filter(|_| accepts)?;
+        Some(Key {
+            scope: caller.scope,
+            namespace: caller.namespace.clone(),
+            uri: request.uri().clone(),
+        })
+    }
+
+    pub(super) async fn get(&self, key: Key, clock: &dyn Clock, call: impl Future<Output = Response>) -> Response {
+        let Some(recent) = self.entry(&key, clock.monotonic()) else {
+            return call.await;
+        };
+        let read = async {
+            let (mut head, body) = call.await.into_parts();
+            let body = to_bytes(body, usize::MAX).await.unwrap_or_else(|_| {
+                head.status = StatusCode::INTERNAL_SERVER_ERROR;
+                Bytes::new()
+            });
+            head.extensions.clear();
+            if head.status != StatusCode::OK || body.len() > BYTES_MAX {
+                self.0.lock().retain(|entry| entry.key != key);
+            }
+            (Response::from_parts(head, body), KEPT)
+        };
+        Response::clone(&*recent.get(clock, read).await).map(Body::from)
+    }
+
+    fn entry(&self, key: &Key, now: Duration) -> Option<Arc<Recent<Response<Bytes>>>> {
+        let mut entries = self.0.lock();
+        entries.retain(|entry| now < entry.used + KEPT);
+        if let Some(entry) = entries.iter_mut().find(|entry| entry.key == *key) {
+            entry.used = now;
+            return Some(entry.response.clone());
+        }
+        let own = entries.iter().filter(|entry| entry.key.namespace == key.namespace);
+        if entries.len() >= ENTRIES_MAX || own.count() >= ENTRIES_PER_NAMESPACE_MAX {
+            return None;
+        }
+        let (key, response) = (key.clone(), Arc::<Recent<_>>::default());
+        entries.push(Entry {
+            key,
+            used: now,
+            response: response.clone(),
+        });
+        Some(response)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use xcron_runtime::clock::SystemClock;
+
+    use super::*;
+
+    fn key(scope: Scope, namespace: &str, path: &str) -> Key {
+        let (namespace, uri) = (namespace.parse().ok(), path.parse().expect("a path"));
+        Key { scope, namespace, uri }
+    }
+
+    async fn read(shared: &SharedReads, key: Key, status: u16, text: &'static str) -> Bytes {
+        let call = async { Response::builder().status(status).body(text.into()).expect("valid") };
+        let response = shared.get(key, &SystemClock::default(), call).await;
+        to_bytes(response.into_body(), usize::MAX).await.expect("in memory")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_response_is_shared_only_with_the_same_permissions() {
+        let shared = SharedReads::default();
+        read(&shared, key(Scope::Write, "a", "/x"), 200, "secret").await;
+        assert_eq!(read(&shared, key(Scope::Write, "a", "/x"), 200, "own").await, "secret");
+        for other in [
+            key(Scope::Read, "a", "/x"),
+            key(Scope::Write, "b", "/x"),
+            key(Scope::Write, "a", "/y"),
+        ] {
+            assert_eq!(read(&shared, other, 200, "own").await, "own");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_error_is_not_kept() {
+        let shared = SharedReads::default();
+        read(&shared, key(Scope::Read, "a", "/x"), 503, "error").await;
+        assert_eq!(read(&shared, key(Scope::Read, "a", "/x"), 200, "own").await, "own");
+    }
+
+    #[test]
+    fn one_namespace_leaves_room_for_others() {
+        let shared = SharedReads::default();
+        let has_room = |namespace, number: usize| {
+            let key = key(Scope::Read, namespace, &format!("/{number}"));
+            shared.entry(&key, Duration::ZERO).is_some()
+        };
+        let kept = (0..ENTRIES_MAX).filter(|number| has_room("a", *number)).count();
+        assert_eq!((kept, has_room("b", 0)), (ENTRIES_PER_NAMESPACE_MAX, true));
+    }
+}

@@ -1,0 +1,73 @@
+//! The pages of the API reference, and their operations in the order of use. The document's tags stay as they are, because generated
+//! clients name their modules after them.
+
+pub(super) struct Resource {
+    /// The last part of its path.
+    pub(super) name: &'static str,
+    pub(super) title: &'static str,
+    /// The ids of operations, or the names of webhooks, separated by spaces.
+    pub(super) operations: &'static str,
+}
+
+const fn resource(name: &'static str, title: &'static str, operations: &'static str) -> Resource {
+    Resource {
+        name,
+        title,
+        operations,
+    }
+}
+
+pub(super) const RESOURCES: [Resource; 12] = [
+    resource(
+        "tasks",
+        "Tasks",
+        "postTask getTask putTask patchTask dropTask listTasks countTasks preview explain testCallback",
+    ),
+    resource(
+        "actions",
+        "Task actions",
+        "runTask pauseTask resumeTask touchTask skipNext backfill cancelRun",
+    ),
+    resource(
+        "callbacks",
+        "Your receiver",
+        "webhook:callback webhook:batch reportJob webhook:result webhook:alert getSecret",
+    ),
+    resource(
+        "runs",
+        "Runs",
+        "listRuns listFires listFailed redrive getStats forecast events",
+    ),
+    resource(
+        "batches",
+        "Many tasks",
+        "batch bulk getOperation listOperations cancelOperation",
+    ),
+    resource(
+        "calendars",
+        "Calendars",
+        "putCalendar getCalendar calendars deleteCalendar",
+    ),
+    resource(
+        "alerts",
+        "Alerts",
+        "putChannel testChannel putAlert listAlertMessages channels getChannel deleteChannel alerts getAlert deleteAlert",
+    ),
+    resource("flows", "Flows", "putFlow pauseFlow resumeFlow flows getFlow"),
+    resource(
+        "teams",
+        "Tokens and quotas",
+        "postToken whoami tokens revokeToken putNamespace getNamespace namespaces putDefaultQuota getDefaultQuota limits audit",
+    ),
+    resource(
+        "cluster",
+        "Cluster",
+        "cluster activity init replicas drain removeNode verifyCluster resumeFiring acceptClock export exportLimits backup completeBackup",
+    ),
+    resource(
+        "node",
+        "Node",
+        "healthz readyz metrics clock advanceClock openapi docs docsPage problems problem",
+    ),
+    resource("original", "Original API", "createTask queryTask deleteTask"),
+];

@@ -1,0 +1,53 @@
+//! `GET /v1/tasks:count`: how many tasks match a filter, by health.
+
+use axum::extract::State;
+
+use crate::Shared;
+use crate::http::call::{timed_out, within};
+use crate::http::error::read_error;
+use crate::http::{ApiError, Context, Json, Operation, Query, READS, Routes};
+use crate::v1::list::Filter;
+use crate::v1::list::scan::scan;
+use xcron_core::task::TaskView;
+use xcron_types::common::MissingGroup;
+use xcron_types::id::Namespace;
+use xcron_types::limits::SORTED_TASKS_MAX;
+use xcron_types::tasks::{self, CountQuery, ListOrder, TaskCounts};
+
+pub(super) fn routes() -> Routes {
+    Routes::default().route(&COUNT, count)
+}
+
+static COUNT: Operation = Operation {
+    id: "countTasks",
+    summary: "Count tasks",
+    description: "Counts the tasks that a list with the same filter has. It reads them, so beyond `limit` the numbers are lower bounds.",
+    problems: &[READS],
+    ..Operation::get("/v1/tasks:count")
+};
+
+async fn count(
+    State(api): Shared,
+    Context { limit, .. }: Context,
+    namespace: Namespace,
+    Query(filter): Query<tasks::Filter>,
+    Query(query): Query<CountQuery>,
+) -> Result<Json<TaskCounts>, ApiError> {
+    let filter = Filter::new(namespace, filter)?;
+    let read_max = query.limit.and_then(|limit| limit.0.try_into().ok());
+    let mut counts = TaskCounts::default();
+    let add = |view: TaskView| {
+        if filter.order != ListOrder::Due || filter.start_of(&view).is_some() {
+            counts.total += 1;
+            *counts.health.entry(view.state.health().to_string()).or_default() += 1;
+        }
+    };
+    let scanned = within(limit, scan(&api, &filter, read_max.unwrap_or(SORTED_TASKS_MAX), add)).await;
+    let scanned = scanned.ok_or_else(|| timed_out(limit, "could not count the tasks", "retry"))?;
+    counts.more = scanned.has_more;
+    for (group, failed) in scanned.failed {
+        let (group, reason) = (group.0, read_error(failed, "id").message);
+        counts.incomplete.push(MissingGroup { group, reason });
+    }
+    Ok(Json(counts))
+}

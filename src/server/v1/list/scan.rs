@@ -1,0 +1,53 @@
+//! Reads all tasks that a filter finds, from several groups at once.
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+
+use crate::ApiState;
+use crate::v1::list::Filter;
+use xcron_cluster::router::{Cursor, Failed};
+use xcron_core::task::TaskView;
+use xcron_types::id::GroupId;
+
+/// Each reply may have a megabyte, and all count as one list in the memory for responses.
+const GROUPS_AT_ONCE: u16 = 8;
+
+#[derive(Default)]
+pub(super) struct Scanned {
+    /// It has stopped at its limit.
+    pub(super) has_more: bool,
+    /// The groups that could not be read to their end.
+    pub(super) failed: Vec<(GroupId, Failed)>,
+}
+
+/// Gives `visit` each matching task, until more than `read_max` of the namespace's tasks have been read.
+pub(super) async fn scan(api: &ApiState, filter: &Filter, read_max: usize, mut visit: impl FnMut(TaskView)) -> Scanned {
+    let read = async |from: Cursor| (from.group, filter.read(api, from).await);
+    let start = |number| Cursor {
+        group: GroupId(number),
+        row: Vec::new(),
+    };
+    let mut unread = (0..api.tasks.group_count()).map(start);
+    let mut reading: FuturesUnordered<_> = unread.by_ref().take(GROUPS_AT_ONCE.into()).map(read).collect();
+    let (mut scanned, mut tasks_read) = (Scanned::default(), 0);
+    while let Some((group, page)) = reading.next().await {
+        let page = page
+            .map_err(|failed| scanned.failed.push((group, failed)))
+            .unwrap_or_default();
+        for task in page.tasks {
+            tasks_read += usize::from(task.task.id.namespace() == filter.namespace.as_str());
+            if filter.matches(&task) {
+                visit(task);
+            }
+        }
+        let next = page.next.filter(|next| next.group == group).or_else(|| unread.next());
+        reading.extend(next.map(read));
+        if tasks_read > read_max {
+            scanned.has_more = true;
+            break;
+        }
+        // A group on this node responds without yielding.
+        tokio::task::yield_now().await;
+    }
+    scanned
+}

@@ -1,0 +1,325 @@
+//! `POST /v1/callbacks:test`: sends one callback from this node, with the client that runs use. Nothing is stored.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+use parking_lot::Mutex;
+
+use crate::auth::audit::Change;
+use crate::http::call::{random_id, show, within};
+use crate::http::search::searched;
+use crate::http::{ApiError, Context, DEFINITIONS, Extended, Json, Operation, READS, Routes};
+use crate::v1::directory::fresh;
+use crate::v1::writes::task_id;
+use crate::{ApiState, Shared};
+use xcron_cluster::router::Consistency;
+use xcron_core::flow::{flow_key_of, parts_of};
+use xcron_core::form::{details, read};
+use xcron_core::op::Skipped;
+use xcron_core::op::job::JobTicket;
+use xcron_core::origin::origin_text;
+use xcron_core::reason::NoAnswer;
+use xcron_core::retry::TargetAnswer;
+use xcron_core::target::target_of;
+use xcron_core::task::secret::Sight;
+use xcron_core::task::{BodyFault, Callback, Captured, FireKey, JobTerms, Task, TaskState, TaskView, Trigger};
+use xcron_core::{batch, template};
+use xcron_fire::deliver::{Attempt, Batched, Deliver, Delivered, Extras, Reading};
+use xcron_runtime::clock::Clock;
+use xcron_types::id::Namespace;
+use xcron_types::limits::{REPORT_LATE_MS_MAX, TEST_CALLS_MAX, TEST_CALLS_PER_NAMESPACE_MAX};
+use xcron_types::problem::Code;
+use xcron_types::task::{Capture, Definition, Schedule};
+use xcron_types::test_call::{TestCallRequest, TestCallResult};
+use xcron_types::webhook;
+
+/// How long a test waits for the receiver: less than clients wait for a response by default.
+const TEST_TIME: Duration = Duration::from_secs(7);
+/// A permit is held for at least this long, which bounds the rate.
+const PERMIT_TIME: Duration = Duration::from_secs(1);
+
+/// What the API needs for test calls.
+#[derive(Debug)]
+pub struct TestCalls {
+    deliver: Arc<dyn Deliver>,
+    /// The namespace of each permit, and its end by the monotonic clock.
+    permits: Mutex<Vec<(Namespace, Duration)>>,
+}
+
+/// One of [`TEST_CALLS_MAX`].
+struct Permit<'a> {
+    calls: &'a TestCalls,
+    namespace: &'a Namespace,
+    began: Duration,
+}
+
+impl TestCalls {
+    pub fn new(deliver: Arc<dyn Deliver>) -> Self {
+        let permits = Mutex::default();
+        Self { deliver, permits }
+    }
+
+    fn permit<'a>(&'a self, namespace: &'a Namespace, clock: &dyn Clock) -> Result<Permit<'a>, ApiError> {
+        let (mut permits, began) = (self.permits.lock(), clock.monotonic());
+        permits.retain(|(_, end)| *end > began);
+        let own = permits.iter().filter(|(other, _)| other == namespace).count();
+        if own >= TEST_CALLS_PER_NAMESPACE_MAX || permits.len() >= TEST_CALLS_MAX {
+            let limit = format_args!("the limit of {TEST_CALLS_PER_NAMESPACE_MAX} test calls at a time and per second");
+            return Err(ApiError::limit_reached(limit, 1_000));
+        }
+        permits.push((namespace.clone(), Duration::MAX));
+        Ok(Permit {
+            calls: self,
+            namespace,
+            began,
+        })
+    }
+}
+
+impl Drop for Permit<'_> {
+    fn drop(&mut self) {
+        let mut permits = self.calls.permits.lock();
+        let held = permits
+            .iter_mut()
+            .find(|(other, end)| other == self.namespace && *end == Duration::MAX);
+        if let Some((_, end)) = held {
+            *end = self.began + PERMIT_TIME;
+        }
+    }
+}
+
+pub(super) fn routes() -> Routes {
+    Routes::default().route(&TEST, test)
+}
+
+static TEST: Operation = Operation {
+    id: "testCallback",
+    summary: "Send a test call",
+    description: "This node sends the callback once, with the header `xcron-test: true`, and waits up to 7 seconds. The rules for \
+                  targets, signatures and credentials apply as for a run, but nothing is stored and no alert is raised. The status \
+                  is 200 even if the call fails: check `delivered`. A long job is told to stop at its first report.",
+    problems: &[READS, DEFINITIONS, &[Code::DeliveryPaused]],
+    examples: &[r#"{"callback":{"url":"http://127.0.0.1:9000/clear","body":{"day":"today"}}}"#],
+    ..Operation::post("/v1/callbacks:test")
+};
+
+async fn test(
+    State(api): Shared,
+    Context { limit, .. }: Context,
+    namespace: Namespace,
+    Json(request): Json<TestCallRequest>,
+) -> Result<Extended<Json<TestCallResult>, Change>, ApiError> {
+    let _permit = api.test_calls.permit(&namespace, api.clock.as_ref())?;
+    let view = Box::pin(tested_task(&api, limit, &namespace, request)).await?;
+    let fire = FireKey {
+        due_ms: api.clock.wall_ms(),
+        trigger: Trigger::Manual,
+        number: 1,
+    };
+    let (task, state) = (view.task.clone(), view.state.clone());
+    let callback = if task.definition.callback.is_template() {
+        searched(&api, namespace.as_str(), move || {
+            Ok(template::render(&task, &state, fire))
+        })
+        .await?
+    } else {
+        task.definition.callback
+    };
+    let time = limit.map_or(TEST_TIME, |limit| limit.min(TEST_TIME));
+    let (attempt, extras) = compose(&api, &namespace, &view, &callback, fire);
+    let (fire_id, reading, began) = (attempt.fire_id, extras.reading.clone(), api.clock.monotonic());
+    let sending = api.test_calls.deliver.exchange(attempt, extras, Box::new(|| true));
+    let (mut answer, sent, captured) = match within(Some(time), sending).await {
+        Some((Delivered::Ended { answer, is_sent }, captured)) => (answer, is_sent, captured),
+        Some((Delivered::NotTried(lacking), _)) => {
+            let message = format!("the test call was not sent: this node is out of {}", lacking.name());
+            return Err(ApiError::new(Code::Unavailable, message));
+        }
+        Some((Delivered::Withdrawn, _)) | None => {
+            let message = format!("no response within {} ms, the limit of a test call", time.as_millis());
+            let captured = Captured::Error { message, address: None };
+            (
+                TargetAnswer::None {
+                    kind: NoAnswer::Timeout,
+                },
+                true,
+                Some(Box::new(captured)),
+            )
+        }
+    };
+    let is_success = matches!(answer, TargetAnswer::Status { code, .. } if reading.is_success(code));
+    let rejection = reading
+        .batch
+        .filter(|_| is_success)
+        .and_then(|batch| batch.rejection(fire_id));
+    if rejection.is_some() {
+        answer = answer.rejected();
+    }
+    let (response, error, fault) = details::captured(captured.as_deref(), Sight::Whole);
+    let result = TestCallResult {
+        delivered: is_success && rejection.is_none(),
+        reason: answer.reason().name().into_owned(),
+        cause: (rejection.or(fault).map(BodyFault::name).or(answer.reason().cause())).map(str::to_owned),
+        sent,
+        took_ms: (api.clock.monotonic().saturating_sub(began).as_millis().try_into()).unwrap_or(u64::MAX),
+        response,
+        error,
+    };
+    let change = Change::of(
+        &format!("test call to {}", origin_text(&callback.url).unwrap_or_default()),
+        &result.reason,
+    );
+    Ok(Extended(Json(result), Some(change)))
+}
+
+/// A task with this callback, checked like any other. It has the state of the stored task, if there is one.
+async fn tested_task(
+    api: &ApiState,
+    limit: Option<Duration>,
+    namespace: &Namespace,
+    request: TestCallRequest,
+) -> Result<TaskView, ApiError> {
+    let (id, now_ms) = (
+        task_id("id", request.id.as_deref().unwrap_or("test"), namespace)?,
+        api.clock.wall_ms(),
+    );
+    let given = Definition {
+        flow: request.flow,
+        ..Definition::new(request.schedule.unwrap_or_else(Schedule::manual), request.callback)
+    };
+    let given = serde_json::to_vec(&given).expect("a body that was read from JSON encodes");
+    let mut definition = read::whole(&given, namespace.as_str(), now_ms)?;
+    api.jobs.check(&definition)?;
+    let stored = match request.id {
+        Some(_) => match show(api, limit, id.clone(), Consistency::Linearizable, "id").await {
+            Err(error) if error.code == Code::TaskNotFound => None,
+            found => Some(found?),
+        },
+        None => None,
+    };
+    read::refuse_hidden(
+        &mut definition.callback,
+        stored.as_ref().map(|view| &view.task.definition.callback),
+    )?;
+    if definition.callback.has_sealed() {
+        let message = "the test call was not sent: this node lacks the key of the task's headers";
+        return Err(ApiError::new(Code::Unavailable, message));
+    }
+    let directory = fresh(api, limit).await?;
+    directory.attach_calendar(namespace.as_str(), &mut definition.bounds);
+    let flow = flow_key_of(&id, definition.flow.as_deref(), &definition.callback.url);
+    if directory.firing_held_ms.is_some() {
+        return Err(ApiError::new(
+            Code::DeliveryPaused,
+            "the test call was not sent: all runs are on hold",
+        ));
+    }
+    if directory.flows.get(&flow).is_some_and(|limits| limits.pause.is_some()) {
+        let message = format!("the test call was not sent: {} is paused", parts_of(&flow).1);
+        return Err(ApiError::new(Code::DeliveryPaused, message));
+    }
+    let (created_ms, state) = stored.map_or_else(
+        || (now_ms, TaskState::new(now_ms, target_of(&definition.callback.url))),
+        |view| (view.task.created_ms, view.state),
+    );
+    let revision = state.revision;
+    Ok(TaskView {
+        task: Task {
+            id,
+            definition,
+            created_ms,
+            revision,
+        },
+        state,
+    })
+}
+
+fn compose(
+    api: &ApiState,
+    namespace: &Namespace,
+    view: &TaskView,
+    callback: &Callback,
+    fire: FireKey,
+) -> (Attempt, Extras) {
+    // No task has this key, so no run has the same id, and a report changes nothing.
+    let key = random_id(api, namespace).key();
+    let (fire_id, task, due_ms) = (fire.id(key, 1), &view.task.id, fire.due_ms);
+    // A receiver that fences refuses a lower one than it has seen.
+    let generation = view
+        .state
+        .attempts
+        .iter()
+        .map(|attempt| attempt.generation)
+        .fold(1, u64::max);
+    let mut reading = Reading {
+        capture: Capture::Always,
+        ..Reading::of(callback, Capture::Always)
+    };
+    let mut body = callback.body.clone();
+    if callback.batch_max().is_some() {
+        reading.batch = Some(Arc::new(Batched::new(vec![(fire_id, fire.trigger, 0)])));
+        let item = batch::Item {
+            id: fire_id,
+            task,
+            due_ms,
+            attempt: 1,
+            generation,
+            body: &callback.body,
+        };
+        body = batch::body(std::iter::once(item));
+    }
+    let report_to = callback.completion().map(JobTerms::from).map(|terms| {
+        Box::new(api.jobs.report_to(&JobTicket {
+            key,
+            revision: 1,
+            fire,
+            attempt: 1,
+            expected_ms: due_ms,
+            skipped: Skipped::default(),
+            next_due_ms: None,
+            terms,
+            expire_ms: due_ms + terms.timeout_ms + REPORT_LATE_MS_MAX,
+        }))
+    });
+    let typed = (!body.is_empty()).then(|| ("content-type", callback.content_type()));
+    let own = typed.into_iter().chain([(webhook::TEST, "true")]);
+    let own = own.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let attempt = Attempt {
+        url: callback.url.as_str().into(),
+        method: callback.method,
+        headers: callback.headers.iter().cloned().chain(own).collect(),
+        body: body.into(),
+        task_id: task.clone(),
+        fire_id,
+        due_ms,
+        trigger: fire.trigger,
+        attempt: 1,
+        run: 0,
+        generation,
+        now_ms: due_ms,
+        timeout_ms: callback.timeout_ms,
+        sign_with: callback.sign_with.as_deref().map(Into::into),
+        needs_own_connection: true,
+    };
+    (attempt, Extras { reading, report_to })
+}
+
+#[cfg(test)]
+mod tests {
+    use xcron_runtime::clock::SystemClock;
+
+    use super::*;
+    use crate::tests::FakeTarget;
+
+    #[test]
+    fn a_namespace_has_a_few_test_calls_at_a_time() {
+        let (calls, clock) = (TestCalls::new(Arc::new(FakeTarget)), SystemClock::default());
+        let [own, other] = ["a", "b"].map(|name| Namespace::parse(name).expect("a name"));
+        let held: Vec<_> = (0..TEST_CALLS_MAX)
+            .filter_map(|_| calls.permit(&own, &clock).ok())
+            .collect();
+        assert_eq!(held.len(), TEST_CALLS_PER_NAMESPACE_MAX);
+        assert!(calls.permit(&other, &clock).is_ok());
+    }
+}

@@ -1,0 +1,48 @@
+//! The request and the response of `POST /v1/callbacks:test`.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::fires::{AttemptError, AttemptResponse};
+use crate::task::{Callback, ID_PATTERN, Schedule};
+
+/// A callback to send once.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(deny_unknown_fields)]
+pub struct TestCallRequest {
+    /// The request, as in a task. `on_result` is not notified.
+    pub callback: Callback,
+    /// The value of `xcron-task-id`. If a task has this id, `***` stands for its secret values. Default: `test`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(pattern(ID_PATTERN))]
+    pub id: Option<String>,
+    /// The schedule whose time zone and calendar the placeholders use. The due time is now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<Schedule>,
+    /// The task's flow. Nothing is sent while that flow is paused. Default: the callback's target.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(pattern(ID_PATTERN))]
+    pub flow: Option<String>,
+}
+
+/// The result of a test call.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TestCallResult {
+    /// Whether a run would have been delivered, or its long job accepted.
+    pub delivered: bool,
+    /// How the attempt ended, such as `http_200` or `timeout`.
+    pub reason: String,
+    /// The details of a TLS, proxy or OAuth failure, or of a rejected response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    /// Whether any part of the request may have left the node.
+    pub sent: bool,
+    /// How long it took, in milliseconds.
+    pub took_ms: u64,
+    /// The target's response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub response: Option<AttemptResponse>,
+    /// Why there was no response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<AttemptError>,
+}

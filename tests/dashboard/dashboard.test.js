@@ -1,0 +1,200 @@
+// The dashboard in Chromium, against the three nodes of `xcron dev --demo`. The tests share that cluster, and run in order.
+
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { createInterface } from "node:readline";
+import { after, before, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import axe from "axe-core";
+import { chromium } from "playwright-core";
+import { STATES } from "./states.js";
+
+const { XCRON_BIN, BROWSER, SCREENSHOTS } = process.env;
+const PATIENCE_MS = 120_000;
+const [DESKTOP, PHONE] = [{ width: 1360, height: 860 }, { width: 390, height: 800 }];
+const complaints = [];
+let dev, browser, baseURL;
+
+async function until(what, condition) {
+  for (const end = Date.now() + PATIENCE_MS; Date.now() < end; await sleep(250)) if (await condition()) return;
+  assert.fail(`gave up: ${what}`);
+}
+
+const api = async (path) => (await fetch(baseURL + path)).json();
+
+async function open(path, options = {}) {
+  const context = await browser.newContext({ baseURL, viewport: DESKTOP, locale: "en-US", timezoneId: "Asia/Shanghai", ...options });
+  const page = await context.newPage();
+  page.setDefaultTimeout(PATIENCE_MS);
+  page.on("pageerror", (error) => complaints.push(error.message));
+  page.on("console", (message) => message.text().includes("Content Security Policy") && complaints.push(message.text()));
+  await page.goto(path);
+  if (options.javaScriptEnabled !== false) await page.locator("[data-zone='Asia/Shanghai']").waitFor();
+  return page;
+}
+
+/** A story that begins on the overview, and may take three clicks. */
+function story(name, steps) {
+  test(name, async () => {
+    const page = await open("/");
+    let clicks = 0;
+    const click = (locator) => (assert.ok(++clicks <= 3, "more than three clicks"), locator.first().click());
+    const sees = (selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
+    await steps({ page, click, sees, link: (name) => page.getByRole("link", { name, exact: true }) });
+    await page.context().close();
+  });
+}
+
+before(async () => {
+  dev = spawn(XCRON_BIN, ["dev", "--demo", "--no-open", "--port", "0"], { stdio: ["pipe", "pipe", "inherit"] });
+  for await (const line of createInterface(dev.stdout)) {
+    baseURL = /^Dashboard.* (http:\S+)\/$/.exec(line)?.[1];
+    if (baseURL) break;
+  }
+  assert.ok(baseURL, "xcron dev has ended");
+  dev.stdout.resume();
+  await until("the clearing runs", async () => (await api("/v1/tasks/clearing")).running?.[0].trigger === "manual");
+  await until("the stock sync fails", async () => (await api("/v1/tasks/stock-sync")).health === "failing");
+  browser = await chromium.launch({ executablePath: BROWSER });
+});
+
+after(async () => {
+  await browser?.close();
+  if (dev.kill()) await once(dev, "close");
+});
+
+story("how far the running clearing is", async ({ page, sees }) => {
+  await sees("#running li", /Nightly clearing.*\d+%/s);
+  const progress = () => page.locator("#running progress").getAttribute("value");
+  const first = await progress();
+  await until("the progress moves without a reload", async () => (await progress()) !== first);
+});
+
+test("axe finds nothing serious, and no page is wider than a phone", async () => {
+  const [page, faults] = [await open("/"), []];
+  const check = async (name, options) => {
+    const { violations } = await page.evaluate(`axe.run(${JSON.stringify({ resultTypes: ["violations"], ...options })})`);
+    const serious = violations.filter(({ impact }) => ["serious", "critical"].includes(impact));
+    faults.push(...serious.map(({ id, nodes }) => `${name}: ${id}: ${nodes[0].html}`));
+  };
+  const save = (name) => SCREENSHOTS && page.screenshot({ path: `${SCREENSHOTS}/${name}.png`, fullPage: !/dialog|menu/.test(name) });
+  for (const [name, [path, prepare]] of Object.entries(STATES)) {
+    await page.goto(path);
+    await prepare?.(page);
+    await page.evaluate(axe.source);
+    await check(name, {});
+    await save(`light-${name}`);
+    await page.emulateMedia({ colorScheme: "dark" });
+    await check(`${name} in the dark`, { runOnly: ["color-contrast"] });
+    await save(`dark-${name}`);
+    await page.emulateMedia({ colorScheme: "light" });
+    await page.setViewportSize(PHONE);
+    if (await page.evaluate("document.documentElement.scrollWidth > innerWidth")) faults.push(`${name}: too wide for a phone`);
+    await save(`phone-${name}`);
+    await page.setViewportSize(DESKTOP);
+  }
+  if (SCREENSHOTS) {
+    await page.goto("/");
+    await page.click("[value=zh]");
+    for (const [name, [path, prepare]] of Object.entries(STATES)) await page.goto(path), await prepare?.(page), await save(`zh-${name}`);
+  }
+  await page.context().close();
+  assert.deepEqual(faults, []);
+});
+
+story("what failed last night, what the receiver said, and a retry", async ({ page, click, sees }) => {
+  await click(page.locator(".findings tr", { hasText: "A run of clearing failed" }).getByRole("link", { name: "See why" }));
+  await sees("#said", "ledger is locked by job J-771");
+  await click(page.getByRole("button", { name: "Retry" }));
+  await sees("#state", "The retry starts when the task's running job ends.");
+  await fetch(`${baseURL}/v1/tasks/clearing/cancel-run`, { method: "POST", body: "{}" });
+  await sees("#said", "cleared 18204 payments");
+  await sees("h1", "Delivered");
+});
+
+story("whether it runs on 1 October", async ({ page, click, sees, link }) => {
+  await click(link("Schedules"));
+  await click(link("Nightly clearing"));
+  await page.getByLabel("Does it run on").fill(`${new Date().getFullYear() + 1}-10-01`);
+  await click(page.getByRole("button", { name: "Check" }));
+  await sees("#answer", /No run on \w+ 1 Oct.*a holiday in calendar bank/);
+});
+
+story("be alerted next time", async ({ page, click, sees, link }) => {
+  await click(link("Nightly clearing"));
+  await click(link("Alert me"));
+  await click(page.getByRole("button", { name: "Save" }));
+  await sees("#rules tr", /clearing.*A run fails.*on-call/s);
+  assert.deepEqual((await api("/v1/alerts/clearing")).match, { tasks: ["clearing"] });
+});
+
+story("move it to 02:00 and see the diff", async ({ page, click, sees, link }) => {
+  await click(link("Nightly clearing"));
+  await click(link("Edit"));
+  await page.getByLabel("Cron expression", { exact: true }).fill("0 2 * * *");
+  await sees("#preview", "Runs daily at 02:00");
+  await click(page.getByRole("button", { name: "Review changes" }));
+  assert.deepEqual(await page.locator("#review :is(del, ins)").allInnerTexts(), ['"0 1 * * *"', '"0 2 * * *"']);
+  await page.getByRole("button", { name: "Save changes" }).click();
+  await sees(".facts", "Runs daily at 02:00");
+});
+
+test("the keyboard finds a task, and a dialog asks before it is skipped", async () => {
+  const page = await open("/");
+  const next = async () => (await api("/v1/tasks/statements")).next_due_at;
+  const due = await next();
+  await until("the shortcut works", async () => (await page.keyboard.press("Control+k"), page.evaluate("document.activeElement.name === 'q'")));
+  await page.keyboard.type("statements\n");
+  await page.waitForURL("/tasks/statements");
+  const skip = page.getByRole("button", { name: "Skip", exact: true });
+  const dialog = page.getByRole("dialog", { name: "Skip the next run of Monthly statements?" });
+  await skip.press("Enter");
+  await dialog.getByText(/01:00:00 will not happen/).waitFor();
+  await page.keyboard.press("Escape");
+  await dialog.waitFor({ state: "detached" });
+  assert.equal(await next(), due);
+  await skip.press("Enter");
+  await dialog.getByRole("button", { name: "Skip run" }).press("Enter");
+  await page.getByText("Next run skipped.").waitFor();
+  assert.notEqual(await next(), due);
+  await page.context().close();
+});
+
+test("times are in the browser's zone, or in UTC on request", async () => {
+  const page = await open("/schedules");
+  const row = page.locator("tr", { hasText: "Sales report" });
+  await row.getByText("09:00:00").waitFor();
+  await page.getByTitle("Time zone").click();
+  await page.getByRole("button", { name: "UTC", exact: true }).click();
+  await row.getByText("01:00:00").waitFor();
+  await page.context().close();
+});
+
+test("without script, pages can be read and an action asks first", async () => {
+  const page = await open("/schedules", { javaScriptEnabled: false, viewport: PHONE });
+  await page.locator("tr", { hasText: "Sales report" }).getByRole("button", { name: "Pause" }).click();
+  await page.getByLabel("Note").fill("<i>closed</i>");
+  await page.getByRole("button", { name: "Pause" }).click();
+  await page.getByRole("link", { name: "Sales report" }).click();
+  await page.locator("#state").getByText("<i>closed</i>").waitFor();
+  await page.getByRole("button", { name: "Menu" }).click();
+  await page.getByRole("link", { name: "Runs", exact: true }).click();
+  await page.locator("#failures").getByText("connection pool exhausted").waitFor();
+  await page.context().close();
+});
+
+test("a dead node ranks above a failing task, and its problems are in Chinese too", async () => {
+  const page = await open("/", { locale: "zh-CN" });
+  dev.stdin.write("k 3\n");
+  await page.locator(".findings tr", { hasText: "已离线" }).waitFor();
+  assert.match(await page.locator(".findings tbody tr").first().innerText(), /严重/);
+  if (SCREENSHOTS) await page.screenshot({ path: `${SCREENSHOTS}/zh-overview-node-down.png` });
+  await page.goto("/cluster");
+  await page.locator(".problems", { hasText: "已降级" }).waitFor();
+  assert.doesNotMatch(await page.locator(".problems").innerText(), /[a-z]{3,} [a-z]{2,} [a-z]{2,}/);
+  if (SCREENSHOTS) await page.screenshot({ path: `${SCREENSHOTS}/zh-cluster-node-down.png` });
+  await page.context().close();
+});
+
+test("no script has failed, and none has broken the content security policy", () => assert.deepEqual(complaints, []));
