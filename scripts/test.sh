@@ -36,17 +36,25 @@ dependencies() {
 # The simulation is a separate workspace. It uses the built dependencies of the product, because the profiles are equal.
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}
 in_sim() { (cd sim && "$@"); }
+sim=$CARGO_TARGET_DIR/debug/xcron-sim
 
 lint() { step 'lint' cargo clippy --locked --workspace --all-targets --all-features -- -D warnings; }
 
-# The checks that need only a compiler.
-compile() {
+# The checks that only keep the processor busy, and never wait for a clock.
+compute() {
     renice -n 19 -p $BASHPID >/dev/null
     # The pause lets the tests take cargo's lock first.
     sleep 10
     lint
     step 'simulation: build' in_sim cargo build --locked --bin xcron-sim
-    step 'simulation: test' in_sim cargo test --locked
+    # This check comes first: without reproducible runs, a seed is useless.
+    step 'simulation: the same seed twice' "$sim" --seeds 1..6 --twice
+    step 'simulation: seeds that once failed' "$sim" --regressions
+    step 'simulation: scenarios' "$sim" --seeds 1..1 --scenario all
+    step 'simulation: swarm' "$sim" --seeds 1..30
+    # Optimising the simulation a second time takes longer than its unit tests.
+    step 'simulation: unit tests' in_sim cargo test --locked --lib --config profile.dev.package.xcron-sim.opt-level=0
+    step 'simulation: test' in_sim cargo test --locked --bins --test '*'
     step 'doc' env RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --all-features --no-deps
     step 'simulation: lint' in_sim cargo clippy --locked --all-targets -- -D warnings
 }
@@ -69,18 +77,16 @@ fi
 step 'dependencies' dependencies
 step 'build' cargo test --locked --workspace --no-run
 
-# Most tests of whole nodes wait more than they work: two run on each core, and the compiler gets the time that they leave.
+# Most tests of whole nodes wait more than they work: two run on each core, and `compute` gets the time that they leave.
 log=$(mktemp)
 # After a failed test, its message stays the last output.
 trap 'wait; rm "$log"' EXIT
-compile >"$log" 2>&1 &
-compiling=$!
+compute >"$log" 2>&1 &
+computing=$!
 step 'test' cargo test --locked --workspace -- --test-threads=$(($(nproc) * 2))
-wait $compiling || { cat "$log" && exit 1; }
-cat "$log"
 
 # These mostly wait for registries and elections, so they run side by side.
-checks=(clients sdk-python sdk-typescript) jobs=() failed=''
+checks=(clients sdk-python sdk-typescript dashboard) jobs=() failed=''
 for check in "${checks[@]}"; do
     step "$check" "scripts/$check.sh" "$CARGO_TARGET_DIR/debug/xcron" >"$log.$check" 2>&1 &
     jobs+=($!)
@@ -92,12 +98,8 @@ for index in "${!checks[@]}"; do
 done
 [ -z "$failed" ] || { echo "FAILED:$failed" >&2 && exit 1; }
 
-sim=$CARGO_TARGET_DIR/debug/xcron-sim
-# This check comes first: without reproducible runs, a seed is useless.
-step 'simulation: the same seed twice' "$sim" --seeds 1..6 --twice
-step 'simulation: seeds that once failed' "$sim" --regressions
-step 'simulation: scenarios' "$sim" --seeds 1..1 --scenario all
-step 'simulation: swarm' "$sim" --seeds 1..30
+wait $computing || { cat "$log" && exit 1; }
+cat "$log"
 if [ "$mode" = full ]; then
     step 'simulation: 1,000 seeds' "$sim" --seeds 1..1000 --sometimes
     step 'simulation: mutations' scripts/mutations.sh
