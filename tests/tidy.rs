@@ -124,7 +124,7 @@ fn chinese_has_one_word_for_each_thing() {
 fn every_translated_problem_is_still_worded_so() {
     let sources = texts(&["src/cluster", "src/core/directory.rs"], "rs");
     let words = sources.iter().flat_map(|(_, text)| text.split_whitespace());
-    let sources = Vec::from_iter(words.filter(|word| *word != "\\")).join(" ");
+    let sources = words.filter(|word| *word != "\\").collect::<Vec<_>>().join(" ");
     let (_, table) = texts(&["src/dashboard/problems.zh.tsv"], "tsv").remove(0);
     for (clause, _) in table.lines().filter_map(|line| line.split_once('\t')) {
         // Some clauses are put together from two texts.

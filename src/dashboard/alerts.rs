@@ -6,6 +6,7 @@ use std::sync::Arc;
 use askama::Template;
 use futures_util::future::{join_all, try_join};
 
+use crate::arg::Arg;
 use crate::format::{excerpt, grouped};
 use crate::status::Badge;
 use crate::visit::{PageResult, Visit};
@@ -89,8 +90,8 @@ impl Alerts<'_> {
         }
     }
 
-    fn service(&self, kind: &ChannelKind) -> Phrase<'static> {
-        forms::service(self.v, *kind)
+    fn service(&self, kind: impl Arg<ChannelKind>) -> Phrase<'static> {
+        forms::service(self.v, kind.value())
     }
 
     fn conditions(&self, rule: &Alert) -> Vec<Phrase<'static>> {
@@ -111,8 +112,8 @@ impl Alerts<'_> {
     }
 
     /// A kind of event, with its number.
-    fn event(&self, kind: &str, count: &u64) -> Badge {
-        let v = self.v;
+    fn event(&self, kind: &str, count: impl Arg<u64>) -> Badge {
+        let (v, count) = (self.v, count.value());
         let (tone, text) = match kind {
             "failed" => ("bad", v.t("Failed")),
             "skipped" => ("off", v.t("Skipped")),
@@ -125,7 +126,7 @@ impl Alerts<'_> {
         };
         Badge::new(
             tone,
-            if *count > 1 {
+            if count > 1 {
                 format!("{text} × {}", grouped(count))
             } else {
                 text.into()

@@ -2,6 +2,7 @@
 
 use jiff::civil::{Date, Weekday};
 
+use xcron_types::alerts::ChannelKind;
 use xcron_types::json::Timestamp;
 use xcron_types::runs::RunStatus;
 use xcron_types::task::{Trigger, Verdict};
@@ -26,4 +27,15 @@ macro_rules! plain {
     )*};
 }
 
-plain!(u64, usize, f64, Timestamp, Date, Weekday, Verdict, Trigger, RunStatus);
+plain!(
+    u64,
+    usize,
+    f64,
+    Timestamp,
+    Date,
+    Weekday,
+    Verdict,
+    Trigger,
+    RunStatus,
+    ChannelKind
+);

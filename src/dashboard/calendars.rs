@@ -31,7 +31,7 @@ struct Calendars<'a> {
 
 #[derive(Template)]
 #[template(path = "calendar.html")]
-struct Year<'a> {
+struct CalendarPage<'a> {
     v: &'a Visit,
     stored: Calendar,
     /// With the visitor's changes.
@@ -83,7 +83,7 @@ pub(crate) async fn change(v: Arc<Visit>) -> PageResult {
     Ok(crate::frame::redirect(&path(&v, name, "")))
 }
 
-impl<'a> Year<'a> {
+impl<'a> CalendarPage<'a> {
     async fn read(v: &'a Visit) -> Result<Self, PageError> {
         let stored = v.scoped(v.api.get_calendar(&v.id)).await?;
         let year = v.fields.get("year").parse().unwrap_or(v.times.today().year());
@@ -155,11 +155,11 @@ fn toggle(draft: &mut CalendarDefinition, stored: &CalendarDefinition, year: i16
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    Ok(Year::read(&v).await?.show())
+    Ok(CalendarPage::read(&v).await?.show())
 }
 
 pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
-    let mut page = Year::read(&v).await?;
+    let mut page = CalendarPage::read(&v).await?;
     if let Some(Err(error)) = v.fields.given("valid_until").map(read_date) {
         return Err(PageError::bad_request(format!("`valid_until` {error}")));
     }

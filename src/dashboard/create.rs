@@ -10,12 +10,14 @@ use crate::fields::encoded;
 use crate::form::{Form, Kind};
 use crate::format::{elapsed, lines};
 use crate::frame::redirect;
+use crate::status::Badge;
 use crate::times::{Times, TimesIn, zone_named};
 use crate::visit::{PageResult, Visit};
 use crate::{list, task_form};
 use xcron_types::explain::{Explanation, Preview, PreviewRequest};
 use xcron_types::json::Timestamp;
-use xcron_types::task::NewTask;
+use xcron_types::runs::RunStatus;
+use xcron_types::task::{NewTask, Trigger};
 use xcron_types::tasks::{Filter, Task};
 use xcron_types::test_call::{TestCallRequest, TestCallResult};
 use xcron_types::tokens::Scope;
@@ -46,13 +48,21 @@ pub(crate) struct Review {
 }
 
 impl Review {
-    pub(crate) fn cancels_runs_of(&self, task: &Task) -> bool {
-        let has_runs = !(task.running.is_empty() && task.retrying.is_empty() && task.queued.is_empty());
-        has_runs
-            && self
-                .differences
-                .iter()
-                .any(|difference| difference.path.starts_with("schedule"))
+    /// The runs that a new schedule would cancel, each with its state.
+    pub(crate) fn cancelled(&self, v: &Visit, task: &Task) -> Vec<(Timestamp, Badge, Trigger)> {
+        if !self
+            .differences
+            .iter()
+            .any(|difference| difference.path.starts_with("schedule"))
+        {
+            return Vec::new();
+        }
+        let (running, retrying, queued) = (task.running.iter(), task.retrying.iter(), task.queued.iter());
+        running
+            .map(|run| (run.due_at, v.in_progress(RunStatus::Running), run.trigger))
+            .chain(retrying.map(|run| (run.due_at, v.in_progress(RunStatus::Retrying), Trigger::Schedule)))
+            .chain(queued.map(|run| (run.due_at, Badge::new("idle", v.t("Queued")), run.trigger)))
+            .collect()
     }
 }
 
@@ -166,6 +176,10 @@ impl<'a> FormPage<'a> {
         self.v
             .times
             .in_zone(zone_named(self.form.get("timezone")).unwrap_or(jiff::tz::TimeZone::UTC))
+    }
+
+    fn is_past(&self, preview: &Preview) -> bool {
+        self.form.get("kind") == "at" && preview.next.iter().all(|run| run.at < self.v.times.now())
     }
 
     /// The form, filled in with these fields and the browser's time zone.

@@ -111,6 +111,23 @@ pub(crate) fn value_at<'j>(json: &'j str, path: &str) -> Option<&'j str> {
     })
 }
 
+/// The same object with this text at a path that it has.
+pub(crate) fn with_value(json: &str, path: &str, value: &str) -> String {
+    if path.is_empty() {
+        return value.to_owned();
+    }
+    let (first, rest) = path.split_once('.').unwrap_or((path, ""));
+    let member = |(name, own): (String, &str)| {
+        let own = if name == first {
+            with_value(own, rest, value)
+        } else {
+            own.to_owned()
+        };
+        (name, own)
+    };
+    object(members(json).into_iter().flatten().map(member).collect())
+}
+
 pub(crate) fn object(members: Vec<(String, impl AsRef<str>)>) -> String {
     let members = members
         .into_iter()

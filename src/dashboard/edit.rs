@@ -7,7 +7,7 @@ use std::sync::Arc;
 use askama::Template;
 
 use crate::create::{FormPage, Review, empty_form, test};
-use crate::definition::{DefinitionText, Difference, value_at};
+use crate::definition::{DefinitionText, Difference, value_at, with_value};
 use crate::error::PageError;
 use crate::form::Form;
 use crate::format::title_of;
@@ -78,7 +78,7 @@ pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
     };
     if is_text(&v) {
         let text = v.fields.get("text");
-        let Some(review) = save(&v, &DefinitionText::of(&task.definition), &parse(text)?).await? else {
+        let Some(review) = save(&v, &task, &DefinitionText::of(&task.definition), &parse(text)?).await? else {
             return saved();
         };
         return Ok(show(
@@ -100,7 +100,7 @@ pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
     match v.fields.get("do") {
         "preview" => {}
         "test" => tested = Some(test(&v, &form, Some(&v.id)).await?),
-        _ => match save(&v, &before, &parse(&form.json(&v, |_| true)?)?).await? {
+        _ => match save(&v, &task, &before, &parse(&form.json(&v, |_| true)?)?).await? {
             None => return saved(),
             unsaved => review = unsaved,
         },
@@ -111,7 +111,12 @@ pub(crate) async fn submit(v: Arc<Visit>) -> PageResult {
 }
 
 /// Saves the change if the visitor has reviewed it, and otherwise returns its review.
-async fn save(v: &Visit, before: &DefinitionText, after: &DefinitionText) -> Result<Option<Review>, PageError> {
+async fn save(
+    v: &Visit,
+    task: &Task,
+    before: &DefinitionText,
+    after: &DefinitionText,
+) -> Result<Option<Review>, PageError> {
     let (patch, mut differences) = before.patch_to(after);
     let body = |json| value_at(json, "callback.body").unwrap_or_default();
     let patched = merge(before.as_str(), &patch);
@@ -126,7 +131,14 @@ async fn save(v: &Visit, before: &DefinitionText, after: &DefinitionText) -> Res
             before: body(before.as_str()).to_owned(),
             after: body(after.as_str()).to_owned(),
         });
-        (v.api.replace_task(&v.id, &Definition::default())).json(after.as_str().to_owned())
+        // The form may lack some of the stored values.
+        let whole = merge(DefinitionText::of(&task.definition).as_str(), &patch);
+        let whole = with_value(
+            &merge(&whole, r#"{"callback":{"body":0}}"#),
+            "callback.body",
+            body(after.as_str()),
+        );
+        v.api.replace_task(&v.id, &Definition::default()).json(whole)
     } else {
         let detail = v.t("A null in the body can be saved only by replacing the task, which would restart its delay.");
         return Err(PageError::bad_request(detail));

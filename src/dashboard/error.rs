@@ -10,12 +10,18 @@ use xcron_client::Error;
 pub(crate) struct PageError {
     pub(crate) status: StatusCode,
     pub(crate) detail: String,
+    /// The path of the invalid field, such as `callback.url`.
+    pub(crate) field: Option<String>,
 }
 
 impl PageError {
     pub(crate) fn new(status: StatusCode, detail: impl Display) -> Self {
         let detail = detail.to_string();
-        Self { status, detail }
+        Self {
+            status,
+            detail,
+            field: None,
+        }
     }
 
     pub(crate) fn bad_request(detail: impl Display) -> Self {
@@ -30,7 +36,10 @@ impl From<Error> for PageError {
         match error {
             Error::Unknown { source, .. } => (*source).into(),
             Error::Invalid(detail) => Self::bad_request(detail),
-            Error::Rejected { problem, .. } => Self::new(status, problem.detail),
+            Error::Rejected { problem, .. } => Self {
+                field: (problem.errors.first()).map(|error| error.pointer.trim_start_matches('/').replace('/', ".")),
+                ..Self::new(status, problem.detail)
+            },
             other => Self::new(status, other),
         }
     }

@@ -51,6 +51,8 @@ pub(crate) struct Field {
     pub(crate) only: &'static str,
     pub(crate) is_wide: bool,
     pub(crate) value: String,
+    /// Why its value was rejected.
+    pub(crate) error: Option<String>,
 }
 
 pub(crate) struct Section {
@@ -78,6 +80,7 @@ impl Field {
                 Kind::LongText | Kind::Json | Kind::Pairs(_) | Kind::Choices | Kind::Flag
             ),
             value: String::new(),
+            error: None,
         }
     }
 
@@ -130,15 +133,14 @@ impl Field {
             (_, Value::Null | Value::Bool(false)) => String::new(),
             (Kind::Pairs(separator), Value::Object(pairs)) => {
                 let space = if separator == ':' { " " } else { "" };
-                Vec::from_iter(
-                    pairs
-                        .iter()
-                        .map(|(name, value)| format!("{name}{separator}{space}{}", string(value))),
-                )
-                .join("\n")
+                pairs
+                    .iter()
+                    .map(|(name, value)| format!("{name}{separator}{space}{}", string(value)))
+                    .collect::<Vec<_>>()
+                    .join("\n")
             }
             (_, Value::Object(_)) => CUSTOM.to_owned(),
-            (_, Value::Array(items)) => Vec::from_iter(items.iter().map(string)).join(", "),
+            (_, Value::Array(items)) => items.iter().map(string).collect::<Vec<_>>().join(", "),
             (Kind::Time, _) => string(&value)
                 .parse::<Timestamp>()
                 .map_or_else(|_| string(&value), |at| times.typed(at)),
@@ -170,7 +172,7 @@ impl Field {
                     |error| PageError::bad_request(v.t("“{}” must be valid JSON: {}").with(&self.label).with(error));
                 self.value.parse::<RawJson>().map_err(invalid)?.into_string()
             }
-            Kind::Choices | Kind::List => Value::from_iter(self.words()).to_string(),
+            Kind::Choices | Kind::List => self.words().collect::<Value>().to_string(),
             Kind::Pairs(separator) => pairs(v, &self.value, separator)?,
             Kind::Text | Kind::LongText | Kind::Time | Kind::Choice | Kind::Switch => string(),
         }))
@@ -178,15 +180,15 @@ impl Field {
 }
 
 fn pairs(v: &Visit, text: &str, separator: char) -> Result<String, PageError> {
-    let pair = |line: &str| match line.split_once(separator) {
-        Some((name, value)) => Ok((name.trim().to_owned(), Value::from(value.trim()).to_string())),
-        None => {
+    let pair = |line: &str| {
+        let (name, value) = line.split_once(separator).ok_or_else(|| {
             let detail = v.t("The line “{}” must have “{}” between the name and the value.");
-            Err(PageError::bad_request(detail.with(line).with(separator)))
-        }
+            PageError::bad_request(detail.with(line).with(separator))
+        })?;
+        Ok((name.trim().to_owned(), Value::from(value.trim()).to_string()))
     };
     let lines = text.lines().filter(|line| !line.trim().is_empty());
-    Ok(object(lines.map(pair).collect::<Result<_, _>>()?))
+    Ok(object(lines.map(pair).collect::<Result<_, PageError>>()?))
 }
 
 impl Section {
@@ -207,7 +209,11 @@ impl Section {
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        !self.is_optional || self.fields.iter().any(|field| !field.value.is_empty())
+        !self.is_optional
+            || self
+                .fields
+                .iter()
+                .any(|field| !field.value.is_empty() || field.error.is_some())
     }
 }
 
@@ -249,9 +255,12 @@ impl Form {
     pub(crate) fn read(&mut self, v: &Visit) {
         for field in self.fields_mut() {
             field.value = match field.kind {
-                Kind::Choices => Vec::from_iter(v.fields.all(field.name)).join(", "),
+                Kind::Choices => v.fields.all(field.name).collect::<Vec<_>>().join(", "),
                 _ => v.fields.get(field.name).to_owned(),
             };
+            let error = v.error().filter(|error| error.field.as_deref() == Some(field.path));
+            let (path, label) = (format!("`{}`", field.path), format!("“{}”", field.label));
+            field.error = error.map(|error| error.detail.replace(&path, &label));
         }
     }
 

@@ -22,8 +22,12 @@ impl Locale {
         if self.0 == Language::English {
             return english.to_owned();
         }
-        let sentence =
-            |text: &str| Vec::from_iter(text.split(": ").map(|clause| PROBLEMS.retranslate(clause))).join("：");
+        let sentence = |text: &str| {
+            text.split(": ")
+                .map(|clause| PROBLEMS.retranslate(clause))
+                .collect::<Vec<_>>()
+                .join("：")
+        };
         english.split(". ").map(|text| sentence(text) + "。").collect()
     }
 

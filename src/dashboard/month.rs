@@ -170,7 +170,9 @@ impl Month {
             }
             let count = left.map_or(PREVIEW_RUNS, |left| left.min(PREVIEW_RUNS));
             let runs = preview(v, task, from, count).await?;
-            runs.iter().for_each(|at| self.add(*at, end));
+            for at in &runs {
+                self.add(*at, end);
+            }
             let Some(last) = runs.last().filter(|_| runs.len() as u64 == count) else {
                 return Ok(());
             };

@@ -201,18 +201,7 @@ impl Overview<'_> {
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     v.who.as_ref().map_err(Clone::clone)?;
-    if v.fields.given("namespace").is_some() {
-        // An invalid or forbidden namespace is an error, not a gap.
-        let allowed = timeout(READ_TIMEOUT, v.scoped(v.api.list_flows())).await;
-        if let Some(error) = allowed
-            .ok()
-            .and_then(Result::err)
-            .map(PageError::from)
-            .filter(|error| error.status.is_client_error())
-        {
-            return Err(error);
-        }
-    }
+    check_namespace(&v).await?;
     let reader = Reader {
         v: &v,
         has_gaps: AtomicBool::new(false),
@@ -274,6 +263,18 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
             upcoming,
         },
     ))
+}
+
+/// An invalid or forbidden namespace is an error, not a gap.
+async fn check_namespace(v: &Visit) -> Result<(), PageError> {
+    if v.fields.given("namespace").is_none() {
+        return Ok(());
+    }
+    match timeout(READ_TIMEOUT, v.scoped(v.api.list_flows())).await {
+        Ok(Err(error)) => Some(PageError::from(error)).filter(|error| error.status.is_client_error()),
+        _ => None,
+    }
+    .map_or(Ok(()), Err)
 }
 
 async fn not_ready_reason(v: &Visit) -> Option<String> {

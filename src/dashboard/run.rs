@@ -53,6 +53,8 @@ struct Found {
     outcome: Option<Outcome>,
     /// Of all entries, oldest first.
     attempts: Vec<Attempt>,
+    /// The start of the latest entry's first attempt.
+    started_at: Option<Timestamp>,
 }
 
 fn is_named(v: &Visit, fire_id: Option<&str>, due_at: Timestamp) -> bool {
@@ -60,7 +62,7 @@ fn is_named(v: &Visit, fire_id: Option<&str>, due_at: Timestamp) -> bool {
 }
 
 async fn find(v: &Visit) -> Result<Found, PageError> {
-    let mut found = Found::default();
+    let (mut found, mut unsent_retries) = (Found::default(), Vec::new());
     let mut next = Some(v.scoped(v.api.list_fires(&v.id)).page_size(PAGE_SIZE));
     for _ in 0..PAGES_MAX {
         let Some(request) = next.take() else { break };
@@ -72,14 +74,21 @@ async fn find(v: &Visit) -> Result<Found, PageError> {
             .find(|open| open.fire_id == v.run)
         {
             found.attempts.clone_from(&open.log);
+            found.started_at = open.log.first().map(|attempt| attempt.started_at);
             found.open = Some(open);
         }
         let mut is_whole = found.open.as_ref().is_some_and(|open| open.trigger != Trigger::Redrive);
         for fire in response.value.fires {
+            if fire.outcome.trigger == Trigger::Redrive && fire.outcome.fire_id.is_none() {
+                // A retry that ended before its first attempt has no id.
+                unsent_retries.push(fire.outcome.clone());
+            }
             if !is_whole && is_named(v, fire.outcome.fire_id.as_deref(), fire.outcome.due_at) {
                 is_whole = fire.outcome.trigger != Trigger::Redrive;
+                found.started_at = found.started_at.or(fire.log.first().map(|attempt| attempt.started_at));
                 found.attempts.splice(..0, fire.log);
-                found.outcome.get_or_insert(fire.outcome);
+                let retry = unsent_retries.iter().find(|retry| retry.due_at == fire.outcome.due_at);
+                found.outcome.get_or_insert(retry.cloned().unwrap_or(fire.outcome));
             }
         }
         next = response.next.filter(|_| !is_whole);
@@ -231,6 +240,12 @@ impl RunPage<'_> {
         (start_ms, end_ms.unwrap_or(0) - start_ms)
     }
 
+    /// Without the wait for a manual retry, and the attempts before it.
+    fn duration_ms(&self) -> Option<u64> {
+        let (start_ms, length_ms) = self.axis();
+        Some((start_ms + length_ms).saturating_sub(self.found.started_at?.as_millis()))
+    }
+
     /// Where an attempt begins on the axis, and its width. Even an instant is a hundredth of the axis.
     fn extent(&self, attempt: &Attempt) -> (String, String) {
         let (start_ms, length_ms) = self.axis();
@@ -243,7 +258,7 @@ impl RunPage<'_> {
 
     fn tone(&self, attempt: &Attempt) -> &'static str {
         let is_last = self.found.attempts.last() == Some(attempt);
-        match self.outcome().filter(|_| is_last) {
+        match self.outcome().filter(|outcome| is_last && outcome.attempts > 0) {
             Some(outcome) => crate::status::tone(outcome.verdict),
             None if self.is_running(attempt) => "busy",
             None => "bad",

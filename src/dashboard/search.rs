@@ -31,8 +31,8 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     let Some(text) = v.fields.given("q") else {
         return Ok(v.go("/tasks"));
     };
-    if text.contains('=') {
-        return Ok(redirect(&v.tasks("label", text)));
+    if let Some((name, value)) = text.split_once('=') {
+        return Ok(redirect(&v.tasks("label", format!("{}={}", name.trim(), value.trim()))));
     }
     let is_id = TaskId::parse(text).is_ok();
     let (by_name, by_id) = (

@@ -28,10 +28,14 @@ pub(crate) fn tone(verdict: impl Arg<Verdict>) -> &'static str {
     }
 }
 
-/// The outcomes of runs, without those of `on_result` notifications.
+/// Neither an `on_result` notification, nor a due time that an update has replaced before it came.
+pub(crate) fn is_run(outcome: &Outcome) -> bool {
+    let is_replaced = outcome.verdict == Verdict::Cancelled && outcome.due_at > outcome.at;
+    outcome.trigger != Trigger::Result && !is_replaced
+}
+
 pub(crate) fn runs_of(task: &Task) -> Vec<&Outcome> {
-    let outcomes = task.outcomes.iter();
-    outcomes.filter(|outcome| outcome.trigger != Trigger::Result).collect()
+    task.outcomes.iter().filter(|outcome| is_run(outcome)).collect()
 }
 
 impl Visit {

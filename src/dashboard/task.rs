@@ -6,12 +6,13 @@ use askama::Template;
 use futures_util::TryFutureExt;
 use futures_util::future::try_join3;
 
+use crate::arg::Arg;
 use crate::definition::DefinitionText;
 use crate::error::PageError;
 use crate::format::{elapsed, excerpt, grouped, lines, percent, title_of};
 use crate::list::List;
 use crate::month::{Month, WEEK, weeks};
-use crate::status::{runs_of, tone};
+use crate::status::{is_run, runs_of, tone};
 use crate::times::{Times, zone_of};
 use crate::visit::{PageResult, Visit};
 use xcron_types::explain::{ExplainQuery, Explanation};
@@ -41,17 +42,18 @@ struct TaskDetails<'a> {
 impl TaskDetails<'_> {
     /// The latest run and its last attempt, if that run has failed.
     fn failure(&self) -> Option<(&Fire, &Attempt)> {
-        let latest = self
-            .fires
-            .entries
-            .iter()
-            .find(|fire| fire.outcome.trigger != Trigger::Result)?;
+        let latest = self.fires.entries.iter().find(|fire| is_run(&fire.outcome))?;
         let is_shown = latest.outcome.verdict == Verdict::Failed && self.v.fields.given("page_token").is_none();
         is_shown.then_some(latest).zip(latest.log.last())
     }
 
+    fn has_unfilled_placeholder(&self) -> bool {
+        self.task.definition.callback.template != Some(true) && self.definition.as_str().contains("{{due")
+    }
+
     /// The time on the task's clocks, if they differ from the viewer's.
-    fn at_home(&self, at: &Timestamp) -> Option<String> {
+    fn at_home(&self, at: impl Arg<Timestamp>) -> Option<String> {
+        let at = at.value();
         let own = self.times.in_zone(zone_of(&self.task.definition.schedule));
         let is_different = own.zoned(at).offset() != self.times.zoned(at).offset();
         (is_different && self.task.definition.schedule.timezone.is_some())

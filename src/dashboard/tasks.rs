@@ -192,7 +192,7 @@ async fn count(
         .iter()
         .copied()
         .filter(|(name, _)| !TABS.contains(name) && *name != "order");
-    let request = v.scoped(v.api.count_tasks(&filter(&Vec::from_iter(others.chain(tab))).ok()?));
+    let request = v.scoped(v.api.count_tasks(&filter(&others.chain(tab).collect::<Vec<_>>()).ok()?));
     limit
         .into_iter()
         .fold(request, |request, limit| request.param("limit", limit))

@@ -191,7 +191,7 @@ impl Visit {
             let name = pair.split('=').next().unwrap_or_default();
             !names.contains(&name) && !["", "done", "sent", "refused"].contains(&name)
         };
-        match Vec::from_iter(query.split('&').filter(is_kept)).join("&") {
+        match query.split('&').filter(is_kept).collect::<Vec<_>>().join("&") {
             query if query.is_empty() => path.to_owned(),
             query => format!("{path}?{query}"),
         }

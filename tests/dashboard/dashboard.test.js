@@ -140,6 +140,58 @@ story("move it to 02:00 and see the diff", async ({ page, click, sees, link }) =
   await sees(".facts", "Runs daily at 02:00");
 });
 
+test("a new schedule names the retry that it cancels, and the run then says so", async () => {
+  const post = (path, body) => fetch(`${baseURL}/v1/tasks${path}`, { method: "POST", body: JSON.stringify(body) });
+  const { callback } = await api("/v1/tasks/stock-sync");
+  await post("", { id: "audit", schedule: { cron: "0 1 * * *" }, callback, flow: "audit", retry: { max_attempts: 1 } });
+  await post("/audit/run", {});
+  const page = await open("/tasks/audit");
+  await page.locator("section", { hasText: "The last run failed" }).getByRole("link", { name: "View run" }).click();
+  const retry = page.getByRole("button", { name: "Retry" });
+  await retry.waitFor();
+  const run = page.url();
+  assert.ok((await fetch(`${baseURL}/v1/flows/audit/pause`, { method: "POST", body: "{}" })).ok);
+  await retry.click();
+  await page.locator("h1", { hasText: "Queued" }).waitFor();
+  await page.goto("/tasks/audit/edit");
+  await page.getByLabel("Cron expression", { exact: true }).fill("0 2 * * *");
+  await page.getByRole("button", { name: "Review changes" }).click();
+  assert.match(await page.locator("#cancelled").innerText(), /Run due .*Queued.*manual retry/s);
+  await page.getByRole("button", { name: "Save changes" }).click();
+  await page.waitForURL(/done=edit/);
+  await page.goto(run);
+  assert.match(await page.locator("h1").innerText(), /Cancelled/);
+  assert.equal(await retry.count(), 0);
+  await page.context().close();
+});
+
+test("a rejected field has the focus and the reason", async () => {
+  const page = await open("/new?kind=after&value=30m");
+  await page.getByLabel("URL", { exact: true }).fill("ftp://a");
+  await page.getByRole("button", { name: "Create task" }).click();
+  await page.locator("[name=url][aria-invalid]:focus").waitFor();
+  assert.match(await page.locator("#about-url").innerText(), /“URL”/);
+  await page.context().close();
+});
+
+test("the browser asks before it leaves unsaved changes", async () => {
+  const page = await open("/calendars/bank");
+  await page.waitForFunction(() => performance.getEntriesByType("resource").some(({ name }) => name.endsWith("/unsaved.js")));
+  await page.evaluate("import(performance.getEntriesByType('resource').find(({ name }) => name.endsWith('/unsaved.js')).name).then(() => {})");
+  await page.getByLabel("Sat", { exact: true }).click();
+  const asked = page.waitForEvent("dialog");
+  await page.close({ runBeforeUnload: true });
+  assert.equal((await asked).type(), "beforeunload");
+  await page.context().close();
+});
+
+test("an alert rule for an unknown task is saved with a warning", async () => {
+  const page = await open("/alerts/rule?name=typo&tasks=claering");
+  await page.getByRole("button", { name: "Save" }).click();
+  await page.getByText("the rule names a task that does not exist").waitFor();
+  await page.context().close();
+});
+
 test("the keyboard finds a task, and a dialog asks before it is skipped", async () => {
   const page = await open("/");
   const next = async () => (await api("/v1/tasks/statements")).next_due_at;

@@ -168,9 +168,31 @@ async fn a_calendar_near_its_end_is_reported_everywhere() {
         .args(curl)
         .output()
         .expect("curl runs");
-    assert!(String::from_utf8_lossy(&overview.stdout).contains(&until));
+    let day = until
+        .parse::<jiff::civil::Date>()
+        .expect("a date")
+        .strftime("%a %-d %b");
+    let finding = format!("Calendar cn has no holidays after {day}");
+    assert!(String::from_utf8_lossy(&overview.stdout).contains(&finding));
     sink.wait_for_count(1).await;
     assert!(String::from_utf8_lossy(&sink.arrivals()[0].body).contains("calendar_expires"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backfill_leaves_out_the_days_off() {
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let node = start(&place).await;
+    let mut client = node.client();
+    let calendar = json!({"holidays": ["2025-01-01"]});
+    call(&mut client, Method::PUT, "/v1/calendars/cn", calendar).await;
+    let task = json!({
+        "schedule": {"cron": "0 1 * * *", "calendar": {"name": "cn"}},
+        "callback": {"url": sink.url("/ok/clear")},
+    });
+    call(&mut client, Method::PUT, "/v1/tasks/clearing", task).await;
+    let week = json!({"from": "2024-12-30T00:00:00Z", "to": "2025-01-06T00:00:00Z"});
+    let backfill = call(&mut client, Method::POST, "/v1/tasks/clearing/backfill", week).await;
+    assert_eq!(backfill["fires"], 4);
 }
 
 #[tokio::test(flavor = "multi_thread")]

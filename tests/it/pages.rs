@@ -70,7 +70,7 @@ async fn a_task_is_made_watched_and_deleted_on_the_pages() {
     );
     fields[0].1 = "create";
     let (_, made) = submit(&mut browsers[0], "/new", &fields).await;
-    assert_eq!(made, "/tasks/clearing");
+    assert_eq!(made, "/tasks/clearing?done=create");
     let shown = shows(&mut browsers[1], &made, "daily at 01:00 (Europe/Berlin)").await;
     assert!(!shown.contains("<b>bold") && shown.contains("bold"), "{shown}");
 

@@ -146,10 +146,7 @@ async fn the_command_line_and_the_dashboard_show_a_response_as_text() {
             .await
             .expect("a page")
             .text();
-        assert!(
-            page.contains(r#"tabindex="0">ledger is locked\u001b[2J&#60;script"#),
-            "{page}"
-        );
+        assert!(page.contains(r"<samp>ledger is locked\u001b[2J&#60;script"), "{page}");
     }
     ends(&format!("{task} failed --responses"), 0, r"| ledger is locked\u001b[2J");
     let (_, output, errors) = xcron(&format!("{task} history again -o json"), &[]);

@@ -178,7 +178,10 @@ pub(crate) async fn save_channel(v: Arc<Visit>) -> PageResult {
 /// The first rule of a namespace also asks for a channel, so that one form is enough.
 pub(crate) async fn rule(v: Arc<Visit>) -> PageResult {
     let channels = channel_names(&v).await?;
-    let mut form = Form(rule_sections(&v, &Vec::from_iter(channels.iter().map(String::as_str))));
+    let mut form = Form(rule_sections(
+        &v,
+        &channels.iter().map(String::as_str).collect::<Vec<_>>(),
+    ));
     form.read(&v);
     match v.fields.given("edit") {
         _ if v.is_post => {}
@@ -240,8 +243,19 @@ pub(crate) async fn save_rule(v: Arc<Visit>) -> PageResult {
         .api
         .put_alert(name, &AlertDefinition::default())
         .json(form.json(&v, |_| true)?);
-    let is_confirmed = v.scoped(request).await?.unconfirmed_groups.is_empty();
-    Ok(v.go(if is_confirmed {
+    let saved = v.scoped(request).await?;
+    // A rule may be older than its task, so an unknown id is no error.
+    for id in saved.definition.matches.tasks.iter().flatten() {
+        let status = v
+            .scoped(v.api.get_task(id))
+            .await
+            .err()
+            .and_then(|error| error.status());
+        if status == Some(StatusCode::NOT_FOUND) {
+            return Ok(v.go("/alerts?done=unmatched"));
+        }
+    }
+    Ok(v.go(if saved.unconfirmed_groups.is_empty() {
         "/alerts?done=edit"
     } else {
         "/alerts?done=partly"

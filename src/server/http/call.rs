@@ -102,5 +102,10 @@ pub(crate) async fn show(
 ) -> Result<TaskView, ApiError> {
     let view = within(limit, api.tasks.read(id, consistency)).await;
     let view = view.ok_or_else(|| timed_out(limit, "the task was not read", "try again"))?;
-    view.map_err(|failed| read_error(failed, id_field))
+    let mut view = view.map_err(|failed| read_error(failed, id_field))?;
+    // The reply of another node has no calendar. Without it here too, a handler works alike on one node and on many.
+    if let Some(used) = &mut view.task.definition.bounds.calendar {
+        used.attached = None;
+    }
+    Ok(view)
 }

@@ -193,7 +193,7 @@ fn arguments(body: &Value) -> String {
     let argument = |(name, value)| format!("{name}={}", literal(value));
     body.as_object().map_or_else(
         || literal(body),
-        |members| Vec::from_iter(members.iter().map(argument)).join(", "),
+        |members| members.iter().map(argument).collect::<Vec<_>>().join(", "),
     )
 }
 
@@ -203,12 +203,12 @@ fn literal(value: &Value) -> String {
         Value::Null => "None".to_owned(),
         Value::Bool(true) => "True".to_owned(),
         Value::Bool(false) => "False".to_owned(),
-        Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(literal)).join(", ")),
+        Value::Array(items) => format!("[{}]", items.iter().map(literal).collect::<Vec<_>>().join(", ")),
         Value::Object(members) => {
             let members = members
                 .iter()
                 .map(|(name, value)| format!("{name:?}: {}", literal(value)));
-            format!("{{{}}}", Vec::from_iter(members).join(", "))
+            format!("{{{}}}", members.collect::<Vec<_>>().join(", "))
         }
         Value::Number(_) | Value::String(_) => value.to_string(),
     }

@@ -69,7 +69,7 @@ fn sdk_choice() -> String {
 fn example(call: &Call<'_>) -> String {
     let texts = SDKS.into_iter().zip(examples::of(call.path, &call.method, call.about));
     let blocks = texts.map(|((sdk, _), text)| format!("<pre data-sdk=\"{sdk}\">{}</pre>\n", escaped(&text)));
-    Vec::from_iter(blocks).concat()
+    blocks.collect::<Vec<_>>().concat()
 }
 
 fn folded(title: &str, html: &str) -> String {
@@ -112,7 +112,7 @@ pub(super) fn index(document: &Value) -> String {
         "<section class=\"card\"><h2>For every operation</h2>\n{}{}{}</section>",
         folded("Common responses under /v1/", &responses(problems.into_iter())),
         folded("Common responses elsewhere", &responses(refusals.into_iter())),
-        folded("Schemas", &format!("<p>{}</p>", Vec::from_iter(names).join(", ")))
+        folded("Schemas", &format!("<p>{}</p>", names.collect::<Vec<_>>().join(", ")))
     );
     page
 }

@@ -14,6 +14,7 @@ use crate::http::{
     ApiError, IdempotencyKey, Incoming, Input, Json, NoConditions, Operation, Routes, Signature, Tagged, TaskInPath,
     WRITES,
 };
+use crate::v1::explain::attach_calendar;
 use crate::v1::started_run;
 use crate::v1::writes::{RETRY_NEEDS_KEY, request_key, words, words_with};
 use crate::{ApiState, Shared};
@@ -163,7 +164,8 @@ async fn backfill(
         return Err(ApiError::new(Code::BadSchedule, message));
     }
     let (from_ms, to_ms) = (range.from.as_millis(), range.to.as_millis().min(api.clock.wall_ms()));
-    let (task, mut revision) = (view.task, view.state.revision);
+    let (mut task, mut revision) = (view.task, view.state.revision);
+    attach_calendar(&api, target.limit, id.namespace(), &mut task.definition.bounds).await?;
     let search = move || dues_to_backfill(&task, from_ms, to_ms).map_err(|why| ApiError::new(Code::BadSchedule, why));
     let dues = searched(&api, id.namespace(), search).await?;
     let next_ms = dues.get(REPLAYS_MAX).copied();

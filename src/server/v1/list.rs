@@ -117,6 +117,10 @@ struct StoredPage {
     missing: Vec<Missing>,
 }
 
+#[expect(
+    clippy::too_many_arguments,
+    reason = "each is an extractor, from which the OpenAPI document is made"
+)]
 async fn list(
     State(api): Shared,
     Context { limit, .. }: Context,

@@ -5,6 +5,7 @@ use crate::schedule::field::{Bits, Parsed, Sign};
 use crate::schedule::line::{DayRule, Fields};
 use crate::schedule::words::{FULL_MINUTE, TIMES_NAMED_MAX, clock, even_step, is_full, monday_first, numbers, runs};
 
+const DAILY: &str = "每天";
 const WEEKDAYS: [&str; 7] = ["周一", "周二", "周三", "周四", "周五", "周六", "周日"];
 
 pub(super) fn describe(fields: &Fields, zone: &str) -> String {
@@ -13,7 +14,12 @@ pub(super) fn describe(fields: &Fields, zone: &str) -> String {
     } else {
         format!("每年 {} 月，", listed(fields.month.bits))
     };
-    format!("{months}{}，{}（{zone}）", days(fields), times(fields))
+    let (days, times) = (days(fields), times(fields));
+    // What happens every hour or more often needs no "daily".
+    if months.is_empty() && days == DAILY && times.starts_with('每') {
+        return format!("{times}（{zone}）");
+    }
+    format!("{months}{days}，{times}（{zone}）")
 }
 
 fn times(fields: &Fields) -> String {
@@ -34,7 +40,8 @@ fn times(fields: &Fields) -> String {
     };
     let parts = [
         hours,
-        Some(each(minutes, "分钟")),
+        (even_step(minutes) != Some(1) || seconds == FULL_MINUTE || even_step(seconds).is_none())
+            .then(|| each(minutes, "分钟")),
         (seconds != FULL_MINUTE).then(|| each(seconds, "秒")),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join("的")
@@ -51,7 +58,7 @@ fn days(fields: &Fields) -> String {
         (DayRule::Both, (false, true)) => date,
         (DayRule::Both, (false, false)) => format!("{date}，且仅限{weekday}"),
         (DayRule::Either, (false, false)) => format!("{date}以及{weekday}"),
-        _ => "每天".to_owned(),
+        _ => DAILY.to_owned(),
     }
 }
 
@@ -100,7 +107,8 @@ mod tests {
         for (line, words) in [
             ("30 1 * * MON-FRI", "每周一至周五，01:30"),
             ("*/20 8-18 * * *", "每天，8 至 18 点的每 20 分钟"),
-            ("15,45 30 * * * *", "每天，每小时的第 30 分钟的第 15、45 秒"),
+            ("15,45 30 * * * *", "每小时的第 30 分钟的第 15、45 秒"),
+            ("*/20 * * * * *", "每 20 秒"),
             ("0 0 13 * FRI", "每月 13 日以及每周五，00:00"),
             ("0 0 */15 * SUN", "每月 1、16、31 日，且仅限每周日，00:00"),
             ("0 12 L-1 2 *", "每年 2 月，每月倒数第 2 天，12:00"),
