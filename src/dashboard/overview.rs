@@ -86,7 +86,7 @@ impl Reader<'_> {
             order: Some(ListOrder::Due),
             ..Filter::default()
         };
-        let request = self.v.scoped(self.v.api.list_tasks(&filter)).page_size(4 * SCHEDULES);
+        let request = self.v.scoped(self.v.api.list_tasks(&filter)).page_size(2 * SCHEDULES);
         self.list(list::tasks(request, None, SCHEDULES)).await
     }
 

@@ -10,7 +10,9 @@ use axum::routing::get;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http_body_util::BodyExt;
+use tokio::task::JoinSet;
 use tower_service::Service as _;
+use tracing::Instrument;
 
 use crate::auth::access::Identified;
 use crate::dashboard::shared_reads::SharedReads;
@@ -85,7 +87,10 @@ impl Transport for Visitor {
             let key = SharedReads::key(&request);
             let call = async {
                 let mut api = self.site.api.clone();
-                let Ok(response) = api.call(request.map(Body::from)).await;
+                // A page makes several calls at once, and as tasks they use several cores. The set aborts its task when dropped.
+                let mut task = JoinSet::new();
+                task.spawn(api.call(request.map(Body::from)).in_current_span());
+                let Ok(response) = task.join_all().await.remove(0);
                 response
             };
             let response = match key {

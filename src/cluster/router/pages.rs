@@ -8,7 +8,6 @@ use std::str::FromStr;
 use crate::raft::Group;
 use crate::router::read::{look_up, look_up_in};
 use crate::router::refusal::Refusal;
-use xcron_core::apply::View;
 use xcron_core::secondary_index::{Facet, facets_of, id_text};
 use xcron_core::stored;
 use xcron_core::task::{Life, TaskState, TaskView};
@@ -127,7 +126,7 @@ pub(super) fn read_tasks(group: &Group, keys: &[TaskKey]) -> Result<(Vec<TaskVie
         if bytes >= PAGE_BYTES {
             return Ok((tasks, read));
         }
-        let Some(task) = group.store().task(*key)? else {
+        let Some(task) = group.store().task_without_calendar(*key)? else {
             continue;
         };
         let Some(view) = look_up(group, &task.id)? else {
@@ -198,7 +197,7 @@ impl Rows {
             if bytes >= PAGE_BYTES || tasks.len() >= PAGE_ROWS_MAX {
                 return Ok(Self { tasks, next: Some(row) });
             }
-            let Some(task) = store.task(key)? else {
+            let Some(task) = store.task_without_calendar(key)? else {
                 continue;
             };
             // The task was updated between the two reads: both rows are read again.

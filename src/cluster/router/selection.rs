@@ -75,6 +75,9 @@ fn is_in(state: &TaskState, namespace: &str) -> bool {
 
 /// The keys of all tasks of the namespace in the group. `None` if there are more than `tasks_max`.
 fn own_keys(store: &GroupStore, namespace: &str, tasks_max: usize) -> Result<Option<Vec<TaskKey>>, StoreError> {
+    if store.facet_count(Facet::pending(namespace))?.tasks > tasks_max as u64 {
+        return Ok(None);
+    }
     let start = id_text(Some(namespace).filter(|name| *name != DEFAULT), "");
     let Scanned { found, stopped_at } = store.with_ids_bounded(&start, &[], tasks_max + 1)?;
     let is_all = found.len() <= tasks_max && stopped_at.is_none();
@@ -172,7 +175,8 @@ impl PlacesOf {
         {
             return Ok(Dues::default());
         }
-        for rows in ROUNDS {
+        // Where one namespace has nearly all tasks, the first rows of the index are the answer.
+        for rows in [ROUNDS[0].min(limit + 1), ROUNDS[0], ROUNDS[1]] {
             if let Some(keys) = own_keys(store, &self.namespace, rows)? {
                 dues.extend(self.own(store, keys, from).await?);
                 let known_to = dues.get(limit).copied();

@@ -393,6 +393,16 @@ impl GroupStore {
         }
     }
 
+    /// Enough to show a task, but not to compute its due times.
+    pub fn task_without_calendar(&self, key: TaskKey) -> Result<Option<Task>, StoreError> {
+        let Some(bytes) = self.kv.get(Table::Task, &key::task(key))? else {
+            return Ok(None);
+        };
+        let mut task = self.decoded(stored::decode_task(&bytes))?;
+        self.header_keys.open_in_place(&mut task);
+        Ok(Some(task))
+    }
+
     /// See [`stored::has_rezoned_exclusion`].
     pub fn has_rezoned_exclusion(&self, key: TaskKey) -> Result<bool, StoreError> {
         Ok((self.kv.get(Table::Task, &key::task(key))?).is_some_and(|bytes| stored::has_rezoned_exclusion(&bytes)))
@@ -426,12 +436,9 @@ impl View for GroupStore {
     }
 
     fn task(&self, key: TaskKey) -> Result<Option<Task>, StoreError> {
-        let bytes = self.kv.get(Table::Task, &key::task(key))?;
-        let task = bytes
-            .map(|bytes| self.decoded(stored::decode_task(&bytes)))
-            .transpose()?;
-        let Some(mut task) = task else { return Ok(None) };
-        self.header_keys.open_in_place(&mut task);
+        let Some(mut task) = self.task_without_calendar(key)? else {
+            return Ok(None);
+        };
         calendar::attach(self, &mut task)?;
         Ok(Some(task))
     }
