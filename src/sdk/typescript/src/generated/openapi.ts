@@ -18,6 +18,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/docs/{name}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Show a page of the API reference */
+        get: operations["docsPage"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/healthz": {
         parameters: {
             query?: never;
@@ -188,6 +205,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/alerts/{name}/messages": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List an alert rule's latest messages */
+        get: operations["listAlertMessages"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/audit": {
         parameters: {
             query?: never;
@@ -282,6 +316,26 @@ export interface paths {
         post?: never;
         /** Delete a calendar */
         delete: operations["deleteCalendar"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/callbacks:test": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Send a test call
+         * @description This node sends the callback once, with the header `xcron-test: true`, and waits up to 7 seconds. The rules for targets, signatures and credentials apply as for a run, but nothing is stored and no alert is raised. The status is 200 even if the call fails: check `delivered`. A long job is told to stop at its first report.
+         */
+        post: operations["testCallback"];
+        delete?: never;
         options?: never;
         head?: never;
         patch?: never;
@@ -1237,6 +1291,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/tasks:count": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Count tasks
+         * @description Counts the tasks that a list with the same filter has. It reads them, so beyond `limit` the numbers are lower bounds.
+         */
+        get: operations["countTasks"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/tokens": {
         parameters: {
             query?: never;
@@ -1550,6 +1624,11 @@ export interface components {
             };
             /** @description The ids of 1 to 100 tasks, instead of `labels`. They need not exist yet. */
             tasks?: string[] | null;
+        };
+        /** @description The latest messages of an alert rule. */
+        AlertMessageList: {
+            /** @description Those that a channel has not accepted yet, and the latest 20 that were sent. Newest first. */
+            messages: components["schemas"]["ListedMessage"][];
         };
         /** @description One message of an alert rule: a few events in full, and counts of all. */
         AlertNotification: {
@@ -2509,6 +2588,8 @@ export interface components {
             revision: number;
             /** @description Whether any byte of the last attempt may have left the node. */
             sent: boolean;
+            /** @description The scheme, host and port of the task's callback, to which a redrive goes. Absent from nodes of release 0.1.0. */
+            target?: string | null;
             /** @description The task's id. */
             task: string;
             /** @description What started the run. `result` is an `on_result` notification. */
@@ -2602,6 +2683,11 @@ export interface components {
              * @example billing-repo
              */
             owner?: string | null;
+            /**
+             * @description Only tasks whose id or name contains this, in upper or lower case. It has no index, so combine it with another filter.
+             * @example clearing
+             */
+            search?: string | null;
             /**
              * @description Only tasks with this status. `pending` includes paused tasks.
              * @example pending
@@ -2833,10 +2919,24 @@ export interface components {
          */
         KindFilter: "periodic" | "one_shot";
         /**
-         * @description `id`: a stable but arbitrary order. `due`: by the next run, without paused and finished tasks. `created`: oldest first.
+         * @description `id`: a stable but arbitrary order. `due`: by the next run, without paused and finished tasks. `created`: oldest first. `name`: alphabetical, by the name or else the id.
          * @enum {string}
          */
-        ListOrder: "id" | "due" | "created";
+        ListOrder: "id" | "due" | "created" | "name";
+        /** @description A message of an alert rule to one channel. */
+        ListedMessage: {
+            /** @description The channel's name. */
+            channel: string;
+            /** @description Why the latest attempt to send it failed; null if none did. */
+            error: string | null;
+            /** @description Its content, with exact `totals` and up to 3 of its `events` and `counts`. Excerpts require the scope `write`. */
+            message: components["schemas"]["AlertNotification"];
+            /**
+             * Format: date-time
+             * @description When the channel accepted it; null if it has not yet.
+             */
+            sent_at: string | null;
+        };
         /**
          * @description The HTTP method of a callback.
          * @enum {string}
@@ -4064,8 +4164,23 @@ export interface components {
             running?: components["schemas"]["RunningJob"][];
             /** @description When the task runs. A patch replaces the schedule as a whole. */
             schedule: components["schemas"]["Schedule"];
+            /** @description With the parameter `describe`: the schedule in plain language, sentence by sentence. The wording may change. */
+            schedule_text?: string[];
             /** @description Whether the task has runs left. */
             status: components["schemas"]["TaskStatus"];
+        };
+        /** @description How many tasks match a filter. */
+        TaskCounts: {
+            /** @description The same for each `health` that any of them has. */
+            health: {
+                [key: string]: number;
+            };
+            /** @description The groups whose tasks are not counted. */
+            incomplete?: components["schemas"]["MissingGroup"][];
+            /** @description Whether the numbers are lower bounds, because the count stopped at its limit. */
+            more: boolean;
+            /** @description The number of tasks. */
+            total: number;
         };
         /** @description The response to a delete. */
         TaskDeleted: {
@@ -4106,6 +4221,34 @@ export interface components {
          * @enum {string}
          */
         TaskStatus: "pending" | "finished";
+        /** @description A callback to send once. */
+        TestCallRequest: {
+            /** @description The request, as in a task. `on_result` is not notified. */
+            callback: components["schemas"]["Callback"];
+            /** @description The task's flow. Nothing is sent while that flow is paused. Default: the callback's target. */
+            flow?: string | null;
+            /** @description The value of `xcron-task-id`. If a task has this id, `***` stands for its secret values. Default: `test`. */
+            id?: string | null;
+            /** @description The schedule whose time zone and calendar the placeholders use. The due time is now. */
+            schedule?: components["schemas"]["Schedule"] | null;
+        };
+        /** @description The result of a test call. */
+        TestCallResult: {
+            /** @description The details of a TLS, proxy or OAuth failure, or of a rejected response. */
+            cause?: string | null;
+            /** @description Whether a run would have been delivered, or its long job accepted. */
+            delivered: boolean;
+            /** @description Why there was no response. */
+            error?: components["schemas"]["AttemptError"] | null;
+            /** @description How the attempt ended, such as `http_200` or `timeout`. */
+            reason: string;
+            /** @description The target's response. */
+            response?: components["schemas"]["AttemptResponse"] | null;
+            /** @description Whether any part of the request may have left the node. */
+            sent: boolean;
+            /** @description How long it took, in milliseconds. */
+            took_ms: number;
+        };
         /**
          * @description The language of an explanation: `en` or `zh`.
          * @enum {string}
@@ -4396,6 +4539,55 @@ export interface operations {
             401: components["responses"]["Refusal401"];
             403: components["responses"]["Refusal403"];
             404: components["responses"]["Refusal404"];
+            405: components["responses"]["Refusal405"];
+            429: components["responses"]["Refusal429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Refusal501"];
+            503: components["responses"]["Refusal503"];
+        };
+    };
+    docsPage: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description A resource, or the name of a schema.
+                 * @example tasks
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "text/html; charset=utf-8": string;
+                };
+            };
+            400: components["responses"]["Refusal400"];
+            401: components["responses"]["Refusal401"];
+            403: components["responses"]["Refusal403"];
+            /** @description Not Found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "text/html; charset=utf-8": string;
+                };
+            };
             405: components["responses"]["Refusal405"];
             429: components["responses"]["Refusal429"];
             /** @description The request headers are too large */
@@ -4941,6 +5133,70 @@ export interface operations {
             };
         };
     };
+    listAlertMessages: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The alert rule's name: 1 to 64 letters, digits and `._:-`.
+                 * @example billing-failures
+                 */
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AlertMessageList"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `alert_not_found`: Alert rule not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     audit: {
         parameters: {
             query?: never;
@@ -5307,6 +5563,96 @@ export interface operations {
             405: components["responses"]["Problem405"];
             /** @description `calendar_in_use`: Calendar is in use */
             409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    testCallback: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["TestCallRequest"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TestCallResult"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `delivery_paused`: Delivery is paused */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `past`: Time is in the past; `bad_schedule`: Invalid schedule; `bad_url`: Invalid callback URL; `no_public_url`: No address for reports; `unknown_calendar`: Unknown calendar; `bad_template`: Invalid placeholder; `other_namespace`: Namespace mismatch */
+            422: {
                 headers: {
                     [name: string]: unknown;
                 };
@@ -7786,6 +8132,11 @@ export interface operations {
                  */
                 id_prefix?: string;
                 /**
+                 * @description Only tasks whose id or name contains this, in upper or lower case. It has no index, so combine it with another filter.
+                 * @example clearing
+                 */
+                search?: string;
+                /**
                  * @description Only tasks that have all of these labels, each as `name=value`.
                  * @example team=billing
                  */
@@ -7837,6 +8188,16 @@ export interface operations {
                 page_size?: number;
                 /** @description The `next_page_token` of the previous page. */
                 page_token?: string;
+                /**
+                 * @description Fill `outcomes` with up to this many, from the history. A page then has at most 100 tasks.
+                 * @example 10
+                 */
+                outcomes?: number;
+                /**
+                 * @description Add `schedule_text` in this language. A page then has at most 100 tasks.
+                 * @example en
+                 */
+                describe?: components["schemas"]["TextLanguage"];
             };
             header?: never;
             path?: never;
@@ -8033,6 +8394,11 @@ export interface operations {
                  * @example stale
                  */
                 consistency?: components["schemas"]["Consistency"];
+                /**
+                 * @description Add `schedule_text` in this language.
+                 * @example en
+                 */
+                describe?: components["schemas"]["TextLanguage"];
             };
             header?: never;
             path: {
@@ -9725,6 +10091,126 @@ export interface operations {
             503: components["responses"]["Problem503"];
         };
     };
+    countTasks: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description Only tasks with this status. `pending` includes paused tasks.
+                 * @example pending
+                 */
+                status?: components["schemas"]["StatusFilter"];
+                /**
+                 * @description Only tasks with this health.
+                 * @example scheduled
+                 */
+                health?: components["schemas"]["Health"];
+                /**
+                 * @description Only tasks whose id starts with this.
+                 * @example order-
+                 */
+                id_prefix?: string;
+                /**
+                 * @description Only tasks whose id or name contains this, in upper or lower case. It has no index, so combine it with another filter.
+                 * @example clearing
+                 */
+                search?: string;
+                /**
+                 * @description Only tasks that have all of these labels, each as `name=value`.
+                 * @example team=billing
+                 */
+                label?: string[] | string;
+                /**
+                 * @description Only tasks whose callback URL has this scheme, host and port.
+                 * @example http://127.0.0.1:9000
+                 */
+                target?: string;
+                /**
+                 * @description Only tasks with this `flow`.
+                 * @example billing-api
+                 */
+                flow?: string;
+                /**
+                 * @description Only tasks with this `owner`.
+                 * @example billing-repo
+                 */
+                owner?: string;
+                /**
+                 * @description Only recurring tasks (`periodic`), or only the others (`one_shot`).
+                 * @example periodic
+                 */
+                kind?: components["schemas"]["KindFilter"];
+                /**
+                 * @description Only tasks with failed runs that have not been redriven. Must be `true` if given.
+                 * @example true
+                 */
+                failed?: boolean;
+                /**
+                 * @description The order of the tasks. Defaults to `due` with `due_after` or `due_before`, and otherwise to `id`.
+                 * @example due
+                 */
+                order?: components["schemas"]["ListOrder"];
+                /**
+                 * @description Only tasks whose next run is at or after this time.
+                 * @example 2027-01-01T08:00:00Z
+                 */
+                due_after?: string;
+                /**
+                 * @description Only tasks whose next run is before this time.
+                 * @example 2027-01-01T08:00:00Z
+                 */
+                due_before?: string;
+                /**
+                 * @description Stop after reading about this many tasks. Defaults to 10,000.
+                 * @example 1000
+                 */
+                limit?: number;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TaskCounts"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     tokens: {
         parameters: {
             query?: {
@@ -10055,6 +10541,11 @@ export interface operations {
                  * @example stale
                  */
                 consistency?: components["schemas"]["Consistency"];
+                /**
+                 * @description Add `schedule_text` in this language.
+                 * @example en
+                 */
+                describe?: components["schemas"]["TextLanguage"];
                 /**
                  * @description The namespace. Defaults to the token's namespace, or `default`.
                  * @example default

@@ -3,6 +3,7 @@
 /** The routes that take no `namespace`. */
 export const UNSCOPED: readonly string[] = [
   "GET /docs",
+  "GET /docs/{name}",
   "GET /healthz",
   "GET /metrics",
   "GET /openapi.json",

@@ -3,6 +3,7 @@
 UNSCOPED = [
     "DELETE /v1/cluster/nodes/[^/]+",
     "GET /docs",
+    "GET /docs/[^/]+",
     "GET /healthz",
     "GET /metrics",
     "GET /openapi[.]json",

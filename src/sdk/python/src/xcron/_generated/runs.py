@@ -106,6 +106,8 @@ class FailedFire(TypedDict):
     """The revision of the task that ran."""
     sent: bool
     """Whether any byte of the last attempt may have left the node."""
+    target: NotRequired[str | None]
+    """The scheme, host and port of the task's callback, to which a redrive goes. Absent from nodes of release 0.1.0."""
     task: str
     """The task's id."""
     trigger: Trigger

@@ -96,9 +96,9 @@ Health: TypeAlias = Literal["scheduled", "running", "retrying", "failing", "paus
 `succeeded`, `failed` or `skipped`, by its last run."""
 KindFilter: TypeAlias = Literal["periodic", "one_shot"]
 """The kind of schedule that a listed task must have."""
-ListOrder: TypeAlias = Literal["id", "due", "created"]
+ListOrder: TypeAlias = Literal["id", "due", "created", "name"]
 """`id`: a stable but arbitrary order. `due`: by the next run, without paused and finished tasks. `created`:
-oldest first."""
+oldest first. `name`: alphabetical, by the name or else the id."""
 
 
 class MissingGroup(TypedDict):
@@ -331,6 +331,9 @@ class TaskQuery(TypedDict):
     """Only tasks with this health."""
     id_prefix: NotRequired[str]
     """Only tasks whose id starts with this."""
+    search: NotRequired[str]
+    """Only tasks whose id or name contains this, in upper or lower case. It has no index, so combine it with another
+    filter."""
     label: NotRequired[Sequence[str] | str]
     """Only tasks that have all of these labels, each as `name=value`."""
     target: NotRequired[str]
@@ -351,6 +354,10 @@ class TaskQuery(TypedDict):
     """Only tasks whose next run is before this time."""
     page_size: NotRequired[int]
     """The maximum number of entries on the page. Defaults to 50."""
+    outcomes: NotRequired[int]
+    """Fill `outcomes` with up to this many, from the history. A page then has at most 100 tasks."""
+    describe: NotRequired[TextLanguage]
+    """Add `schedule_text` in this language. A page then has at most 100 tasks."""
 
 
 class Explanation(TypedDict):
@@ -454,6 +461,8 @@ class Task(TypedDict):
     """Long jobs that are running. Absent if there are none."""
     schedule: Schedule
     """When the task runs. A patch replaces the schedule as a whole."""
+    schedule_text: NotRequired[list[str]]
+    """With the parameter `describe`: the schedule in plain language, sentence by sentence. The wording may change."""
     status: TaskStatus
     """Whether the task has runs left."""
 
