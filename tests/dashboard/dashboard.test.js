@@ -104,6 +104,7 @@ test("axe finds nothing serious, and no page is wider than a phone", async () =>
 });
 
 story("what failed last night, what the receiver said, and a retry", async ({ page, click, sees }) => {
+  await until("the job has a minute to go", async () => (await api("/v1/tasks/clearing")).running?.[0]?.progress < 0.9);
   await click(page.locator(".findings tr", { hasText: "A run of clearing failed" }).getByRole("link", { name: "See why" }));
   await sees("#said", "ledger is locked by job J-771");
   await click(page.getByRole("button", { name: "Retry" }));
