@@ -144,20 +144,24 @@ story("move it to 02:00 and see the diff", async ({ page, click, sees, link }) =
 test("a new schedule names the retry that it cancels, and the run then says so", async () => {
   const post = (path, body) => fetch(`${baseURL}/v1/tasks${path}`, { method: "POST", body: JSON.stringify(body) });
   const { callback } = await api("/v1/tasks/stock-sync");
-  await post("", { id: "audit", schedule: { cron: "0 1 * * *" }, callback, flow: "audit", retry: { max_attempts: 1 } });
+  await post("", { id: "audit", schedule: { cron: "0 1 * * *" }, callback, retry: { max_attempts: 1 } });
   await post("/audit/run", {});
   const page = await open("/tasks/audit");
   await page.locator("section", { hasText: "The last run failed" }).getByRole("link", { name: "View run" }).click();
   const retry = page.getByRole("button", { name: "Retry" });
   await retry.waitFor();
   const run = page.url();
-  assert.ok((await fetch(`${baseURL}/v1/flows/audit/pause`, { method: "POST", body: "{}" })).ok);
+  // A running job keeps the retry queued.
+  const { url, completion } = (await api("/v1/tasks/clearing")).callback;
+  await fetch(`${baseURL}/v1/tasks/audit`, { method: "PATCH", body: JSON.stringify({ callback: { url, completion, sign_with: "ledger" } }) });
+  await post("/audit/run", {});
+  await until("the job runs", async () => (await api("/v1/tasks/audit")).running?.length);
   await retry.click();
   await page.locator("h1", { hasText: "Queued" }).waitFor();
   await page.goto("/tasks/audit/edit");
   await page.getByLabel("Cron expression", { exact: true }).fill("0 2 * * *");
   await page.getByRole("button", { name: "Review changes" }).click();
-  assert.match(await page.locator("#cancelled").innerText(), /Run due .*Queued.*manual retry/s);
+  assert.match(await page.locator("#cancelled").innerText(), /Run due .*Running.*Run due .*Queued.*manual retry/s);
   await page.getByRole("button", { name: "Save changes" }).click();
   await page.waitForURL(/done=edit/);
   await page.goto(run);
