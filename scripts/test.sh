@@ -83,16 +83,14 @@ log=$(mktemp)
 trap 'wait; rm "$log"' EXIT
 compute >"$log" 2>&1 &
 computing=$!
-step 'integration tests' cargo test --locked --workspace --test '*' -- --test-threads=$(($(nproc) * 2))
+step 'test' cargo test --locked --workspace -- --test-threads=$(($(nproc) * 2))
 
-# These mostly wait for registries and elections, so they run side by side, and beside the unit tests.
+# These mostly wait for registries and elections, so they run side by side.
 checks=(clients sdk-python sdk-typescript dashboard) jobs=() failed=''
 for check in "${checks[@]}"; do
     step "$check" "scripts/$check.sh" "$CARGO_TARGET_DIR/debug/xcron" >"$log.$check" 2>&1 &
     jobs+=($!)
 done
-(step 'unit tests' cargo test --locked --workspace --lib --bins) || failed+=' unit tests'
-(step 'documentation tests' cargo test --locked --workspace --doc) || failed+=' documentation tests'
 for index in "${!checks[@]}"; do
     wait "${jobs[index]}" || failed+=" ${checks[index]}"
     cat "$log.${checks[index]}"
