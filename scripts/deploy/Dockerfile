@@ -1,4 +1,4 @@
-# From the root of the repository: docker build -f scripts/deploy/Dockerfile --build-arg XCRON_COMMIT=$(git rev-parse --short HEAD) -t xcron:0.2.0 .
+# From the root of the repository: docker build -f scripts/deploy/Dockerfile --build-arg XCRON_COMMIT=$(git rev-parse --short HEAD) -t xcron:0.3.0 .
 FROM rust:1.95-bookworm AS build
 WORKDIR /build
 COPY . .

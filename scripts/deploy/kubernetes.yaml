@@ -65,7 +65,7 @@ spec:
                 matchLabels: {app: xcron}
       containers:
         - name: xcron
-          image: xcron:0.2.0
+          image: xcron:0.3.0
           env:
             - name: POD_IP
               valueFrom:

@@ -34,7 +34,7 @@ use crate::raft::Group;
 use xcron_core::intent::{Rejection, Request, Written};
 use xcron_core::quota::Exceeded;
 use xcron_core::reason::Reason;
-use xcron_core::release::SECOND;
+use xcron_core::release::{FIRST, Feature};
 use xcron_core::secondary_index::{Facet, FoundBy};
 use xcron_core::target::Target;
 use xcron_core::task::TaskView;
@@ -180,6 +180,11 @@ pub trait Tasks: Send + Sync + 'static {
         false
     }
 
+    /// Whether all nodes read this feature.
+    fn supports(&self, feature: Feature) -> bool {
+        !self.has_older_node() || feature.is_read_by(FIRST)
+    }
+
     /// The first part of a group for a backup, or that of the cursor. `None`: there is no such group, or the cursor is lost.
     fn backup(&self, group: GroupId, cursor: Option<BackupCursor>) -> BoxFuture<'_, CallResult<Option<BackupPage>>>;
 
@@ -206,8 +211,13 @@ pub trait LeaderHints: Send + Sync + 'static {
 
     fn live(&self) -> Vec<NodeId>;
 
-    /// The newest release (`core/op.rs`) that all known nodes can read, including nodes that have just disappeared.
+    /// The newest release (`core/release.rs`) that all known nodes can read, including nodes that have just disappeared.
     fn release(&self) -> u16;
+
+    /// Whether all known nodes read this feature.
+    fn supports(&self, feature: Feature) -> bool {
+        feature == Feature::Base || feature.is_read_by(self.release())
+    }
 
     /// Whether [`Self::release`] accounts for this node. After a restart, gossip knows nothing of a node that is down.
     fn knows(&self, _node: NodeId) -> bool {
@@ -218,6 +228,6 @@ pub trait LeaderHints: Send + Sync + 'static {
     /// form, so a replica of an unknown release prevents the first such operation.
     fn may_record(&self, group: &Group) -> bool {
         let knows_all = || group.members().members.keys().all(|node| self.knows(*node));
-        self.release() >= SECOND && (group.store().is_recording() || knows_all())
+        self.supports(Feature::Runs) && (group.store().is_recording() || knows_all())
     }
 }

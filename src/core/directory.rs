@@ -10,7 +10,7 @@ use crate::access::Token;
 use crate::channel::Channel;
 use crate::flow::{FlowLimits, FlowPause, Pace};
 use crate::quota::{FireQuota, FullQuota, Quota};
-use crate::release::{FIRST, SECOND};
+use crate::release::Feature;
 use crate::rule::Rule;
 use crate::schedule::{BusinessDays, Calendar};
 use xcron_types::id::NodeId;
@@ -111,22 +111,22 @@ impl Edit {
 
     /// The first release that can read this edit, and the directory after it.
     pub fn needs(&self) -> u16 {
+        self.feature().since()
+    }
+
+    pub fn feature(&self) -> Feature {
         match self {
             Self::Replicas(_)
             | Self::AddToken(..)
             | Self::RemoveToken(_)
             | Self::PaceFlow(..)
             | Self::PauseFlow(..)
-            | Self::LimitNamespace(..) => FIRST,
-            Self::HoldFiring(_)
-            | Self::RemoveNode(_)
-            | Self::SetQuota(..)
-            | Self::PutChannel(..)
-            | Self::RemoveChannel(_)
-            | Self::PutRule(..)
-            | Self::RemoveRule(_)
-            | Self::PutCalendar(..)
-            | Self::RemoveCalendar(_) => SECOND,
+            | Self::LimitNamespace(..) => Feature::Base,
+            Self::HoldFiring(_) => Feature::FiringHold,
+            Self::RemoveNode(_) => Feature::RemovedNodes,
+            Self::SetQuota(..) => Feature::CallbackQuotas,
+            Self::PutChannel(..) | Self::RemoveChannel(_) | Self::PutRule(..) | Self::RemoveRule(_) => Feature::Alerts,
+            Self::PutCalendar(..) | Self::RemoveCalendar(_) => Feature::Calendars,
         }
     }
 }
@@ -266,6 +266,7 @@ fn put_new<T: Clone + PartialEq>(values: &mut BTreeMap<String, T>, name: &str, v
 mod tests {
     use super::*;
     use crate::access::{Scope, TokenDigest};
+    use crate::release::{FIRST, SECOND};
 
     fn token(text: &str) -> Token {
         Token {

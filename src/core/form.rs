@@ -5,6 +5,7 @@ pub mod calendar;
 pub mod callback;
 pub mod channel;
 pub mod details;
+pub(crate) mod feature;
 mod handling;
 pub mod headers;
 pub mod json;

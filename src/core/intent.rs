@@ -13,6 +13,8 @@ pub use reject::Rejection;
 
 use serde::{Deserialize, Serialize};
 
+use crate::form::feature::of_patch;
+use crate::release::Feature;
 use crate::stored::as_record;
 use crate::task::Definition;
 use xcron_types::id::{FireId, TaskId};
@@ -64,8 +66,30 @@ pub enum Intent {
     Redrive(FireId),
     /// Leave the next due time out.
     SkipNext,
-    /// [`Self::Put`] with further effects. Since 0.2.0.
+    /// [`Self::Put`] with further effects.
     Arm(#[serde(with = "as_record")] Definition, Condition, Arming),
+}
+
+impl Intent {
+    /// The newest feature that a leader needs to understand it.
+    pub fn feature(&self) -> Feature {
+        match self {
+            Self::Create(definition) => definition.feature(),
+            Self::Put(definition, condition) => definition.feature().max(condition.feature()),
+            Self::Arm(definition, condition, _) => {
+                Feature::newest([Feature::Lifecycle, definition.feature(), condition.feature()])
+            }
+            Self::Patch(patch, condition) => of_patch(patch).max(condition.feature()),
+            Self::Delete(condition) => condition.feature(),
+            Self::Pause { .. }
+            | Self::Resume
+            | Self::Run
+            | Self::Touch(_)
+            | Self::Backfill { .. }
+            | Self::Redrive(_)
+            | Self::SkipNext => Feature::Base,
+        }
+    }
 }
 
 /// What a `PUT` does besides setting the definition. Sent between nodes: frozen.
@@ -88,8 +112,17 @@ pub enum Condition {
     Revision(u32),
     /// There is no such task.
     Absent,
-    /// The same for a request with a client's key: only its own repetition succeeds. Since 0.2.0.
+    /// The same for a request with a client's key: only its own repetition succeeds.
     Unclaimed,
+}
+
+impl Condition {
+    fn feature(self) -> Feature {
+        match self {
+            Self::None | Self::Revision(_) | Self::Absent => Feature::Base,
+            Self::Unclaimed => Feature::Lifecycle,
+        }
+    }
 }
 
 /// An instant, as a client gives it.

@@ -14,6 +14,7 @@ pub mod batch;
 pub mod burst;
 pub mod calendar;
 pub mod channel;
+mod compat;
 pub mod directory;
 pub mod drift;
 pub mod due;

@@ -12,19 +12,20 @@ use serde::{Deserialize, Serialize};
 pub mod alert;
 pub mod calendar;
 mod entry;
+mod feature;
 mod fire;
 pub mod job;
 mod lifecycle;
 pub mod runs;
 
 pub use entry::{EncodedOps, decode, join};
+pub use feature::needs;
 pub use fire::{AttemptResult, Claim, FireRef, Reschedule, Settle, Skipped};
 pub use lifecycle::{LifecycleOp, Rearm, Start};
 
 use crate::directory::Edit;
 use crate::flow::FlowTurn;
-use crate::release::{FIRST, SECOND};
-use crate::stored::{self, raw_cow};
+use crate::stored::raw_cow;
 use crate::target::Target;
 use crate::task::{Captured, FireKey, TaskState};
 use xcron_types::id::{NodeId, TaskKey};
@@ -180,43 +181,6 @@ impl<'a> Op<'a> {
             | Self::Edit(_) => None,
         }
     }
-}
-
-/// The first release that can read this operation and the task in it. A replica stops when it meets an operation that it cannot read,
-/// so a new kind is proposed only after all nodes have reported, by gossip, that they can read it.
-pub fn needs(op: &Op<'_>) -> u16 {
-    let own = match op {
-        Op::Edit(edit) => edit.needs(),
-        Op::Trim { .. }
-        | Op::Migrated { .. }
-        | Op::Attempted(..)
-        | Op::Job(_)
-        | Op::Alert(_)
-        | Op::Runs(_)
-        | Op::Calendar(_)
-        | Op::With(..)
-        | Op::Turn(_)
-        | Op::Lifecycle(_) => SECOND,
-        Op::Lead { .. }
-        | Op::Create(_)
-        | Op::Replace(_)
-        | Op::Delete(_)
-        | Op::Claim(_)
-        | Op::Settle(_)
-        | Op::Reschedule(_)
-        | Op::Expire { .. }
-        | Op::Pause(_)
-        | Op::Resume(_)
-        | Op::Run(_)
-        | Op::Touch(_)
-        | Op::Backfill(_)
-        | Op::Redrive(_)
-        | Op::SkipNext(_)
-        | Op::Amend(_)
-        | Op::CreateDelayed(..)
-        | Op::ReplaceDelayed(..) => FIRST,
-    };
-    op.task().map_or(own, |task| own.max(stored::task_since(task)))
 }
 
 /// The result of applying one operation.

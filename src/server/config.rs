@@ -6,6 +6,7 @@
 
 mod check;
 mod cluster;
+mod downgrade;
 mod listen;
 mod load;
 mod macros;
@@ -31,6 +32,7 @@ use xcron_types::task::Capture;
 
 pub use check::InvalidSetting;
 pub use cluster::{OptionalAddress, Seeds, parse_groups};
+pub use downgrade::EarlierRelease;
 pub use listen::{HostNames, NotAListen};
 pub use load::{Flags, LoadError, Loaded, Source, check_file};
 pub use origins::{NotOrigins, PublicOrigins};
@@ -88,10 +90,12 @@ settings! {
         /// File of keys that encrypt secret task headers at rest, the same on every node. If empty, they are not
         /// encrypted
         header_key_file: PathBuf = PathBuf::new(), "FILE";
-        /// Store only what release 0.1.0 can read, so that the cluster can still be downgraded. Newer features are refused
+        /// Store only what the previous release, 0.2.0, can read, so that the cluster can still be downgraded. Newer features are refused
         #[arg(action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
         #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         allow_downgrade: bool = false, "BOOL";
+        /// Like `allow_downgrade`, for the release with this version, such as 0.1.0
+        downgrade_to: EarlierRelease = EarlierRelease::default(), "VERSION";
         /// Replicas of each task, given enough nodes: 1, 3, 5 or 7
         replicas: u8 = REPLICAS_DEFAULT, "COUNT";
         /// How long a node must be down before its replicas are rebuilt on other nodes

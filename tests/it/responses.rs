@@ -210,7 +210,7 @@ async fn a_task_overrides_the_setting() {
 #[tokio::test]
 async fn while_a_downgrade_is_allowed_runs_are_shown_without_responses_and_the_fields_are_refused() {
     let (place, url) = (Place::new(), mirror().await);
-    let node = place.node().argument("--allow-downgrade=true").start().await;
+    let node = place.node().argument("--downgrade-to=0.1.0").start().await;
     create(&mut node.client(), "t", json!({"url": format!("{url}/500")}), 2).await;
     let attempt = &newest(&mut node.client(), "t", "in_progress").await["log"][0];
     assert_eq!(

@@ -219,7 +219,7 @@ async fn while_a_downgrade_is_allowed_health_works_and_runs_are_refused() {
     let node = place
         .node()
         .set("groups", 1)
-        .argument("--allow-downgrade")
+        .argument("--downgrade-to=0.1.0")
         .start()
         .await;
     let mut client = node.client();

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 
 use crate::gossip::{ClusterView, Member};
-use xcron_core::release::SECOND;
+use xcron_core::release::Feature;
 use xcron_types::id::NodeId;
 
 /// After this many failed pings in a row, calls take another route.
@@ -69,7 +69,9 @@ impl Links {
         if !target.is_alive || !self.is_down(target) {
             return None;
         }
-        let can_relay = |member: &&Member| member.facts.commands >= SECOND && !member.facts.unreachable.contains(&to);
+        let can_relay = |member: &&Member| {
+            Feature::Relays.is_read_by(member.facts.commands) && !member.facts.unreachable.contains(&to)
+        };
         let relay = view.live().filter(can_relay).find(|member| self.is_up(member));
         relay.map(|member| member.facts.node)
     }

@@ -37,7 +37,7 @@ pub(super) enum Request {
     Ending { run: u64, within_ms: u64 },
     /// Tell what you have done in the last minutes.
     Activity,
-    /// Pass this call on. Only for nodes of `release::SECOND` or later.
+    /// Pass this call on. Only for nodes that read `Feature::Relays`.
     Relay(RelayedCall),
     /// Report your replicas that have failed verification.
     Faults,

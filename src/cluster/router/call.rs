@@ -24,7 +24,7 @@ use crate::router::{
 };
 use xcron_core::intent::{Rejection, Request, Written};
 use xcron_core::reason::Reason;
-use xcron_core::release::SECOND;
+use xcron_core::release::{FIRST, Feature};
 use xcron_core::secondary_index::{Facet, FoundBy};
 use xcron_core::target::Target;
 use xcron_core::task::TaskView;
@@ -78,9 +78,15 @@ impl Router {
         Self(parts)
     }
 
-    /// The oldest release in the cluster.
-    pub(super) fn release(&self) -> u16 {
-        self.0.hints.release()
+    pub(super) fn supports(&self, feature: Feature) -> bool {
+        self.0.hints.supports(feature)
+    }
+
+    /// Refuses what some node cannot read.
+    fn require(&self, feature: Feature) -> CallResult<()> {
+        self.supports(feature)
+            .then_some(())
+            .ok_or_else(|| unavailable(OLDER_RELEASE))
     }
 
     pub fn is_led(&self, group: GroupId) -> bool {
@@ -96,19 +102,7 @@ impl Router {
     /// repeated: a write is done once, however often it is sent.
     pub(super) async fn search(&self, group: GroupId, call: &GroupCall) -> CallResult<GroupReply> {
         // A leader of an older release would take such a call for damaged bytes.
-        let needs = match call {
-            GroupCall::Edit(edit) | GroupCall::EditAt(edit, _) => Some(edit.needs()),
-            GroupCall::ForecastOf(..)
-            | GroupCall::Details(_)
-            | GroupCall::Jobs(_)
-            | GroupCall::Runs(_)
-            | GroupCall::Calendars(_)
-            | GroupCall::Alerts(_) => Some(SECOND),
-            _ => None,
-        };
-        if needs.is_some_and(|needs| needs > self.release()) {
-            return Err(unavailable(OLDER_RELEASE));
-        }
+        self.require(call.feature())?;
         let end = self.0.clock.monotonic() + SEARCH;
         let (mut is_unknown, mut trail) = (false, Trail::default());
         let mut why = "the group for this request currently has no leader".to_owned();
@@ -446,7 +440,11 @@ impl Tasks for Router {
     }
 
     fn has_older_node(&self) -> bool {
-        self.release() < xcron_core::release::SECOND
+        self.0.hints.release() <= FIRST
+    }
+
+    fn supports(&self, feature: Feature) -> bool {
+        self.supports(feature)
     }
 
     fn backup(&self, group: GroupId, cursor: Option<BackupCursor>) -> BoxFuture<'_, CallResult<Option<BackupPage>>> {

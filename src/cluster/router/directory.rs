@@ -15,7 +15,7 @@ use crate::router::turns::Turns;
 use crate::router::wire::{GroupCall, GroupReply};
 use crate::router::{CallResult, Failed, NotDone};
 use xcron_core::directory::{Denied, Directory, Edit};
-use xcron_core::release::SECOND;
+use xcron_core::release::Feature;
 use xcron_runtime::clock::Clock;
 use xcron_types::id::{GroupId, Namespace};
 use xcron_types::limits::DIRECTORY_OUTDATED_MS;
@@ -134,7 +134,10 @@ impl DirectoryFollower {
 
     /// The call that reads the directory, if possible only a later revision than this node's.
     fn question(&self, from_leader: bool) -> GroupCall {
-        match self.known().filter(|_| self.router.release() >= SECOND) {
+        match self
+            .known()
+            .filter(|_| self.router.supports(Feature::DirectoryRevisions))
+        {
             Some(known) => GroupCall::DirectoryAfter {
                 revision: known.revision,
                 from_leader,
@@ -159,7 +162,7 @@ impl DirectoryFollower {
     /// Sends an edit that was decided on this `revision`, and reads the result. `is_wanted` says whether it is still to be made on a
     /// later one.
     async fn send(&self, edit: &Edit, revision: u64, is_wanted: impl Fn(&Directory) -> bool) -> CallResult<()> {
-        let reply = if self.router.release() >= SECOND {
+        let reply = if self.router.supports(Feature::DirectoryRevisions) {
             self.send_in_order(edit, revision, is_wanted).await
         } else {
             self.router

@@ -4,7 +4,7 @@ use crate::router::call::Router;
 use crate::router::selection::{PageOf, shared_index};
 use crate::router::wire::{GroupCall, GroupReply};
 use crate::router::{CallResult, Consistency, Cursor, Failed, NotDone, Page};
-use xcron_core::release::SECOND;
+use xcron_core::release::Feature;
 use xcron_core::secondary_index::{Facet, FoundBy};
 use xcron_types::id::Namespace;
 
@@ -20,7 +20,7 @@ impl Router {
         if group.0 >= groups.get() {
             return Ok(Page::default());
         }
-        if self.release() < SECOND {
+        if !self.supports(Feature::NamespaceLists) {
             return match shared_index(namespace.as_str(), facet, consistency) {
                 Some(facet) => self.find(FoundBy::Facet(facet), from).await,
                 None => self.page(from, consistency).await,

@@ -24,7 +24,7 @@ use crate::router::wire::{self, GroupCall, GroupReply};
 use xcron_core::apply::View;
 use xcron_core::intent::{Decision, Moment, Request, Undecided, Written, decide_unread};
 use xcron_core::op::{self, EncodedOps, LifecycleOp, Op, Reply};
-use xcron_core::release::RELEASE;
+use xcron_core::release::reads_all;
 use xcron_core::schedule::steps;
 use xcron_core::task::{Life, TaskView};
 use xcron_runtime::clock::Clock;
@@ -50,7 +50,7 @@ const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const LEASE_POLLS_MAX: u32 = 4;
 
 /// The error while a node of an older release is in the cluster.
-pub(super) const OLDER_RELEASE: &str = "not supported while a node has an older release or sets `allow_downgrade`, or has just left the cluster; upgrade every \
+pub(super) const OLDER_RELEASE: &str = "not supported while a node has an older release or sets `allow_downgrade` or `downgrade_to`, or has just left the cluster; upgrade every \
      node and remove that setting first";
 
 pub struct ReplicaParts {
@@ -376,8 +376,7 @@ struct Limits {
 
 impl Limits {
     fn check(self, op: &Op<'_>) -> Result<(), Refusal> {
-        // No operation needs a later release than this one, so most are not looked into.
-        if self.release < RELEASE && op::needs(op) > self.release {
+        if !reads_all(self.release) && op::needs(op) > self.release {
             return Err(Refusal::Failed(OLDER_RELEASE.to_owned()));
         }
         // Operations that end something are always allowed: the reserve is for them.

@@ -13,7 +13,7 @@ use crate::router::{DueCursor, Failed, FailedFire, Failures, Missing, NotDone, O
 use xcron_core::flow::flow_key_of;
 use xcron_core::forecast::TargetForecast;
 use xcron_core::origin::origin_text;
-use xcron_core::release::SECOND;
+use xcron_core::release::Feature;
 use xcron_core::task::TaskView;
 use xcron_types::id::{GroupId, Namespace, TaskKey};
 use xcron_types::limits::LIST_PAGE_BYTES_MAX;
@@ -128,7 +128,10 @@ impl Router {
     fn places_call(&self, span: Span<'_>, group: GroupId, from: DueCursor) -> GroupCall {
         let part = span.limit / usize::from(self.groups().count().get());
         let (before_ms, limit) = (span.before_ms, span.limit.min(2 * part + PLACES_SPARE));
-        match (span.namespace.filter(|_| self.release() >= SECOND), span.timeline) {
+        match (
+            span.namespace.filter(|_| self.supports(Feature::NamespaceLists)),
+            span.timeline,
+        ) {
             (Some(namespace), timeline) => GroupCall::PlacesOf(PlacesOf {
                 group,
                 namespace: namespace.to_string(),

@@ -25,6 +25,7 @@ use xcron_core::directory::{Directory, Edit};
 use xcron_core::flow::Grant;
 use xcron_core::forecast::Forecast;
 use xcron_core::intent::{Request, Written};
+use xcron_core::release::Feature;
 use xcron_core::secondary_index::Facet;
 use xcron_core::stored::{self, RecordError, raw_cow};
 use xcron_core::target::Target;
@@ -93,8 +94,7 @@ pub(super) enum GroupCall<R = Request> {
     Backup(GroupId),
     /// Read a later part.
     BackupNext(BackupCursor),
-    /// Do this edit unless the same thing was edited after this revision, else answer with the directory. Only for
-    /// `release::SECOND` and later, as are all that follow.
+    /// Do this edit unless the same thing was edited after this revision, else answer with the directory.
     EditAt(Edit, u64),
     /// Read the directory if it has a later revision: as [`Self::ReadNewestDirectory`] does, or else from the receiver's replica.
     DirectoryAfter {
@@ -192,6 +192,41 @@ enum ReplyV1<'a> {
 }
 
 impl GroupCall {
+    /// The feature that a node needs to decode the call. Each write in it is checked by itself, so that it fails alone.
+    pub(super) fn feature(&self) -> Feature {
+        match self {
+            Self::Write { .. }
+            | Self::Read { .. }
+            | Self::ReadStale { .. }
+            | Self::Page { .. }
+            | Self::Dues { .. }
+            | Self::Tasks { .. }
+            | Self::ReadDirectory
+            | Self::PageStale { .. }
+            | Self::Fires { .. }
+            | Self::Batch { .. }
+            | Self::Find { .. }
+            | Self::Failures { .. }
+            | Self::Forecast { .. }
+            | Self::FindIds { .. }
+            | Self::ReadNewestDirectory
+            | Self::Begin { .. }
+            | Self::Usage { .. }
+            | Self::Backup { .. }
+            | Self::BackupNext { .. } => Feature::Base,
+            Self::Edit(edit) => edit.feature(),
+            Self::EditAt(edit, _) => edit.feature().max(Feature::DirectoryRevisions),
+            Self::DirectoryAfter { .. } => Feature::DirectoryRevisions,
+            Self::ForecastOf(..) | Self::PageOf(_) | Self::PlacesOf(_) => Feature::NamespaceLists,
+            Self::Details(DetailsCall::History { .. } | DetailsCall::Unreachable(..)) => Feature::Responses,
+            Self::Jobs(JobsCall::Report(_) | JobsCall::Cancel(_)) => Feature::Jobs,
+            Self::Runs(RunsCall::List(..) | RunsCall::Count(..)) => Feature::Runs,
+            Self::Alerts(AlertsCall::Propose(_, op)) => op.feature(),
+            Self::Alerts(AlertsCall::Deliveries(_) | AlertsCall::Messages { .. }) => Feature::Alerts,
+            Self::Calendars(CalendarsCall::Set(..) | CalendarsCall::Users(..)) => Feature::Calendars,
+        }
+    }
+
     /// Whether a missing answer leaves the result of the call unknown.
     pub(super) fn is_write(&self) -> bool {
         match self {

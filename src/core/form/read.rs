@@ -7,9 +7,7 @@ use crate::form::callback::{self, check_name};
 use crate::form::range::{duration_within, integer_within};
 use crate::form::{json, outset, schedule, show, sizes};
 use crate::retry::{AGE_MS_MAX, ATTEMPTS_MAX, DELAY_MS_MAX, RetryPolicy};
-use crate::task::{
-    BodyForm, Bounds, Callback, Definition, HistoryLimit, Misfire, MisfirePolicy, Overlap, Schedule, secret,
-};
+use crate::task::{BodyForm, Callback, Definition, HistoryLimit, Misfire, MisfirePolicy, Overlap};
 use crate::template;
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::merge::merge;
@@ -17,6 +15,8 @@ use xcron_types::json::{Fault, Invalid, JsonMembers, check_fields, from_members,
 use xcron_types::limits::{HISTORY_FIRES_MAX, LABEL_CHARS_MAX, LABELS_MAX, NAME_CHARS_MAX, RETENTION_MS_MAX};
 use xcron_types::task::{self as api, DefinitionPatch, DeleteTask, NewTask, RetryRule};
 
+#[doc(hidden)]
+pub use crate::compat::patch_needs_second_release;
 pub use crate::form::callback::{check_url, refuse_hidden};
 
 /// Reads a new task of this namespace, and its id if the client has chosen one. The caller checks its [`sizes`].
@@ -135,30 +135,6 @@ pub fn check_patch(bytes: &[u8], namespace: &str) -> Result<String, Invalid> {
         check_fields::<api::Retry>(&patch.object("retry")?, Some("retry"))?;
     }
     Ok(String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned())
-}
-
-/// Whether a merge patch has what [`Definition::needs_second_release`].
-pub fn patch_needs_second_release(patch: &str) -> bool {
-    fn member<'j>(object: &'j str, name: &str) -> Option<&'j str> {
-        json::fields(object.as_bytes()).get(name).map(|raw| raw.get())
-    }
-    let callback = member(patch, "callback").unwrap_or_default();
-    let objects = [Some(callback), member(callback, "on_result")].into_iter().flatten();
-    let mut urls = objects.filter_map(|object| serde_json::from_str::<String>(member(object, "url")?).ok());
-    let fields = [
-        "secret_headers",
-        "capture",
-        "success_if",
-        "completion",
-        "batch",
-        "template",
-    ];
-    let schedule = member(patch, "schedule").and_then(|text| parse(text.as_bytes()).ok());
-    let is_newer = |(schedule, bounds): (Schedule, Bounds)| schedule.needs_second_release(&bounds);
-    fields.iter().any(|name| member(callback, name).is_some())
-        || member(patch, "owner").is_some()
-        || urls.any(|url| secret::has_hidden(&url))
-        || schedule.is_some_and(|given| schedule::read(given, 0).is_ok_and(is_newer))
 }
 
 /// Applies a merge patch (RFC 7396) to a definition. The schedule is replaced as a whole. Also returns whether the patch has one. Secret

@@ -7,19 +7,14 @@ use std::borrow::Cow;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::release::Feature;
 use crate::stored::{RecordError, raw_cow, whole};
 
-/// Declares a constant for each section of a record, and `SECTIONS`, the list of all that a reader accepts.
+/// Declares a constant for each section of a record, and `SECTIONS`: all that a reader accepts, each with its feature.
 macro_rules! sections {
-    ($($(#[$about:meta])* $name:ident = $number:literal $(since $release:ident)?,)+) => {
+    ($($(#[$about:meta])* $name:ident = $number:literal in $feature:ident,)+) => {
         $($(#[$about])* const $name: u8 = $number;)+
-        sections!(@list $(($name $(, $release)?))+);
-    };
-    (@list $(($name:ident))+) => { const SECTIONS: &[u8] = &[$($name),+]; };
-    (@list $(($name:ident, $release:ident))+) => {
-        const SECTIONS: &[u8] = &[$($name),+];
-        /// Each section with the first release that can read it.
-        const RELEASES: &[(u8, u16)] = &[$(($name, $release)),+];
+        const SECTIONS: &[(u8, $crate::release::Feature)] = &[$(($name, $crate::release::Feature::$feature)),+];
     };
 }
 pub(super) use sections;
@@ -91,10 +86,18 @@ impl Sections<'_> {
     }
 
     /// Refuses sections that are not among the `known`.
-    pub(super) fn check(&self, what: &'static str, known: &[u8]) -> Result<(), RecordError> {
-        match self.numbers().find(|number| !known.contains(number)) {
+    pub(super) fn check(&self, what: &'static str, known: &[(u8, Feature)]) -> Result<(), RecordError> {
+        match self
+            .numbers()
+            .find(|number| known.iter().all(|(known, _)| known != number))
+        {
             Some(section) => Err(RecordError::Section { what, section }),
             None => Ok(()),
         }
+    }
+
+    /// The newest feature of these sections.
+    pub(super) fn feature(&self, known: &[(u8, Feature)]) -> Feature {
+        Feature::newest(known.iter().map(|(number, feature)| feature.used_if(self.has(*number))))
     }
 }

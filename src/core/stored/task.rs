@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use crate::calendar::CalendarId;
-use crate::release::{FIRST, SECOND};
+use crate::release::Feature;
 use crate::retry::RetryPolicy;
 use crate::schedule::DayChoice;
 use crate::secondary_index;
@@ -24,44 +24,44 @@ use xcron_types::task::Capture;
 const TASK_V1: u8 = 1;
 const WHAT: &str = "task";
 
-// The sections of a definition, each with the first release that can read it. Append-only.
+// The sections of a definition. Append-only.
 sections! {
-    DELIVERY = 1 since FIRST,
-    TIMEOUT = 2 since FIRST,
-    METHOD = 3 since FIRST,
-    HEADERS = 4 since FIRST,
-    BODY_FORM = 5 since FIRST,
-    CONTENT_TYPE = 6 since FIRST,
-    SUCCESS = 7 since FIRST,
-    RETRY = 8 since FIRST,
-    NAME = 9 since FIRST,
-    LABELS = 10 since FIRST,
-    BOUNDS = 11 since FIRST,
-    MISFIRE = 12 since FIRST,
-    OVERLAP = 13 since FIRST,
-    RETENTION = 14 since FIRST,
+    DELIVERY = 1 in Base,
+    TIMEOUT = 2 in Base,
+    METHOD = 3 in Base,
+    HEADERS = 4 in Base,
+    BODY_FORM = 5 in Base,
+    CONTENT_TYPE = 6 in Base,
+    SUCCESS = 7 in Base,
+    RETRY = 8 in Base,
+    NAME = 9 in Base,
+    LABELS = 10 in Base,
+    BOUNDS = 11 in Base,
+    MISFIRE = 12 in Base,
+    OVERLAP = 13 in Base,
+    RETENTION = 14 in Base,
     /// The schedules of a list after the first.
-    ALSO = 15 since FIRST,
-    EXCLUDE = 16 since FIRST,
-    JITTER = 17 since FIRST,
-    FLOW = 18 since FIRST,
-    HISTORY = 19 since FIRST,
-    ON_RESULT = 20 since FIRST,
-    SIGN_WITH = 21 since FIRST,
-    SECRET_HEADERS = 22 since SECOND,
-    CAPTURE = 23 since SECOND,
-    SUCCESS_IF = 24 since SECOND,
-    COMPLETION = 25 since SECOND,
-    BATCH = 26 since SECOND,
-    TEMPLATE = 27 since SECOND,
-    DIALECT = 28 since SECOND,
-    TIMEZONE = 29 since SECOND,
-    CALENDAR = 30 since SECOND,
+    ALSO = 15 in Base,
+    EXCLUDE = 16 in Base,
+    JITTER = 17 in Base,
+    FLOW = 18 in Base,
+    HISTORY = 19 in Base,
+    ON_RESULT = 20 in Base,
+    SIGN_WITH = 21 in Base,
+    SECRET_HEADERS = 22 in SecretMarks,
+    CAPTURE = 23 in Responses,
+    SUCCESS_IF = 24 in Responses,
+    COMPLETION = 25 in Jobs,
+    BATCH = 26 in BatchDelivery,
+    TEMPLATE = 27 in Templates,
+    DIALECT = 28 in Schedules,
+    TIMEZONE = 29 in Schedules,
+    CALENDAR = 30 in Calendars,
     /// The client has chosen the zones of the exclusions. Release 0.1.0 has filled them in without regard to `CRON_TZ=`.
-    CHOSEN_ZONES = 31 since SECOND,
+    CHOSEN_ZONES = 31 in Schedules,
     /// Only between nodes.
-    OUTSET = 32 since SECOND,
-    OWNER = 33 since SECOND,
+    OUTSET = 32 in InitialState,
+    OWNER = 33 in Owners,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -225,7 +225,7 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
         sections.put(SIGN_WITH, sign_with.as_ref());
         sections.put(SECRET_HEADERS, (!secret_headers.is_empty()).then_some(secret_headers));
         put_handling(&mut sections, handling.as_deref());
-        put_second_release(&mut sections, definition);
+        put_later_sections(&mut sections, definition);
         Self {
             schedule: schedule.into(),
             url,
@@ -305,7 +305,7 @@ impl Definition {
     }
 }
 
-fn put_second_release(sections: &mut Sections<'_>, definition: &Definition) {
+fn put_later_sections(sections: &mut Sections<'_>, definition: &Definition) {
     let Bounds {
         dialect,
         timezone,
@@ -475,25 +475,13 @@ pub fn has_rezoned_exclusion(bytes: &[u8]) -> bool {
 /// The first release that can read this encoded task.
 pub fn task_since(bytes: &[u8]) -> u16 {
     let Ok(record) = decode::<TaskV1<'_>>(WHAT, TASK_V1, bytes) else {
-        return FIRST;
+        return Feature::Base.since();
     };
-    let sections = record.definition.sections;
-    let since = |number| {
-        RELEASES
-            .iter()
-            .find(|(known, _)| *known == number)
-            .map(|(_, since)| *since)
-    };
-    // The first release does not round an anchor, so it would compute other due times.
-    let is_newer = decode_task(bytes).is_ok_and(|Task { definition, .. }| {
-        let is_rounded =
-            definition.schedule.is_mixed(&definition.bounds) && definition.schedule.has_fractional_anchor();
-        is_rounded || definition.schedule.needs_second_release(&definition.bounds)
+    let schedule = decode_task(bytes).map_or(Feature::Base, |Task { definition, .. }| {
+        let (schedule, bounds) = (&definition.schedule, &definition.bounds);
+        // Release 0.1.0 does not round an anchor, so it would compute other due times.
+        let is_rounded = schedule.is_mixed(bounds) && schedule.has_fractional_anchor();
+        schedule.feature(bounds).max(Feature::Schedules.used_if(is_rounded))
     });
-    sections
-        .numbers()
-        .filter_map(since)
-        .chain(is_newer.then_some(SECOND))
-        .max()
-        .unwrap_or(FIRST)
+    record.definition.sections.feature(SECTIONS).max(schedule).since()
 }

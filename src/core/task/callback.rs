@@ -115,13 +115,6 @@ impl Callback {
         self.headers.iter().any(|(_, value)| value == HIDDEN) || self.urls().any(|(_, url)| secret::has_hidden(url))
     }
 
-    /// Whether the first release would misread it: that one knows no marks and no [`Handling`], and takes `***` in a URL for the value.
-    pub fn needs_second_release(&self) -> bool {
-        self.handling.is_some()
-            || !self.secret_headers.is_empty()
-            || self.urls().any(|(_, url)| secret::has_hidden(url))
-    }
-
     /// Whether a header value is encrypted with a key that this node does not have.
     pub fn has_sealed(&self) -> bool {
         self.headers.iter().any(|(_, value)| value.starts_with(SEALED))

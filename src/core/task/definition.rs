@@ -2,12 +2,13 @@
 //!
 //! `core/stored/task.rs` stores a definition, `core/form/` reads it from JSON and shows it as JSON.
 
+mod feature;
+
 use std::sync::Arc;
 
 use crate::retry::RetryPolicy;
 use crate::schedule::{
-    Business, Calendar, Cron, CronError, DayChoice, Excluded, Mixed, Rhythm, Seed, Series, Timetable, is_classic,
-    split_timezone,
+    Business, Calendar, Cron, CronError, DayChoice, Excluded, Mixed, Rhythm, Seed, Series, Timetable, split_timezone,
 };
 use crate::task::callback::{BodyForm, Callback};
 use crate::task::history::HistoryLimit;
@@ -51,14 +52,6 @@ impl Definition {
     /// The time zone of its placeholders and local times, if it has one.
     pub fn timezone(&self) -> Option<&str> {
         self.bounds.timezone.as_deref().or(self.schedule.timezone())
-    }
-
-    /// Whether release 0.1.0 would misread it.
-    pub fn needs_second_release(&self) -> bool {
-        self.outset.is_some()
-            || self.owner.is_some()
-            || self.callback.needs_second_release()
-            || self.schedule.needs_second_release(&self.bounds)
     }
 
     pub(crate) fn has_overridden_exclusion(&self) -> bool {
@@ -142,18 +135,6 @@ impl Schedule {
     pub fn timezone(&self) -> Option<&str> {
         let (expression, timezone) = self.lines().next()?;
         Some(split_timezone(expression.trim()).0.unwrap_or(timezone))
-    }
-
-    /// Whether release 0.1.0 could not read it.
-    pub fn needs_second_release(&self, bounds: &Bounds) -> bool {
-        let excluded = bounds.exclude.iter().filter_map(Exclusion::line);
-        *self == Self::Manual
-            || (bounds.dialect != Dialect::Linux || bounds.timezone.is_some() || bounds.calendar.is_some())
-            || !self
-                .lines()
-                .chain(excluded)
-                .all(|(expression, _)| is_classic(expression))
-            || self.overrides_exclusion(bounds)
     }
 
     /// Whether an exclusion has the `timezone` of a cron expression that overrides it with `CRON_TZ=`.

@@ -67,7 +67,7 @@ impl<'l> Relay<'l> {
                     .line("release", shared.parts.clock.monotonic())
                     .is_some()
             {
-                tracing::warn!("alerts are delayed while a node has an older release or sets allow_downgrade");
+                tracing::warn!("alerts are delayed while a node has an older release or sets downgrade_to");
             }
             return Ok(has_rules);
         }

@@ -7,7 +7,7 @@ use crate::deliver::Delivered;
 use crate::deliver::failure::{Failure, Fault};
 use xcron_core::origin::origin_of;
 use xcron_core::reason::{Cause, NoAnswer};
-use xcron_core::release::SECOND;
+use xcron_core::release::Feature;
 use xcron_core::retry::TargetAnswer;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::log_limit::LogLimit;
@@ -45,7 +45,10 @@ impl Reports {
             Fault::Failed(NoAnswer::Caused(cause)) => {
                 self.log(url, cause, &failure.text);
                 // Release 0.1.0 would show the cause as a status.
-                let is_understood = self.release.get().is_none_or(|release| release() >= SECOND);
+                let is_understood = self
+                    .release
+                    .get()
+                    .is_none_or(|release| Feature::ExactCauses.is_read_by(release()));
                 if is_understood {
                     NoAnswer::Caused(cause)
                 } else {

@@ -20,7 +20,6 @@ use xcron_cluster::admin::foreign::ForeignTraffic;
 use xcron_cluster::gossip;
 use xcron_cluster::gossip::{ClusterView, Facts, Membership, Network};
 use xcron_cluster::net::{self, Dial, Greeter, Greeting};
-use xcron_core::release::{FIRST, RELEASE};
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
 use xcron_runtime::readiness::Readiness;
@@ -298,7 +297,7 @@ fn own_facts(config: &Config, node: NodeId, known: Option<&Identity>, api: Socke
         version: version::VERSION.to_owned(),
         commit: version::commit().map(str::to_owned),
         tzdata: version::tzdata().map(str::to_owned),
-        commands: if config.allow_downgrade { FIRST } else { RELEASE },
+        commands: config.announced_release(),
         cluster: known.map(|known| known.cluster),
         groups: known.map(|known| known.groups),
         draining: false,

@@ -82,7 +82,7 @@ impl Editor {
     /// Makes the edit, or says what in the `newest` directory prevents it.
     pub(crate) async fn edit(&self, api: &ApiState, newest: &Directory, edit: Edit) -> Result<(), ApiError> {
         // With an older node the edit is refused for that reason, which says more.
-        if !api.tasks.has_older_node() {
+        if api.tasks.supports(edit.feature()) {
             Self::check(newest, &edit)?;
         }
         let raced = "the change conflicts with another one that was made at the same time; repeat it to learn why";

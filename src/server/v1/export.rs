@@ -15,6 +15,7 @@ use crate::v1::page_tokens::PageTokens;
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{Consistency, Cursor};
 use xcron_core::export::{alerting_lines, is_exported, limit_lines_of, text};
+use xcron_core::release::Feature;
 use xcron_core::secondary_index::{FoundBy, id_text};
 use xcron_core::task::TaskView;
 use xcron_types::backup::ExportQuery;
@@ -78,7 +79,7 @@ async fn tasks(
     let (lines, next) = read.ok_or_else(|| timed_out(context.limit, "failed to read the tasks", "retry"))??;
     let next = next.map(|next| {
         let mut cursor = next.to_string();
-        if !api.tasks.has_older_node() {
+        if api.tasks.supports(Feature::NamespaceLists) {
             cursor = cursors.sealed(&cursor);
         }
         let finished = if with_finished { "&finished=true" } else { "" };

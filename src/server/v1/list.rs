@@ -16,6 +16,7 @@ use crate::v1::page_tokens::PageTokens;
 use crate::v1::paging::{due_text, incomplete, read_due, target};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{self, CallResult, Consistency, Cursor, DueCursor, Failed, Missing, NotDone, task_bytes};
+use xcron_core::release::Feature;
 use xcron_core::secondary_index::{self, Facet, FoundBy, label as label_hash};
 use xcron_core::target::Target;
 use xcron_core::task::{Definition, Life, TaskView};
@@ -388,7 +389,7 @@ impl Filter {
         let facet = match self.index() {
             Some(ids @ FoundBy::Ids(_)) => return api.tasks.find(ids, from).await,
             // A node of release 0.1.0 has no such index.
-            Some(FoundBy::Facet(Facet::Running | Facet::Retrying)) if api.tasks.has_older_node() => None,
+            Some(FoundBy::Facet(Facet::Running | Facet::Retrying)) if !api.tasks.supports(Feature::Runs) => None,
             Some(FoundBy::Facet(facet)) => Some(facet),
             None => None,
         };

@@ -9,6 +9,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::ApiState;
 use crate::http::ApiError;
+use xcron_core::release::Feature;
 
 /// A position is filled up to a multiple of this many bytes, so that the length of a token says nothing.
 const BLOCK_BYTES: usize = 64;
@@ -27,7 +28,7 @@ impl<'a> PageTokens<'a> {
 
     /// The token for a position in its text form.
     pub(crate) fn token(&self, position: &str) -> String {
-        if self.api.tasks.has_older_node() {
+        if !self.api.tasks.supports(Feature::NamespaceLists) {
             return format!("{}.{position}", self.checksum());
         }
         self.sealed(position)

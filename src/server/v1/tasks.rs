@@ -17,6 +17,7 @@ use arming::ArmingOptions;
 use sizes::SizeLimits;
 use xcron_core::form::read;
 use xcron_core::intent::{Condition, Intent, Written};
+use xcron_core::release::Feature;
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::problem::Code;
 use xcron_types::task::{Definition, DefinitionPatch, NewTask};
@@ -131,7 +132,7 @@ async fn replace(
         .await?;
     // With keys, two clients that send the same task can be told apart.
     let has_own_key = condition == Condition::Absent && options.key.is_some() && !options.is_dry_run;
-    let condition = if has_own_key && !api.tasks.has_older_node() {
+    let condition = if has_own_key && api.tasks.supports(Feature::Lifecycle) {
         Condition::Unclaimed
     } else {
         condition

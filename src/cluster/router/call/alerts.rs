@@ -9,13 +9,13 @@ use xcron_core::alert::rows::{Delivery, KeptMessage};
 use xcron_core::alert::rules::{RuleSet, home_of};
 use xcron_core::directory::Directory;
 use xcron_core::op::alert::AlertOp;
-use xcron_core::release::SECOND;
+use xcron_core::release::Feature;
 use xcron_types::id::GroupId;
 
 impl Router {
     /// Whether every node can read the operations on alerts.
     pub fn supports_alerts(&self) -> bool {
-        self.release() >= SECOND
+        self.supports(Feature::Alerts)
     }
 
     /// Has the leader of any group apply an operation. Returns whether its reply was `Done`.

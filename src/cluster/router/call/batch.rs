@@ -9,12 +9,10 @@ use futures_util::future::join_all;
 
 use crate::router::call::{FORWARD_DEADLINE, Router, SEARCH, SEARCH_PAUSE, Trail, last, unavailable};
 use crate::router::refusal::Refusal;
-use crate::router::replica::OLDER_RELEASE;
 use crate::router::wire::{GroupCall, GroupReply};
 use crate::router::{CallResult, Failed};
-use xcron_core::form::read::patch_needs_second_release;
-use xcron_core::intent::{Intent, Request, Written};
-use xcron_core::release::SECOND;
+use xcron_core::intent::{Request, Written};
+use xcron_core::release::reads_all;
 use xcron_types::id::{GroupId, NodeId};
 
 /// The writes of one group that are not done yet, by their places in the batch.
@@ -76,17 +74,10 @@ impl Router {
 
     /// Refuses a write that a leader of an older release would misread.
     pub(super) fn check_release(&self, request: &Request) -> CallResult<()> {
-        let is_too_new = self.release() < SECOND
-            && match &request.intent {
-                Intent::Create(definition) | Intent::Put(definition, _) => definition.needs_second_release(),
-                Intent::Patch(patch, _) => patch_needs_second_release(patch),
-                Intent::Arm(..) => true,
-                _ => false,
-            };
-        if is_too_new {
-            return Err(unavailable(OLDER_RELEASE));
+        if reads_all(self.0.hints.release()) {
+            return Ok(());
         }
-        Ok(())
+        self.require(request.intent.feature())
     }
 
     /// Does the writes on this node's own replicas, or sends them to another node.

@@ -6,13 +6,13 @@ use crate::router::wire::{GroupCall, GroupReply};
 use crate::router::{CallResult, Consistency, Failed};
 use xcron_core::intent::Rejection;
 use xcron_core::reason::Reason;
-use xcron_core::release::SECOND;
+use xcron_core::release::Feature;
 use xcron_core::target::Target;
 use xcron_types::id::TaskId;
 
 impl Router {
     pub(super) async fn history(&self, id: TaskId, before: u64, limit: usize) -> CallResult<History> {
-        if self.release() < SECOND {
+        if !self.supports(Feature::Responses) {
             return self.history_without_details(id, before, limit).await;
         }
         let group = self.group_of(&id);

@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use crate::peer::BoxFuture;
 use crate::router::CallResult;
-use crate::router::call::{Router, unavailable};
-use crate::router::replica::OLDER_RELEASE;
+use crate::router::call::Router;
 use crate::router::runs::{
     FoundRuns, Period, RunCalls, RunCounts, RunList, RunSelection, RunsCall, RunsOf, RunsReply, add_counts,
 };
 use crate::router::scatter::{GROUPS_AT_ONCE, PLACES_SPARE};
 use crate::router::wire::{GroupCall, GroupReply};
-use xcron_core::release::SECOND;
+use xcron_core::release::Feature;
 use xcron_types::id::GroupId;
 use xcron_types::limits::{RUN_LIST_ROUNDS_MAX, RUN_LIST_ROWS_MAX};
 
@@ -20,16 +19,9 @@ use xcron_types::limits::{RUN_LIST_ROUNDS_MAX, RUN_LIST_ROWS_MAX};
 const PAGE_TIME: Duration = Duration::from_millis(300);
 
 impl Router {
-    fn require_runs(&self) -> CallResult<()> {
-        if self.release() < SECOND {
-            return Err(unavailable(OLDER_RELEASE));
-        }
-        Ok(())
-    }
-
     /// Each round asks only the groups that may still have a run for this page, and each from where it has stopped.
     async fn list_runs(&self, selection: &RunSelection, from: Vec<u8>, limit: usize) -> CallResult<RunList> {
-        self.require_runs()?;
+        self.require(Feature::Runs)?;
         let only = (selection.task.as_ref()).map(|task| self.group_of(task));
         let groups = self.groups().count().iter();
         let groups = groups.filter(|group| only.is_none_or(|only| only == *group));
@@ -73,7 +65,7 @@ impl Router {
     }
 
     async fn count_runs(&self, period: &Period) -> CallResult<RunCounts> {
-        self.require_runs()?;
+        self.require(Feature::Runs)?;
         let (mut all, groups) = (RunCounts::default(), self.groups().count().iter().collect::<Vec<_>>());
         // A response may have 10,080 buckets, so only a few are kept at a time.
         for groups in groups.chunks(GROUPS_AT_ONCE) {

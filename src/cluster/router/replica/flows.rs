@@ -6,7 +6,7 @@ use crate::router::replica::Replicas;
 use xcron_core::apply::View;
 use xcron_core::flow::{FlowLedger, FlowTurn, FlowTurns, Grant};
 use xcron_core::op::Op;
-use xcron_core::release::SECOND;
+use xcron_core::release::Feature;
 use xcron_core::target::Target;
 
 impl Replicas {
@@ -15,7 +15,7 @@ impl Replicas {
         let group = self.led(home_of(self.groups(), flow))?;
         let lead = group.leads().ok_or(Refusal::NotLeader(None))?;
         let (home, clock, store) = ((group.id(), lead.generation), self.0.clock.as_ref(), group.store());
-        if !FlowLedger::needs_record(asked.pace) || self.0.hints.release() < SECOND {
+        if !FlowLedger::needs_record(asked.pace) || !self.0.hints.supports(Feature::FlowTurns) {
             return Ok(self.0.flows.grant(home, flow, asked, None, clock));
         }
         let turns: FlowTurns = store.row(&FlowTurns::row(store.home()))?.unwrap_or_default();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::raft::{Bar, Group};
 use crate::router::replica::Replicas;
 use xcron_core::intent::{Intent, Request, Sends};
-use xcron_core::release::SECOND;
+use xcron_core::release::Feature;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::DELETE_WAIT_MS;
 
@@ -52,7 +52,7 @@ impl Replicas {
                 .map_or(0, |lead| lead.generation)
         };
         let is_upgraded = if open.is_empty() {
-            self.0.hints.release() >= SECOND
+            self.0.hints.supports(Feature::Lifecycle)
         } else {
             self.0.hints.may_record(group)
         };

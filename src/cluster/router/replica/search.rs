@@ -6,7 +6,7 @@ use crate::raft::Group;
 use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
 use xcron_core::intent::{Decision, Request, Sends, Undecided, decide_with};
-use xcron_core::release::SECOND;
+use xcron_core::release::Feature;
 use xcron_core::schedule::steps;
 use xcron_runtime::searches::WAIT_MAX;
 use xcron_storage::store::StoreError;
@@ -96,7 +96,7 @@ impl Replicas {
 
     fn too_many_searches(&self) -> Refusal {
         // A node of an older release that has forwarded the write could not read the exact cause.
-        if self.0.hints.release() >= SECOND {
+        if self.0.hints.supports(Feature::ExactCauses) {
             Refusal::Searches
         } else {
             Refusal::Overloaded

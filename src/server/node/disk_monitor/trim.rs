@@ -15,7 +15,7 @@ use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::runs::halve_runs;
 use xcron_core::apply::View;
 use xcron_core::op::{Op, Reply};
-use xcron_core::release::SECOND;
+use xcron_core::release::Feature;
 use xcron_runtime::disk::Space;
 use xcron_runtime::failure::Failure;
 use xcron_storage::store::StoreError;
@@ -100,7 +100,10 @@ fn must_trim(
     short: &BTreeSet<NodeId>,
     release_of: impl Fn(NodeId) -> Option<u16>,
 ) -> bool {
-    !replicas.is_disjoint(short) && replicas.iter().all(|node| release_of(*node) >= Some(SECOND))
+    !replicas.is_disjoint(short)
+        && replicas
+            .iter()
+            .all(|node| release_of(*node) >= Some(Feature::HistoryTrim.since()))
 }
 
 /// Removes the older half of each task's pages, and returns their number. Ends early if the leadership does.
@@ -141,7 +144,7 @@ pub(in crate::node) async fn halve(group: &Group) -> Result<u64, StoreError> {
 mod tests {
     use super::*;
     use xcron_core::op;
-    use xcron_core::release::FIRST;
+    use xcron_core::release::{FIRST, SECOND};
     use xcron_types::id::TaskKey;
 
     #[test]

@@ -1,0 +1,30 @@
+//! Public functions of earlier releases that the product no longer calls.
+
+use crate::form::feature::of_patch;
+use crate::release::FIRST;
+use crate::task::{Bounds, Callback, Definition, Schedule};
+
+pub fn patch_needs_second_release(patch: &str) -> bool {
+    !of_patch(patch).is_read_by(FIRST)
+}
+
+impl Definition {
+    #[doc(hidden)]
+    pub fn needs_second_release(&self) -> bool {
+        !self.feature().is_read_by(FIRST)
+    }
+}
+
+impl Callback {
+    #[doc(hidden)]
+    pub fn needs_second_release(&self) -> bool {
+        !self.feature().is_read_by(FIRST)
+    }
+}
+
+impl Schedule {
+    #[doc(hidden)]
+    pub fn needs_second_release(&self, bounds: &Bounds) -> bool {
+        !self.feature(bounds).is_read_by(FIRST)
+    }
+}

@@ -1,0 +1,73 @@
+//! The newest feature that a merge patch uses (`release.rs`). The patterns name every field; those of release 0.1.0 are ignored.
+
+use crate::form::{json, schedule};
+use crate::release::Feature;
+use crate::task::secret;
+use xcron_types::json::parse;
+use xcron_types::task::{CallbackPatch, DefinitionPatch};
+
+/// The fields of a malformed patch do not count: a leader of any release refuses those that it cannot store.
+pub(crate) fn of_patch(patch: &str) -> Feature {
+    let DefinitionPatch {
+        schedule,
+        callback,
+        owner,
+        namespace: _,
+        name: _,
+        labels: _,
+        misfire: _,
+        overlap: _,
+        retry: _,
+        delivery: _,
+        flow: _,
+        retention: _,
+        history: _,
+    } = parse(patch.as_bytes()).unwrap_or_default();
+    let schedule = schedule.value().and_then(|given| schedule::read(given.clone(), 0).ok());
+    Feature::newest([
+        schedule.map_or(Feature::Base, |(schedule, bounds)| schedule.feature(&bounds)),
+        callback.value().map_or(Feature::Base, of_callback),
+        Feature::Owners.used_if(!owner.is_keep()),
+        Feature::SecretMarks.used_if(has_hidden_url(patch)),
+    ])
+}
+
+fn of_callback(patch: &CallbackPatch) -> Feature {
+    let CallbackPatch {
+        secret_headers,
+        success_if,
+        capture,
+        completion,
+        batch,
+        template,
+        url: _,
+        method: _,
+        headers: _,
+        body: _,
+        body_text: _,
+        body_base64: _,
+        content_type: _,
+        timeout: _,
+        success: _,
+        sign_with: _,
+        on_result: _,
+    } = patch;
+    Feature::newest([
+        Feature::SecretMarks.used_if(!secret_headers.is_keep()),
+        Feature::Responses.used_if(!success_if.is_keep() || !capture.is_keep()),
+        Feature::Jobs.used_if(!completion.is_keep()),
+        Feature::BatchDelivery.used_if(!batch.is_keep()),
+        Feature::Templates.used_if(!template.is_keep()),
+    ])
+}
+
+/// Release 0.1.0 would store `***` in place of the secret, so this counts whatever else the patch has.
+fn has_hidden_url(patch: &str) -> bool {
+    fn member<'j>(object: &'j str, name: &str) -> Option<&'j str> {
+        json::fields(object.as_bytes()).get(name).map(|raw| raw.get())
+    }
+    let callback = member(patch, "callback").unwrap_or_default();
+    let objects = [Some(callback), member(callback, "on_result")].into_iter().flatten();
+    let mut urls = objects.filter_map(|object| serde_json::from_str::<String>(member(object, "url")?).ok());
+    urls.any(|url| secret::has_hidden(&url))
+}

@@ -1,0 +1,87 @@
+//! The feature of each operation (`release.rs`).
+
+use crate::op::alert::AlertOp;
+use crate::op::calendar::CalendarOp;
+use crate::op::job::JobOp;
+use crate::op::runs::RunsOp;
+use crate::op::{LifecycleOp, Op};
+use crate::release::Feature;
+use crate::stored;
+
+/// The first release that can read this operation and the task in it.
+pub fn needs(op: &Op<'_>) -> u16 {
+    let own = op.feature().since();
+    op.task().map_or(own, |task| own.max(stored::task_since(task)))
+}
+
+impl Op<'_> {
+    fn feature(&self) -> Feature {
+        match self {
+            Self::Lead { .. }
+            | Self::Create { .. }
+            | Self::Replace { .. }
+            | Self::Delete { .. }
+            | Self::Claim { .. }
+            | Self::Settle { .. }
+            | Self::Reschedule { .. }
+            | Self::Expire { .. }
+            | Self::Pause { .. }
+            | Self::Resume { .. }
+            | Self::Run { .. }
+            | Self::Touch { .. }
+            | Self::Backfill { .. }
+            | Self::Redrive { .. }
+            | Self::SkipNext { .. }
+            | Self::Amend { .. }
+            | Self::CreateDelayed { .. }
+            | Self::ReplaceDelayed { .. } => Feature::Base,
+            Self::Edit(edit) => edit.feature(),
+            Self::Trim { .. } => Feature::HistoryTrim,
+            Self::Migrated { .. } => Feature::Migration,
+            Self::Attempted(..) => Feature::Responses,
+            Self::Job(op) => match **op {
+                JobOp::Accept { .. }
+                | JobOp::Heartbeat { .. }
+                | JobOp::Finish { .. }
+                | JobOp::Late { .. }
+                | JobOp::Extend { .. }
+                | JobOp::TimeOut { .. }
+                | JobOp::Cancel { .. } => Feature::Jobs,
+            },
+            Self::Alert(op) => op.feature(),
+            Self::Runs(RunsOp::Start | RunsOp::RemoveRuns { .. } | RunsOp::RemoveCounts { .. }) => Feature::Runs,
+            Self::Lifecycle(
+                LifecycleOp::Delete { .. }
+                | LifecycleOp::DeleteAgain { .. }
+                | LifecycleOp::Confirm { .. }
+                | LifecycleOp::Start { .. }
+                | LifecycleOp::Postpone { .. }
+                | LifecycleOp::Rearm { .. },
+            ) => Feature::Lifecycle,
+            Self::Calendar(op) => match **op {
+                CalendarOp::Set { .. }
+                | CalendarOp::Remove { .. }
+                | CalendarOp::Move { .. }
+                | CalendarOp::Warn { .. } => Feature::Calendars,
+            },
+            Self::With(_, op) => op.feature().max(Feature::Calendars),
+            Self::Turn(_) => Feature::FlowTurns,
+        }
+    }
+}
+
+impl AlertOp {
+    pub fn feature(&self) -> Feature {
+        match self {
+            Self::SetRules { .. }
+            | Self::Inspect { .. }
+            | Self::Seal { .. }
+            | Self::Collect { .. }
+            | Self::Acknowledge { .. }
+            | Self::Compose { .. }
+            | Self::Sent { .. }
+            | Self::NotSent { .. }
+            | Self::Discard { .. } => Feature::Alerts,
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! The newest feature that a definition uses (`release.rs`). The patterns name every field; those of release 0.1.0 are ignored.
+
+use crate::release::Feature;
+use crate::schedule::is_classic;
+use crate::task::callback::Callback;
+use crate::task::definition::{Bounds, Definition, Exclusion, Schedule};
+use crate::task::handling::Handling;
+use crate::task::secret;
+use xcron_types::task::Dialect;
+
+impl Definition {
+    pub(crate) fn feature(&self) -> Feature {
+        let Self {
+            schedule,
+            bounds,
+            callback,
+            owner,
+            outset,
+            name: _,
+            labels: _,
+            misfire: _,
+            overlap: _,
+            retry: _,
+            delivery: _,
+            flow: _,
+            history: _,
+            retention_ms: _,
+        } = self;
+        Feature::newest([
+            schedule.feature(bounds),
+            callback.feature(),
+            Feature::Owners.used_if(owner.is_some()),
+            Feature::InitialState.used_if(outset.is_some()),
+        ])
+    }
+}
+
+impl Schedule {
+    pub(crate) fn feature(&self, bounds: &Bounds) -> Feature {
+        let Bounds {
+            exclude,
+            dialect,
+            timezone,
+            calendar,
+            start_ms: _,
+            end_ms: _,
+            runs_max: _,
+            jitter_ms: _,
+        } = bounds;
+        let kind = match self {
+            Self::Once { .. } | Self::Cron { .. } | Self::After { .. } | Self::Every { .. } | Self::Any(_) => {
+                Feature::Base
+            }
+            Self::Manual => Feature::Schedules,
+        };
+        let mut lines = self.lines().chain(exclude.iter().filter_map(Exclusion::line));
+        Feature::newest([
+            kind,
+            Feature::Schedules
+                .used_if(*dialect != Dialect::Linux || !lines.all(|(expression, _)| is_classic(expression))),
+            Feature::Schedules.used_if(timezone.is_some() || self.overrides_exclusion(bounds)),
+            Feature::Calendars.used_if(calendar.is_some()),
+        ])
+    }
+}
+
+impl Callback {
+    pub(crate) fn feature(&self) -> Feature {
+        let Self {
+            secret_headers,
+            handling,
+            url: _,
+            method: _,
+            headers: _,
+            body: _,
+            form: _,
+            content_type: _,
+            timeout_ms: _,
+            success: _,
+            on_result: _,
+            sign_with: _,
+        } = self;
+        // Release 0.1.0 takes `***` in a URL for the value.
+        let has_marks = !secret_headers.is_empty() || self.urls().any(|(_, url)| secret::has_hidden(url));
+        let handling = handling.as_deref().map_or(Feature::Base, Handling::feature);
+        handling.max(Feature::SecretMarks.used_if(has_marks))
+    }
+}
+
+impl Handling {
+    fn feature(&self) -> Feature {
+        let Self {
+            capture,
+            success_if,
+            completion,
+            batch_max,
+            is_template,
+        } = self;
+        Feature::newest([
+            Feature::Responses.used_if(capture.is_some() || success_if.is_some()),
+            Feature::Jobs.used_if(completion.is_some()),
+            Feature::BatchDelivery.used_if(batch_max.is_some()),
+            Feature::Templates.used_if(*is_template),
+        ])
+    }
+}

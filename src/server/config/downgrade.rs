@@ -1,0 +1,76 @@
+//! The settings that keep a downgrade possible.
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::config::Config;
+use xcron_core::release::{FIRST, PREVIOUS, RELEASE, VERSIONS};
+
+/// A release before this one, written as its version. The empty text is none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct EarlierRelease(Option<u16>);
+
+xcron_types::as_text!(EarlierRelease);
+
+impl FromStr for EarlierRelease {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let earlier = &VERSIONS[..usize::from(PREVIOUS)];
+        match (FIRST..).zip(earlier).find(|(_, version)| **version == text) {
+            None if !text.is_empty() => Err(format!(
+                "{text:?} is not an earlier release: use {}",
+                earlier.join(" or ")
+            )),
+            found => Ok(Self(found.map(|(release, _)| release))),
+        }
+    }
+}
+
+impl fmt::Display for EarlierRelease {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.0.map_or("", |release| VERSIONS[usize::from(release - FIRST)]))
+    }
+}
+
+impl Config {
+    /// The release that this node claims to be, so that the cluster stores nothing newer.
+    pub(crate) fn announced_release(&self) -> u16 {
+        let implied = if self.allow_downgrade { PREVIOUS } else { RELEASE };
+        self.downgrade_to.0.unwrap_or(implied)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_announces_the_release_that_it_may_return_to() {
+        for (allow_downgrade, version, release) in [
+            (false, "", RELEASE),
+            (true, "", RELEASE - 1),
+            (true, "0.1.0", 1),
+            (false, "0.2.0", 2),
+        ] {
+            let config = Config {
+                allow_downgrade,
+                downgrade_to: version.parse().expect("a release"),
+                ..Config::default()
+            };
+            assert_eq!(config.announced_release(), release);
+            assert_eq!(config.downgrade_to.to_string(), version);
+        }
+    }
+
+    #[test]
+    fn only_an_earlier_release_is_accepted() {
+        for text in [env!("CARGO_PKG_VERSION"), "true", "1"] {
+            assert!(
+                text.parse::<EarlierRelease>()
+                    .is_err_and(|error| error.contains("use 0.1.0 or")),
+                "{text}"
+            );
+        }
+    }
+}
