@@ -78,7 +78,7 @@ fn schedule(v: &Visit, calendars: &[&str]) -> Vec<Field> {
             .example("1h")
             .only("every"),
         Field::new("at", "schedule.at", Kind::Time, v.t("Time"))
-            .example("2030-01-01 08:00:00")
+            .example("2100-01-01 08:00:00")
             .only("at"),
         Field::new("after", "schedule.after", Kind::Text, v.t("Delay"))
             .example("30m")

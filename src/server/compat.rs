@@ -32,7 +32,7 @@ static CREATE: Operation = Operation {
         `xcron-ignored-fields` header names them.",
     examples: &[
         r#"{"type":1,"format":"30 1 * * MON-FRI","timezone":"Asia/Shanghai","task_id":"nightly","callback":{"url":"http://127.0.0.1:9000/clear"}}"#,
-        r#"{"type":2,"format":"1893456000","callback":{"url":"http://127.0.0.1:9000/recycle"}}"#,
+        r#"{"type":2,"format":"4102444800","callback":{"url":"http://127.0.0.1:9000/recycle"}}"#,
     ],
     ..Operation::post("/xcron/createTask")
 };

@@ -7,5 +7,6 @@ pub(crate) mod ignored;
 mod normalize;
 mod operations;
 pub(crate) mod pages;
+mod renamed;
 mod resources;
 mod webhooks;

@@ -71,11 +71,11 @@ pub(crate) const NOW_MS: u64 = 1_772_323_200_500;
 pub(crate) const NOW_SECONDS: u64 = NOW_MS / 1_000;
 
 #[derive(Debug)]
-struct FixedClock;
+struct FixedClock(u64);
 
 impl Clock for FixedClock {
     fn wall_ms(&self) -> u64 {
-        NOW_MS
+        self.0
     }
 
     fn monotonic(&self) -> Duration {
@@ -136,6 +136,8 @@ pub(crate) struct FakeTasks {
     pub(crate) pages: Vec<Vec<TaskView>>,
     /// A node of 0.1.0 is in the cluster.
     pub(crate) has_older_node: bool,
+    /// How far the clock is after [`NOW_MS`].
+    pub(crate) later_ms: u64,
     /// Never answer.
     pub(crate) silent: bool,
     /// The pause for each item of a batch.
@@ -170,7 +172,7 @@ impl Tasks for FakeTasks {
                 return Err(failed.clone());
             }
             let moment = Moment {
-                now_ms: NOW_MS,
+                now_ms: NOW_MS + self.later_ms,
                 retention_ms: 1,
             };
             match decide(&request, self, moment) {
@@ -397,6 +399,7 @@ pub(crate) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
     let (readiness, seen) = watch::channel(Readiness::Starting);
     let metrics = tasks.seen.metrics.clone();
     let events = tasks.seen.events.clone();
+    let now_ms = NOW_MS + tasks.later_ms;
     let state = ApiState {
         tasks: Arc::new(tasks),
         directory: Arc::new(FakeDirectory),
@@ -413,7 +416,7 @@ pub(crate) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
         test_calls: Arc::new(crate::TestCalls::new(Arc::new(deliveries::FakeTarget))),
         runs: Arc::new(runs::FakeRuns),
         signing_secrets: Arc::new(|namespace, name| Some(vec![format!("whsec_{namespace}/{name}")])),
-        clock: Arc::new(FixedClock),
+        clock: Arc::new(FixedClock(now_ms)),
         entropy: Arc::new(CountingEntropy::default()),
         secret: xcron_runtime::secret::ClusterSecret::parse("the secret of these tests").expect("long enough"),
         readiness: seen,

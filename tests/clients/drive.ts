@@ -36,7 +36,9 @@ const preview = await client.POST("/v1/tasks:bulk", { body: { action: "pause", d
 assert.equal(preview.response.status, 200);
 
 const batch = await client.POST("/v1/tasks:batch", { body: [{ delete: "never" }] });
-assert.equal(batch.data?.results.length, 1);
+// By its name in release 0.1.0.
+const results: Schemas["BatchResults"] | undefined = batch.data;
+assert.equal(results?.results.length, 1);
 
 const called = once(receiver, "request", { signal: AbortSignal.timeout(120_000) });
 await client.POST("/v1/tasks/{id}/run", { params });

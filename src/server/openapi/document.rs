@@ -12,6 +12,7 @@ use crate::compat::envelope::Envelope;
 use crate::http::operation::{BODIES, COMMON, Operation};
 use crate::http::signature::{Endpoint, JSON, NDJSON, Parameter, RequestBody, SchemaFn};
 use crate::openapi::normalize::{Normalize, without_null};
+use crate::openapi::renamed;
 use crate::openapi::webhooks::webhooks;
 use crate::routes;
 use xcron_types::problem::{self, Code, Problem, Retry};
@@ -83,6 +84,7 @@ impl Schemas {
             );
             all.insert(name, schema);
         }
+        renamed::add_to(&mut all);
         all
     }
 }

@@ -40,6 +40,16 @@ pub(super) fn clearing() -> TaskView {
     view(clearing, NOW_MS + 60_000)
 }
 
+/// That task, so many years later. An example must still work then.
+pub(super) fn clearing_after(years: u64) -> FakeTasks {
+    let later_ms = years * 365 * 86_400_000;
+    FakeTasks {
+        view: Some(view(clearing().task, NOW_MS + later_ms + 60_000)),
+        later_ms,
+        ..FakeTasks::default()
+    }
+}
+
 /// Method, path and body of a curl line.
 fn curl(line: &str) -> (Method, &str, &str) {
     let (_, after) = line.split_once("http://127.0.0.1:8000").expect("the node's address");
@@ -70,10 +80,16 @@ fn matches(pattern: &str, text: &str) -> bool {
 
 #[tokio::test]
 async fn the_example_requests_get_the_responses_shown() {
-    let (app, _readiness) = app_with(FakeTasks {
-        view: Some(clearing()),
-        ..FakeTasks::default()
-    });
+    send_examples(0).await;
+}
+
+#[tokio::test]
+async fn no_example_request_expires() {
+    send_examples(50).await;
+}
+
+async fn send_examples(years_later: u64) {
+    let (app, _readiness) = app_with(clearing_after(years_later));
     let mut lines = DOC.lines();
     let mut sent = 0;
     while let Some(line) = lines.next() {
@@ -84,8 +100,10 @@ async fn the_example_requests_get_the_responses_shown() {
         let request = request(method, path).body(body.to_owned().into()).expect("a request");
         let answer = send(&app, request).await;
         let expected = lines.next().expect("a response");
+        // A preview shows the runs after the present day.
+        let is_later_preview = years_later > 0 && path.ends_with(":preview") && answer.status.is_success();
         assert!(
-            matches(expected, &answer.text),
+            matches(expected, &answer.text) || is_later_preview,
             "{command}\nreturned: {}\npage:     {expected}",
             answer.text
         );

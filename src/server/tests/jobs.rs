@@ -28,5 +28,10 @@ pub(super) fn fake() -> Arc<crate::Jobs> {
         cluster: 1,
         origins: Arc::new(Vec::new),
     };
-    Arc::new(crate::Jobs::new(Arc::new(FakeJobs), urls, true, Arc::new(FixedClock)))
+    Arc::new(crate::Jobs::new(
+        Arc::new(FakeJobs),
+        urls,
+        true,
+        Arc::new(FixedClock(super::NOW_MS)),
+    ))
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::doc::clearing;
+use super::doc::{clearing, clearing_after};
 use super::*;
 use crate::http::Operation;
 use crate::openapi::document::DOCUMENT;
@@ -231,9 +231,20 @@ fn example(path: &str, method: &Method, operation: &Value, other: Option<&Value>
 
 #[tokio::test]
 async fn every_example_works() {
+    send_examples(0).await;
+}
+
+#[tokio::test]
+async fn no_example_expires() {
+    send_examples(50).await;
+}
+
+async fn send_examples(years_later: u64) {
     let mut sent = 0;
     // The response of `events` never ends.
     for (path, method, operation) in operations().filter(|(path, ..)| *path != "/v1/events") {
+        // The example of a report URL only shows its form: a real one comes with the job, and expires with it.
+        let years_later = if path == "/v1/reports/{token}" { 0 } else { years_later };
         let optional =
             parameters(operation).filter(|parameter| parameter["required"] != true && !parameter["example"].is_null());
         let examples = operation["requestBody"]["content"]["application/json"]["examples"].as_object();
@@ -242,7 +253,7 @@ async fn every_example_works() {
         });
         for other in std::iter::once(None).chain(optional.map(Some)) {
             for body in &bodies {
-                let (app, readiness) = app_with(has(clearing()));
+                let (app, readiness) = app_with(clearing_after(years_later));
                 readiness.send_replace(Readiness::Ready);
                 let response = send(&app, example(path, &method, operation, other, body)).await;
                 // A node that serves has a cluster already, and has no operation, calendar or test clock.

@@ -49,7 +49,7 @@ static PAUSE: Operation = Operation {
     summary: "Pause a task",
     description: "A recurring task skips the runs that are due during the pause. A one-shot and pending retries wait until it ends.",
     problems: &[WRITES, ACTIONS, &[Code::Finished, Code::Past]],
-    examples: &[r#"{"until":"2027-01-01T08:00:00Z","note":"the target is moving"}"#],
+    examples: &[r#"{"until":"2100-01-01T08:00:00Z","note":"the target is moving"}"#],
     ..Operation::post("/v1/tasks/{id}/pause")
 };
 
@@ -111,7 +111,7 @@ static TOUCH: Operation = Operation {
     summary: "Reschedule the next run",
     description: "Use it to extend a timeout each time a client is active.",
     problems: &[WRITES, ACTIONS, &[Code::Finished, Code::Firing, Code::Past]],
-    examples: &[r#"{"after":"30m"}"#, r#"{"at":"2027-01-01T08:00:00Z"}"#],
+    examples: &[r#"{"after":"30m"}"#, r#"{"at":"2100-01-01T08:00:00Z"}"#],
     ..Operation::post("/v1/tasks/{id}/touch")
 };
 

@@ -89,7 +89,7 @@ static PUT: Operation = Operation {
                   is repeated, or moved into the past.",
     scope: Some(Scope::Operate),
     problems: &[&[Code::NameTaken, Code::Unknown]],
-    examples: &[r#"{"holidays":["2027-01-01","2027-02-05"],"workdays":["2027-02-14"],"valid_until":"2027-12-31"}"#],
+    examples: &[r#"{"holidays":["2100-01-01","2100-02-05"],"workdays":["2100-02-14"],"valid_until":"2100-12-31"}"#],
     ..Operation::put("/v1/calendars/{name}")
 };
 

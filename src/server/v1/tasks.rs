@@ -49,7 +49,7 @@ static CREATE: Operation = Operation {
     problems: &[WRITES, DEFINITIONS, &[Code::IdTaken]],
     examples: &[
         r#"{"schedule":{"after":"5s"},"callback":{"url":"http://127.0.0.1:9000/"}}"#,
-        r#"{"id":"price-4711","schedule":{"at":"2027-01-01T08:00:00Z"},"callback":{"url":"http://127.0.0.1:9000/price","body":{"sku":4711}}}"#,
+        r#"{"id":"price-4711","schedule":{"at":"2100-01-01T08:00:00Z"},"callback":{"url":"http://127.0.0.1:9000/price","body":{"sku":4711}}}"#,
         r#"{"id":"invoices","name":"invoice run","labels":{"team":"billing"},"schedule":{"cron":"0 9 * * MON-FRI","timezone":"Europe/Berlin"},"callback":{"url":"https://billing.example/run","headers":{"x-api-key":"k"},"timeout":"30s"},"retry":{"max_attempts":4},"overlap":"queue_one"}"#,
     ],
     ..Operation::post("/v1/tasks")

@@ -15,6 +15,8 @@ EXAMPLES = {
     for section in re.split(r"^#+ ", README, flags=re.MULTILINE)
     for code in re.findall(r"```python\n(.*?)```", section, re.DOTALL)
 }
+# The examples name days of this year, so they work when they are pasted before it.
+pytestmark = pytest.mark.xcron(clock="2100-01-01T00:00:00Z")
 
 
 @pytest.fixture
@@ -45,14 +47,14 @@ def test_the_first_example(node, namespace, sink, monkeypatch, capsys):
 
 
 def test_payments_are_cleared_on_business_days(xcron_node, shop):
-    xcron_node.advance(to="2027-01-11T12:00:00Z", wait="60s")
-    days = [datetime.fromisoformat(f"2027-01-{day:02}T01:00:00+01:00") for day in (4, 5, 7, 8, 11)]
+    xcron_node.advance(to="2100-01-11T12:00:00Z", wait="60s")
+    days = [datetime.fromisoformat(f"2100-01-{day:02}T01:00:00+01:00") for day in (4, 5, 7, 8, 11)]
     assert shop["ledger"].clear.call_args_list == [call(day) for day in days]
     assert [run["reason"] for run in shop["client"].task_history("clearing")] == ["job_succeeded"] * 5
 
 
 def test_the_price_changes_at_eight_sharp(xcron_node, shop):
-    xcron_node.advance(to="2027-01-04T07:59:59.999+01:00", wait="60s")
+    xcron_node.advance(to="2100-01-04T07:59:59.999+01:00", wait="60s")
     shop["catalog"].set_price.assert_not_awaited()
     xcron_node.advance("1ms")
     shop["catalog"].set_price.assert_awaited_once_with(sku=4711, cents=999)

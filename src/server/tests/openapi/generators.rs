@@ -27,7 +27,8 @@ fn names() -> impl Iterator<Item = &'static str> {
 fn the_references_are_exactly_the_named_schemas() {
     let references = all(&DOCUMENT).into_iter().filter_map(|value| value["$ref"].as_str());
     let references = references.filter_map(|reference| reference.strip_prefix("#/components/schemas/"));
-    assert_eq!(references.collect::<BTreeSet<_>>(), names().collect());
+    let present = names().filter(|name| schema(name)["deprecated"] != true);
+    assert_eq!(references.collect::<BTreeSet<_>>(), present.collect());
 }
 
 /// schemars numbers the second type with a name.

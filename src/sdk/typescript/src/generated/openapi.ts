@@ -2434,6 +2434,11 @@ export interface components {
             misfire?: components["schemas"]["Misfire"] | null;
             /** @description A display name of up to 128 characters. It need not be unique. */
             name?: string | null;
+            /**
+             * @deprecated
+             * @description If given, it must be the request's namespace.
+             */
+            namespace?: string | null;
             /** @description What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
             overlap?: components["schemas"]["Overlap"] | null;
             /** @description What manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */

@@ -300,6 +300,8 @@ class Definition(TypedDict):
     """What happens to runs that were missed, for example while the cluster was down."""
     name: NotRequired[str | None]
     """A display name of up to 128 characters. It need not be unique."""
+    namespace: NotRequired[str | None]
+    """If given, it must be the request's namespace."""
     overlap: NotRequired[Overlap | None]
     """What happens to a run while the previous one has no outcome: `allow` starts it, `skip` skips it, `queue_one`
     lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""

@@ -1,0 +1,63 @@
+//! The schema names of earlier releases. Programs name the types that are generated from them.
+
+use serde_json::{Map, Value, json};
+
+/// Each name of release 0.1.0, and the present one.
+const RENAMED: &[(&str, &str)] = &[
+    ("Audit", "AuditLog"),
+    ("BatchResults", "BatchResponse"),
+    ("Bulk", "BulkRequest"),
+    ("Caller", "Identity"),
+    ("Claimed", "ClaimedRun"),
+    ("Deleted", "TaskDeleted"),
+    ("Draining", "NodeDraining"),
+    ("Due", "ScheduledRun"),
+    ("Filled", "BackfillResponse"),
+    ("FireName", "FireRef"),
+    ("Flows", "FlowList"),
+    ("Founded", "ClusterFounded"),
+    ("Incomplete", "MissingGroup"),
+    ("ItemResult", "BatchResult"),
+    ("ListedSchedule", "ScheduleEntry"),
+    ("MadeToken", "CreatedToken"),
+    ("Moved", "ClockAccepted"),
+    ("NamedFire", "FireRef"),
+    ("Namespace", "NamespaceStatus"),
+    ("NamespaceQuota", "Quota"),
+    ("Namespaces", "NamespaceList"),
+    ("Nothing", "EmptyRequest"),
+    ("Operations", "OperationList"),
+    ("Outlook", "Forecast"),
+    ("Paused", "Pause"),
+    ("PreviewOf", "PreviewRequest"),
+    ("Queued", "QueuedRun"),
+    ("Redrive", "RedriveRequest"),
+    ("Refused", "RefusedFire"),
+    ("ReplicasWanted", "SetReplicas"),
+    ("Retrying", "RetryingRun"),
+    ("RevokedToken", "TokenRevoked"),
+    ("SentAgain", "RedriveResponse"),
+    ("ShownError", "OperationError"),
+    ("Span", "BackfillRequest"),
+    ("Status", "NodeHealth"),
+    ("TargetAnswer", "TargetForecast"),
+    ("Tokens", "TokenList"),
+    ("Touch", "TouchRequest"),
+    ("Written", "TaskRevision"),
+    ("WrittenOrExplained", "WriteResponse"),
+];
+
+/// Adds them as deprecated copies. For a reference, Python's generator would make no class.
+pub(super) fn add_to(schemas: &mut Map<String, Value>) {
+    for (old, new) in RENAMED {
+        let mut copy = schemas[*new].clone();
+        copy["deprecated"] = true.into();
+        copy["description"] = format!("Renamed to `{new}`.").into();
+        let taken = schemas.insert((*old).to_owned(), copy);
+        debug_assert!(taken.is_none(), "{old} is the name of an earlier schema");
+    }
+    let any =
+        json!({"type": "object", "additionalProperties": true, "deprecated": true, "description": "Any JSON object."});
+    schemas.insert("AnyObject".to_owned(), any);
+    schemas["Definition"]["properties"]["namespace"] = json!({"type": ["string", "null"], "deprecated": true, "description": "If given, it must be the request's namespace."});
+}
