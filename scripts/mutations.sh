@@ -4,4 +4,5 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}
-exec cargo run --quiet --locked --manifest-path sim/Cargo.toml --bin mutants -- "$@"
+cargo build --quiet --locked --workspace --config scripts/fast-engine.toml --bin mutants
+exec "$CARGO_TARGET_DIR/debug/mutants" "$@"

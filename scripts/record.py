@@ -9,7 +9,7 @@ The steps run in their order against one new node. Each line of a file of steps 
     xcron ARGUMENTS                         a command; {api} is the address of the node
 
 `~ ` in front of a step keeps only the types of its JSON, and `= ` keeps the output of a command as text. {20 KB} stands for so many
-digits. After the steps come the program's metrics, settings and flags.
+digits. After the steps come the program's metrics with their labels, settings, flags and OpenAPI schemas.
 """
 
 import json
@@ -39,7 +39,9 @@ ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.sta
 def masked(value: Any, is_shape: bool) -> Any:
     """The value with its type in place of everything that varies."""
     if isinstance(value, dict):
-        return {name: masked(inner, is_shape or name in VARYING) for name, inner in value.items()}
+        fields = {name: masked(inner, is_shape or name in VARYING) for name, inner in value.items()}
+        # It is null in a debug build.
+        return fields | ({"commit": "<any>"} if "commit" in value else {})
     if isinstance(value, list):
         if is_shape:
             return {"<first>": masked(value[0], True)} if value else "<list>"
@@ -96,9 +98,16 @@ def steps(program: str, port: int, files: list[str]) -> Iterator[Record]:
 def metrics(port: int) -> Iterator[Record]:
     page = exchange(port, "GET /metrics HTTP/1.0")[1]
     for name, kind in re.findall(r"^# TYPE (\S+) (\S+)", page, re.MULTILINE):
-        series = re.findall(rf"^{name}(?:_total|_info|_bucket)?{{(.*)}}", page, re.MULTILINE)
-        labels = sorted(set(re.findall(r'(\w+)="', ",".join(series))))
-        yield {"step": f"metric {name}", "metric": name, "result": {"type": kind} | dict.fromkeys(labels, "label")}
+        series = re.findall(rf"^{name}(?:_total|_info|_bucket)?(?:{{(.*)}})? ", page, re.MULTILINE)
+        labels = {"labels": sorted(set(re.findall(r'(\w+)="', ",".join(series))))} if series else {}
+        yield {"step": f"metric {name}", "metric": name, "result": {"type": kind} | labels}
+
+
+def schemas(document: str) -> Iterator[Record]:
+    """The names in an OpenAPI document that generated clients turn into types and their fields."""
+    for name, schema in json.loads(document).get("components", {}).get("schemas", {}).items():
+        fields = {"properties": dict.fromkeys(schema["properties"], "<any>")} if schema.get("properties") else {}
+        yield {"step": f"schema {name}", "schema": name, "result": fields}
 
 
 def settings(program: str) -> Iterator[Record]:
@@ -143,7 +152,8 @@ def main() -> None:
         with subprocess.Popen(line, stdout=sys.stderr, env=ENVIRONMENT) as node:
             try:
                 wait_until_ready(node, port)
-                for part in (steps(program, port, files), metrics(port), settings(program), flags(program)):
+                names = schemas(exchange(port, "GET /openapi.json HTTP/1.0")[1])
+                for part in (steps(program, port, files), metrics(port), settings(program), flags(program), names):
                     for record in part:
                         print(json.dumps(record, separators=(",", ":")))
             finally:

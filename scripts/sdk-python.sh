@@ -38,7 +38,7 @@ if [ "$wanted" != "$(cat "$tools/venv/installed" 2>/dev/null)" ]; then
     echo "$wanted" >"$tools/venv/installed"
 fi
 PATH=$tools/venv/bin:$PATH
-work=$(mktemp -d) kills=''
+work=$(mktemp -d) kills='' sdk=''
 trap '[ -z "$kills" ] || kill "$kills" 2>/dev/null || true; wait; rm -rf "$work"' EXIT
 
 generated=src/xcron/_generated
@@ -62,7 +62,7 @@ cp -r tests README.md pyproject.toml ../../../doc/tutorial.md "$work"
 # Usage: run_tests NAME ARGUMENT... It replaces its shell, so that its pid is that of the job.
 run_tests() {
     cd "$work"
-    XCRON_BIN=$program PYTHONPATH=$work/site exec timeout 600 \
+    XCRON_BIN=$program PYTHONPATH=${sdk:+$sdk:}$work/site exec timeout 600 \
         python -m pytest -q -p no:cacheprovider --basetemp "$work/$1" "${@:2}"
 }
 # The kill test mostly waits for elections, so it runs alongside the rest.
@@ -70,6 +70,14 @@ run_tests kills tests/test_kills.py >"$work/kills.log" 2>&1 &
 kills=$!
 mypy --strict --cache-dir "$tools/mypy"
 (run_tests others --ignore tests/test_kills.py tests)
+# The examples of a release work with today's SDK, and with the SDK of that release.
+for archive in ../../../tests/releases/*/sdks.tar.gz; do
+    release=$(mktemp -d -p "$work")
+    tar -xzf "$archive" -C "$release"
+    release+=/src/sdk/python
+    (run_tests examples "$release/tests")
+    (sdk=$release/src run_tests released "$release/tests")
+done
 status=0
 wait "$kills" || status=$?
 kills=''

@@ -54,12 +54,32 @@ lint=$!
 npm pack --loglevel warn --pack-destination "$work" >"$work/pack" || { cat "$work/pack" && exit 1; }
 cp "$work"/xcron-*.tgz "$tools"
 
-cd "$work/app"
-cp -r ../package/tests/. .
-echo '{"private": true, "type": "module"}' >package.json
-npm install --loglevel error --offline --no-audit --no-fund "$work"/xcron-*.tgz
+# Usage: install_into FOLDER TARBALL
+install_into() {
+    cd "$1"
+    echo '{"private": true, "type": "module"}' >package.json
+    npm install --loglevel error --offline --no-audit --no-fund "$2"
+}
+
+cp -r tests/. "$work/app"
+install_into "$work/app" "$work"/xcron-*.tgz
 wait $lint
 tsc &
 types=$!
 XCRON_BIN=$program vitest run
 wait $types
+
+# The examples of a release compile and work with today's SDK, and work with the SDK of that release.
+for archive in "$sdk"/../../../tests/releases/*/sdks.tar.gz; do
+    release=$(mktemp -d -p "$work")
+    tar -xzf "$archive" -C "$release"
+    cd "$release/src/sdk/typescript"
+    npm pack --loglevel warn --pack-destination "$release" >/dev/null
+    node "$sdk/scripts/examples.js" README.md tests/readme
+    mv tests "$release/app"
+    install_into "$release/app" "$work"/xcron-*.tgz
+    tsc
+    XCRON_BIN=$program vitest run
+    install_into "$release/app" "$release"/xcron-*.tgz
+    XCRON_BIN=$program vitest run
+done

@@ -4,5 +4,6 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}
-cargo build --quiet --locked --manifest-path sim/Cargo.toml --bin xcron-sim
+# With --workspace, all crates have the features that they have in tests, so they are built only once.
+cargo build --quiet --locked --workspace --config scripts/fast-engine.toml --bin xcron-sim
 exec "$CARGO_TARGET_DIR/debug/xcron-sim" "$@"

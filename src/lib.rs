@@ -1,10 +1,9 @@
 //! xcron, a timer service.
 //!
-//! This crate is the command line (`cli`). It also re-exports the crates below `src/`, under the paths that programs use;
+//! This crate re-exports the crates below `src/`, under the paths that programs use;
 //! doc/architecture.md has their layers.
 
-pub mod cli;
-
+pub use xcron_cli as cli;
 pub use xcron_cluster::{admin as cluster, format1, gossip as membership, net, peer, placement, router};
 pub use xcron_fire::{self as fire, target_rules, throttle as pace};
 pub use xcron_runtime::{

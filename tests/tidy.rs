@@ -239,6 +239,7 @@ fn no_two_public_types_have_one_name() {
         "src/runtime",
         "src/server",
         "src/storage",
+        "src/bench",
         "src/cli",
     ];
     for roots in [&engine[..], &["src/types", "src/client"], &["sim/src"]] {
@@ -398,7 +399,7 @@ fn each_limited_crate_is_found_outside_its_place() {
         ("axum", "src/server/a.rs"),
         ("schemars", "src/types/task.rs"),
         ("reqwest", "src/fire/deliver.rs"),
-        ("hickory_resolver", "src/fire/deliver/names/system.rs"),
+        ("hickory_proto", "src/fire/deliver/names/system.rs"),
         ("rustls", "src/fire/deliver/tls.rs"),
         ("ring", "src/runtime/secret.rs"),
         ("snow", "src/cluster/net/session.rs"),

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use xcron::core::alert::message::AlertMessage;
-use xcron::core::channel::{Channel, NotSent, Sent};
-use xcron::fire::channels::Messenger;
+use xcron_core::alert::message::AlertMessage;
+use xcron_core::channel::{Channel, NotSent, Sent};
+use xcron_fire::channels::Messenger;
 
 use crate::dice::Dice;
 use crate::history::Recorder;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use xcron::clock::Clock;
+use xcron_runtime::clock::Clock;
 
 use crate::history::START_WALL_MS;
 

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::ops::Range;
 
 use parking_lot::Mutex;
-use xcron::entropy::Entropy;
+use xcron_runtime::entropy::Entropy;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A Splitmix64 generator.

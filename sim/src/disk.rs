@@ -7,6 +7,8 @@
 mod files;
 mod kv;
 mod spools;
+#[cfg(test)]
+mod twin_tests;
 mod work;
 
 use std::collections::BTreeMap;
@@ -16,9 +18,9 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use xcron::identity::{Identity, IdentityError, IdentityStore, KnownPeer, Stage};
-use xcron::store::KvError;
-use xcron::trusted_clock::TrustedTime;
+use xcron_runtime::trusted_clock::TrustedTime;
+use xcron_storage::identity::{Identity, IdentityError, IdentityStore, KnownPeer, Stage};
+use xcron_storage::store::KvError;
 
 use crate::dice::Dice;
 use files::FileData;
@@ -266,7 +268,7 @@ impl Disk {
     }
 
     /// The current rows of the store.
-    pub fn rows(&self) -> Arc<dyn xcron::store::kv::ReadKv> {
+    pub fn rows(&self) -> Arc<dyn xcron_storage::store::kv::ReadKv> {
         self.0.lock().tables.view()
     }
 

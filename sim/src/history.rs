@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use xcron::core::task::{MisfirePolicy, Overlap};
-use xcron::id::{Namespace, TaskId};
+use xcron_core::task::{MisfirePolicy, Overlap};
 use xcron_testkit::schedule::{Exclusion, Schedule};
+use xcron_types::id::{Namespace, TaskId};
 
 use crate::history::runs::{Completion, Runs};
 use crate::position::Voters;

@@ -14,13 +14,13 @@ use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, advance, sleep_until};
-use xcron::clock::Clock;
-use xcron::config::{Config, OptionalAddress, PublicOrigins, Seeds};
-use xcron::entropy::Entropy;
-use xcron::node::{self, Basics, Bootstrap, LogWorld, NodeError, PeerAccess, World, bootstrap};
-use xcron::raft::LogSteps;
-use xcron::secret::ClusterSecret;
-use xcron::store::kv::{ReadKv, Write};
+use xcron_cluster::raft::LogSteps;
+use xcron_runtime::clock::Clock;
+use xcron_runtime::entropy::Entropy;
+use xcron_runtime::secret::ClusterSecret;
+use xcron_server::config::{Config, OptionalAddress, PublicOrigins, Seeds};
+use xcron_server::node::{self, Basics, Bootstrap, LogWorld, NodeError, PeerAccess, World, bootstrap};
+use xcron_storage::store::kv::{ReadKv, Write};
 
 use crate::channels::Channels;
 use crate::clock::{NodeClock, Skew, Timeline};
@@ -317,7 +317,7 @@ fn own_us(true_us: u64, rate_ppm: u64) -> u64 {
 
 /// What one run of a process needs.
 struct Parts {
-    deliver: Arc<dyn xcron::fire::deliver::Deliver>,
+    deliver: Arc<dyn xcron_fire::deliver::Deliver>,
     channels: Arc<Channels>,
     kv: SimKv,
     net: Net,
@@ -332,7 +332,7 @@ struct Parts {
 fn basics(clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>) -> Basics {
     Basics {
         secret: Arc::default(),
-        audit: xcron::api::Audit::default(),
+        audit: xcron_server::Audit::default(),
         api_runtime: None,
         clock,
         entropy,
@@ -390,7 +390,7 @@ async fn life(parts: Parts, is_ready: Arc<AtomicBool>, stopped: oneshot::Receive
                 runner: Arc::new(Turns(mount.clone())),
             },
             kv: Arc::new(kv),
-            header_keys: xcron::header_keys::HeaderKeys::default(),
+            header_keys: xcron_storage::header_keys::HeaderKeys::default(),
             spools: Arc::new(mount.clone()),
             blocking: Arc::new(Jobs(mount.clone())),
             applying: Arc::new(Applying(mount.clone())),

@@ -1,7 +1,7 @@
 //! The options of a run, and the length of a simulation step.
 
-use xcron::config::{Config, Retry};
-use xcron::raft::LogSteps;
+use xcron_cluster::raft::LogSteps;
+use xcron_server::config::{Config, Retry};
 
 use crate::disk::{Faults, OFF_CPU_US_MAX};
 use crate::net::LinkConditions;

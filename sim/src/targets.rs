@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::sleep;
-use xcron::clock::Clock;
-use xcron::core::reason::NoAnswer;
-use xcron::core::retry::{TargetAnswer, Wish};
-use xcron::fire::deliver::{Attempt, Deliver, Delivered, Delivering, Exchanging, Extras, MaySend};
-use xcron::id::GroupCount;
+use xcron_core::reason::NoAnswer;
+use xcron_core::retry::{TargetAnswer, Wish};
+use xcron_fire::deliver::{Attempt, Deliver, Delivered, Delivering, Exchanging, Extras, MaySend};
+use xcron_runtime::clock::Clock;
+use xcron_types::id::GroupCount;
 
 use crate::clock::NodeClock;
 use crate::dice::Dice;

@@ -8,7 +8,7 @@ pub mod calendars;
 pub mod runs;
 
 use futures_util::future::join_all;
-use xcron::core::task::{MisfirePolicy, Overlap};
+use xcron_core::task::{MisfirePolicy, Overlap};
 
 use crate::dice::Dice;
 use crate::history::{Call, CallResult, Rules, Task, When};

@@ -12,11 +12,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{Instant, sleep_until};
-use xcron::config::Config;
-use xcron::core::reason::Reason;
-use xcron::id::GroupCount;
-use xcron::secret::ClusterSecret;
-use xcron::store::key::{self, Fact, Table};
+use xcron_core::reason::Reason;
+use xcron_runtime::secret::ClusterSecret;
+use xcron_server::config::Config;
+use xcron_storage::store::key::{self, Fact, Table};
+use xcron_types::id::GroupCount;
 
 use crate::channels::Channels;
 use crate::dice::{Dice, SeededEntropy};
@@ -380,7 +380,7 @@ fn commit_check(commits: Arc<Mutex<(Commits, Vec<Violation>)>>, recorder: Record
         let hidden = low_water::look(node, writes, rows);
         commits.lock().1.extend(hidden);
         let groups = writes.iter().filter(|write| {
-            let prefix = key::fact(Fact::Applied, xcron::id::GroupId(0));
+            let prefix = key::fact(Fact::Applied, xcron_types::id::GroupId(0));
             write.table == Table::State && write.key.len() == prefix.len() && write.key[..3] == prefix[..3]
         });
         for write in groups {

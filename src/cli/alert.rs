@@ -5,11 +5,11 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use crate::cli::complain;
-use crate::cli::exit::usage;
-use crate::cli::online::{Api, Online, segment};
-use crate::cli::output::Show;
-use crate::cli::output::table::{Column, Table, optional, rows};
+use crate::complain;
+use crate::exit::usage;
+use crate::online::{Api, Online, segment};
+use crate::output::Show;
+use crate::output::table::{Column, Table, optional, rows};
 use xcron_types::alerts::{Alert, AlertDefinition, AlertMatch, AlertWhen, Removed, WhenFailed};
 use xcron_types::common::{Label, Page};
 use xcron_types::json::{Duration, is_default};

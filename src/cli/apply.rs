@@ -6,10 +6,10 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use crate::cli::exit::{Exit, usage};
-use crate::cli::online::Online;
-use crate::cli::task::selection::confirm;
-use crate::cli::{complain, print};
+use crate::exit::{Exit, usage};
+use crate::online::Online;
+use crate::task::selection::confirm;
+use crate::{complain, print};
 use xcron_client::Client;
 use xcron_types::id::TaskId;
 use xcron_types::text::escaped_json;

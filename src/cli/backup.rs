@@ -16,9 +16,9 @@ use anyhow::{Context, ensure};
 use clap::Subcommand;
 use indicatif::ProgressBar;
 
-use crate::cli::backup::location::{Location, Manifest};
-use crate::cli::online::{Api, Online};
-use crate::cli::{complain, print, process};
+use crate::backup::location::{Location, Manifest};
+use crate::online::{Api, Online};
+use crate::{complain, print, process};
 use xcron_core::backup::{BackupCheck, BackupPart, Inventory};
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_server::config::{Config, parse_groups};

@@ -6,11 +6,11 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use crate::cli::exit::{Exit, usage};
-use crate::cli::online::{Api, Online, segment};
-use crate::cli::output::Show;
-use crate::cli::output::table::{Column, Table, optional, rows};
-use crate::cli::{complain, print};
+use crate::exit::{Exit, usage};
+use crate::online::{Api, Online, segment};
+use crate::output::Show;
+use crate::output::table::{Column, Table, optional, rows};
+use crate::{complain, print};
 use xcron_types::calendars::{Calendar, CalendarDefinition, CalendarEffect, RunChange};
 use xcron_types::json::Date;
 use xcron_types::text::escaped;
@@ -26,9 +26,9 @@ use dates::Dates;
 
 const EXAMPLES: &str = "\
 Examples:
-  xcron calendar import cn holidays-2027.ics --dry-run
-  xcron calendar import cn holidays-2027.csv
-  xcron calendar set cn --holiday 2027-10-08 --workday 2027-10-09
+  xcron calendar import cn holidays.ics --dry-run
+  xcron calendar import cn holidays.csv
+  xcron calendar set cn --holiday 2100-10-08 --workday 2100-10-09
   xcron calendar set gulf --weekend FRI,SAT
   xcron task create --cron '0 1 * * *' --tz Asia/Shanghai --calendar cn --business-day 1 --to http://127.0.0.1:9000/clear
 
@@ -60,7 +60,7 @@ enum Command {
     Set {
         #[command(flatten)]
         change: Change,
-        /// Dates that are not business days, such as 2027-01-01; repeat it or separate them with commas
+        /// Dates that are not business days, such as 2100-01-01; repeat it or separate them with commas
         #[arg(long, value_name = "DATE", value_delimiter = ',')]
         holiday: Vec<Date>,
         /// Dates that are business days, although they are on the weekend

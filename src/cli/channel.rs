@@ -7,10 +7,10 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use crate::cli::exit::{CliError, Exit, usage};
-use crate::cli::online::{Api, Online, segment};
-use crate::cli::output::Show;
-use crate::cli::output::table::{Column, Table, optional, rows};
+use crate::exit::{CliError, Exit, usage};
+use crate::online::{Api, Online, segment};
+use crate::output::Show;
+use crate::output::table::{Column, Table, optional, rows};
 use xcron_core::task::HIDDEN;
 use xcron_types::alerts::{Channel, ChannelDefinition, ChannelKind, ChannelTest};
 use xcron_types::text_file::{self, Comments};

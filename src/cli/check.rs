@@ -2,9 +2,9 @@
 
 use std::process::ExitCode;
 
-use crate::cli::exit::Exit;
-use crate::cli::online::{Api, Online};
-use crate::cli::print;
+use crate::exit::Exit;
+use crate::online::{Api, Online};
+use crate::print;
 use xcron_types::cluster::GroupStatus;
 use xcron_types::instant::read_duration;
 

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use futures_util::TryStreamExt;
 
-use crate::cli::online::Online;
-use crate::cli::output::Show;
+use crate::online::Online;
+use crate::output::Show;
 use xcron_client::Client;
 use xcron_types::clock::{AdvanceEvent, AdvanceRequest, ClockAttempt};
 use xcron_types::json::{Duration, Timestamp};

@@ -9,10 +9,10 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use crate::cli::exit::usage;
-use crate::cli::online::{Api, Online};
-use crate::cli::output::{Form, Show};
-use crate::cli::{complain, print};
+use crate::exit::usage;
+use crate::online::{Api, Online};
+use crate::output::{Form, Show};
+use crate::{complain, print};
 use xcron_types::cluster::SetReplicas;
 
 pub(super) use tables::nodes_table;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use crate::cli::{EXIT_USAGE, complain, print};
+use crate::{EXIT_USAGE, complain, print};
 use xcron_server::config::{self, Flags, LoadError};
 
 /// Arguments of `xcron config`.

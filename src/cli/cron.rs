@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use crate::cli::{EXIT_USAGE, unless_closed};
+use crate::{EXIT_USAGE, unless_closed};
 use xcron_core::schedule::{LocalClock, Seed, Series, other_meanings};
 use xcron_runtime::clock::Clock;
 use xcron_types::id::{Namespace, TaskId};

@@ -30,7 +30,7 @@ use self::nodes::DevNodes;
 use self::proxy::TypedLine;
 use self::receiver::Receiver;
 use self::tally::DemoTally;
-use crate::cli::{cluster, print, serve};
+use crate::{cluster, print, serve};
 use xcron_cluster::admin::status::ClusterStatus;
 use xcron_runtime::clock::{Clock, FrozenClock, SystemClock};
 use xcron_server::config::Config;

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use crate::cli::config::refuse;
-use crate::cli::{print, process};
+use crate::config::refuse;
+use crate::{print, process};
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::disk::{DISK_BYTES_MIN, Disk, DiskOf, LOW_BYTES};
 use xcron_server::config::{Config, Flags};

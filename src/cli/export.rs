@@ -10,9 +10,9 @@ use std::process::ExitCode;
 use anyhow::Context;
 use futures_util::TryStreamExt;
 
-use crate::cli::complain;
-use crate::cli::exit::{CliError, Exit, usage};
-use crate::cli::online::{Api, Online};
+use crate::complain;
+use crate::exit::{CliError, Exit, usage};
+use crate::online::{Api, Online};
 use xcron_core::export::{GroupSet, LimitLine, alerting_lines, is_exported, limit_lines, text};
 use xcron_server::config::Config;
 use xcron_server::node::{Offline, Survey};

@@ -4,10 +4,10 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use crate::cli::complain;
-use crate::cli::online::{Api, Online};
-use crate::cli::output::Show;
-use crate::cli::output::table::{Column, Table, optional, rows};
+use crate::complain;
+use crate::online::{Api, Online};
+use crate::output::Show;
+use crate::output::table::{Column, Table, optional, rows};
 use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowListQuery, PauseFlow};
 use xcron_types::tasks::Filter;
 

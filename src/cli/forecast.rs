@@ -2,11 +2,11 @@
 
 use std::process::ExitCode;
 
-use crate::cli::bench::{counted, thousands};
-use crate::cli::online::Online;
-use crate::cli::{print, terminal};
+use crate::online::Online;
+use crate::{print, terminal};
 use xcron_types::forecast::Forecast;
 use xcron_types::instant::rfc3339_ms;
+use xcron_types::text::{counted, thousands};
 
 const EXAMPLES: &str = "\
 Examples:

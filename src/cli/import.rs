@@ -15,8 +15,8 @@ use anyhow::{Context, ensure};
 use futures_util::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::cli::online::Online;
-use crate::cli::{complain, print};
+use crate::online::Online;
+use crate::{complain, print};
 use xcron_client::Client;
 use xcron_core::export::{Loss, Overdue, QuotaLine};
 use xcron_runtime::clock::Clock;

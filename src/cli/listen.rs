@@ -12,10 +12,10 @@ use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode};
 
-use crate::cli::callback::{ReceivedCallback, shown};
-use crate::cli::callback::{batched_runs, lateness};
-use crate::cli::print;
-use crate::cli::receiver::{Receive, serve};
+use crate::print;
+use xcron_bench::callback::{ReceivedCallback, shown};
+use xcron_bench::callback::{batched_runs, lateness};
+use xcron_bench::receiver::{Receive, serve};
 use xcron_runtime::clock::Clock;
 use xcron_types::instant::{duration_ms, rfc3339_ms};
 use xcron_types::limits::BATCHED_BYTES_MAX;

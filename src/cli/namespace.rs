@@ -4,9 +4,9 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use crate::cli::online::{Api, Online};
-use crate::cli::output::Show;
-use crate::cli::output::table::{Column, Table, optional, rows};
+use crate::online::{Api, Online};
+use crate::output::Show;
+use crate::output::table::{Column, Table, optional, rows};
 use xcron_types::id::Namespace;
 use xcron_types::namespaces::{NamespaceStatus, SetQuota};
 

@@ -1,6 +1,6 @@
 //! What all commands that talk to a node share: the flags that name it, and the clients.
 //!
-//! A new command flattens [`Online`], and [`Show`](crate::cli::output::Show) if it prints a response.
+//! A new command flattens [`Online`], and [`Show`](crate::output::Show) if it prints a response.
 
 mod curl;
 
@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use self::curl::Curl;
 pub(super) use self::curl::is_only_printed;
-use crate::cli::exit::usage;
-use crate::cli::profile::{Profile, Profiles, read_token};
-use crate::cli::tls;
+use crate::exit::usage;
+use crate::profile::{Profile, Profiles, read_token};
+use crate::tls;
 use xcron_client::{Builder, Client, Request, endpoint_url};
 use xcron_types::id::Namespace;
 
@@ -257,7 +257,7 @@ mod tests {
     use xcron_client::Error;
 
     use super::*;
-    use crate::cli::exit::explain;
+    use crate::exit::explain;
 
     fn api(flags: &str) -> Api {
         #[derive(Parser)]

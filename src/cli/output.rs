@@ -6,10 +6,10 @@
 use anyhow::Context;
 use serde_json::value::RawValue;
 
-use crate::cli::output::fields::Style;
-use crate::cli::output::table::{Grid, Row, Table};
-use crate::cli::output::times::Times;
-use crate::cli::{complain, print, terminal};
+use crate::output::fields::Style;
+use crate::output::table::{Grid, Row, Table};
+use crate::output::times::Times;
+use crate::{complain, print, terminal};
 use xcron_types::json::JsonMembers;
 use xcron_types::text::{escaped, escaped_json};
 
@@ -166,7 +166,7 @@ fn id_line(object: &[u8], id: &str) -> anyhow::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::output::table::{Column, rows};
+    use crate::output::table::{Column, rows};
 
     #[derive(serde::Deserialize)]
     struct Item {

@@ -11,8 +11,8 @@ use anyhow::Context;
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
 
-use crate::cli::exit::{CliError, Exit, usage};
-use crate::cli::print;
+use crate::exit::{CliError, Exit, usage};
+use crate::print;
 use xcron_types::text_file::{self, Comments};
 
 const EXAMPLES: &str = "\

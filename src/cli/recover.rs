@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 
-use crate::cli::print;
+use crate::print;
 use xcron_core::export::GroupSet;
 use xcron_server::config::Config;
 use xcron_server::node::{Offline, Survey};

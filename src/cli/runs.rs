@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
-use crate::cli::complain;
-use crate::cli::online::{Api, Online};
-use crate::cli::output::Show;
-use crate::cli::output::table::{Column, Row, Table, optional};
-use crate::cli::task::failed::since;
-use crate::cli::task::paging::{Items, require_all_groups};
-use crate::cli::task::schedule::look_up_zone;
+use crate::complain;
+use crate::online::{Api, Online};
+use crate::output::Show;
+use crate::output::table::{Column, Row, Table, optional};
+use crate::task::failed::since;
+use crate::task::paging::{Items, require_all_groups};
+use crate::task::schedule::look_up_zone;
 use xcron_types::common::Label;
 use xcron_types::json::{Duration, Timestamp};
 use xcron_types::runs::{Run, RunFilter, RunPage, RunStatus};

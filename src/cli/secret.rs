@@ -7,10 +7,10 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 
-use crate::cli::complain;
-use crate::cli::exit::usage;
-use crate::cli::online::Online;
-use crate::cli::print;
+use crate::complain;
+use crate::exit::usage;
+use crate::online::Online;
+use crate::print;
 use xcron_runtime::secret::{BOM_WARNING, ClusterSecret, read_key_file};
 use xcron_storage::identity::SECRET_FILE;
 use xcron_types::id::{DEFAULT, TaskId};

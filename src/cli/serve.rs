@@ -12,13 +12,14 @@ use clap::Parser;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
-use crate::cli::config::refuse;
-use crate::cli::online::VARIABLES;
-use crate::cli::{logging, print, process, signals, systemd};
+use crate::config::refuse;
+use crate::online::VARIABLES;
+use crate::{logging, print, process, signals, systemd};
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::version;
 use xcron_server::config::{Config, Flags, Source};
-use xcron_server::node::{self, Basics, World};
+use xcron_server::node::{self, Basics};
+use xcron_storage::identity::Identity;
 use xcron_types::id::NodeHex;
 
 /// A read of the store may wait for the disk. Heartbeats and fires need a free thread then.
@@ -151,14 +152,9 @@ async fn serve(config: Config, basics: Basics, until_stdin_ends: bool) -> anyhow
         let _ = print(&greeting);
         systemd::ready();
     };
-    let (waiting, shown) = node::waiting();
     tokio::spawn(systemd::report(basics.metrics.fire.rounds.clone()));
-    let open = async {
-        let world = World::open(&config, &basics, waiting, api).await?;
-        log_start(&config, &world, api);
-        Ok(world)
-    };
-    let ended = node::run(config.clone(), basics.clone(), shown, open, listeners, ready, shutdown).await;
+    let opened = |identity: &Identity| log_start(&config, identity, api);
+    let ended = node::run_on_this_machine(&config, &basics, listeners, api, &opened, &ready, Box::pin(shutdown)).await;
     if let Err(error) = &ended {
         node::note_damage(&config, error);
     }
@@ -168,15 +164,15 @@ async fn serve(config: Config, basics: Basics, until_stdin_ends: bool) -> anyhow
 }
 
 /// Logs the start of the node, with the settings that an operator needs first.
-fn log_start<P>(config: &Config, world: &World<P>, api: SocketAddr) {
+fn log_start(config: &Config, identity: &Identity, api: SocketAddr) {
     info!(
         version = version::VERSION,
         commit = version::commit(),
         tzdata = version::tzdata(),
         data = %config.data.display(),
-        node = %NodeHex(world.identity.node),
-        cluster = %format_args!("{:032x}", world.identity.cluster),
-        groups = world.identity.groups.get(),
+        node = %NodeHex(identity.node),
+        cluster = %format_args!("{:032x}", identity.cluster),
+        groups = identity.groups.get(),
         api = %api,
         peers = %config.peer_listen,
         tokens = if config.needs_token() { "needed" } else { "not needed: every client that reaches the API may use it" },

@@ -1,4 +1,4 @@
-//! What a shell needs to know of the command line: completions and manual pages. Both come from the declaration in `cli.rs`.
+//! What a shell needs to know of the command line: completions and manual pages. Both come from the declaration in `lib.rs`.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use anyhow::Context;
 use clap::Command;
 use clap_complete::Shell;
 
-use crate::cli::{print, terminal, unless_closed};
+use crate::{print, terminal, unless_closed};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::cli::logging;
+use crate::logging;
 
 /// Another signal within this time is ignored, because supervisors and shells send some signals twice.
 const REPEAT_IGNORED_FOR: Duration = Duration::from_secs(1);

@@ -2,15 +2,15 @@
 
 use std::process::ExitCode;
 
-use crate::cli::bench::thousands;
-use crate::cli::online::{Api, Online};
-use crate::cli::output::table::{Column, Table, rows};
-use crate::cli::output::{Form, Show};
-use crate::cli::print;
-use crate::cli::task::failed::since;
-use crate::cli::task::paging::require_all_groups;
+use crate::online::{Api, Online};
+use crate::output::table::{Column, Table, rows};
+use crate::output::{Form, Show};
+use crate::print;
+use crate::task::failed::since;
+use crate::task::paging::require_all_groups;
 use xcron_types::json::{Duration, Timestamp};
 use xcron_types::runs::{StatsBucket, StatsQuery, VerdictCounts};
+use xcron_types::text::thousands;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use clap::{ArgGroup, Subcommand};
 use http::StatusCode;
 
-use crate::cli::online::{Api, Online};
-use crate::cli::output::Show;
-use crate::cli::{complain, print};
+use crate::online::{Api, Online};
+use crate::output::Show;
+use crate::{complain, print};
 use xcron_client::Request;
 use xcron_types::explain::ExplainQuery;
 use xcron_types::jobs::CancelRunRequest;
@@ -107,7 +107,7 @@ enum Command {
         /// Reason for the pause, shown with the task
         #[arg(long)]
         note: Option<String>,
-        /// Resume automatically at this time, such as 2027-01-01T08:00:00Z
+        /// Resume automatically at this time, such as 2100-01-01T08:00:00Z
         #[arg(long, value_name = "TIMESTAMP")]
         until: Option<Timestamp>,
     },
@@ -126,7 +126,7 @@ enum Command {
     Touch {
         #[command(flatten)]
         tasks: Ids,
-        /// New time of the next run, such as 2027-01-01T08:00:00Z; without an offset, it is in the task's zone
+        /// New time of the next run, such as 2100-01-01T08:00:00Z; without an offset, it is in the task's zone
         #[arg(long, value_name = "TIMESTAMP")]
         at: Option<ScheduleTime>,
         /// Delay from now until the next run, such as 30m

@@ -80,8 +80,7 @@ mod tests {
 
     #[test]
     fn no_command_writes_past_this_file() {
-        let cli = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("src/cli");
-        let mut paths = vec![cli.with_extension("rs"), cli];
+        let mut paths = vec![PathBuf::from(env!("CARGO_MANIFEST_DIR"))];
         while let Some(path) = paths.pop() {
             if let Ok(entries) = path.read_dir() {
                 paths.extend(entries.map(|entry| entry.expect("readable").path()));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use rustls::{ClientConfig, crypto};
 
-use crate::cli::exit::usage;
+use crate::exit::usage;
 use xcron_runtime::trust::{Trust, certificates_in};
 
 /// Selects the crypto provider for libraries that create their own TLS clients.

@@ -7,11 +7,11 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
-use crate::cli::online::{Online, segment};
-use crate::cli::output::Show;
-use crate::cli::output::table::{Column, Table, rows};
-use crate::cli::secret::{SecretFile, cluster_secret};
-use crate::cli::{complain, print};
+use crate::online::{Online, segment};
+use crate::output::Show;
+use crate::output::table::{Column, Table, rows};
+use crate::secret::{SecretFile, cluster_secret};
+use crate::{complain, print};
 use xcron_types::id::Namespace;
 use xcron_types::json::Duration;
 use xcron_types::tokens::{NewToken, Scope, Token};

@@ -26,15 +26,15 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
-use crate::cli::bench::counted;
-use crate::cli::receiver::accept_up_to;
-use crate::cli::{logging, print, systemd};
+use crate::{logging, print, systemd};
 use config::Config;
 use ledger::Ledger;
 use runs::Worker;
+use xcron_bench::receiver::accept_up_to;
 use xcron_runtime::clock::Clock;
 use xcron_server::config::Log;
 use xcron_types::limits::WORKER_CONNECTIONS_MAX;
+use xcron_types::text::counted;
 
 /// The time for one request and its response. A connection is not reused, so an idle client cannot keep one.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -81,7 +81,7 @@ pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
                 "warning: the directory of job {name} does not exist: {}",
                 job.directory.display()
             );
-            crate::cli::complain(&xcron_types::text::escaped(&warning));
+            crate::complain(&xcron_types::text::escaped(&warning));
         }
         let jobs = counted(config.jobs.len() as u64, "job");
         print(&format!("{} is valid: {jobs}\n", args.config.display()))?;

@@ -34,3 +34,8 @@ pub use stream::Stream;
 pub use test_node::TestNode;
 pub use transport::{Body, Transport, TransportError};
 pub use xcron_types as types;
+
+/// The examples of a release still compile.
+#[cfg(doctest)]
+#[doc = include_str!("../../tests/releases/7924237/examples/README.md")]
+struct ReadmeOf7924237;

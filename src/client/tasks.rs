@@ -143,7 +143,10 @@ impl Client {
     ///
     /// If the request was repeated, the `certainty` of an item is that of the last attempt only. Give items ids, so that sending one again is safe.
     pub fn batch(&self, items: &[BatchItem]) -> Request<BatchResponse> {
-        (self.scoped(Method::POST, "/v1/tasks:batch").body(items)).repeat(Repeat::WithKey)
+        let request = self.scoped::<()>(Method::POST, "/v1/tasks:batch").body(items);
+        request
+            .repeat(Repeat::WithKey)
+            .decode_with(|body| BatchResponse::from_json(body))
     }
 
     /// Like [`batch`](Self::batch), but as NDJSON: there is no size limit, and results arrive while the node works.

@@ -3,6 +3,8 @@
 //! A backup has no indexes and no stored keys, so it fits any number of groups. `store/backup.rs` reads and writes the rows, and
 //! `cli/backup.rs` keeps the parts. See doc/decisions/035-backups.md.
 
+pub mod file;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;

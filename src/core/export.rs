@@ -104,6 +104,13 @@ pub struct ReadLine<'a> {
     pub original: Option<&'a RawValue>,
 }
 
+impl<'a> ReadLine<'a> {
+    /// Unlike `serde_json::from_slice`, it is compiled here, so an unoptimised caller is fast too.
+    pub fn from_json(json: &'a [u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(json)
+    }
+}
+
 /// The fields of a task's state that an import needs.
 #[derive(Debug, Deserialize)]
 pub struct ReadState<'a> {

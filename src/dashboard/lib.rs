@@ -9,6 +9,7 @@ use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use axum::routing::{MethodRouter, get, post};
+use futures_util::future::BoxFuture;
 
 use crate::visit::{PageResult, Visit};
 
@@ -62,7 +63,11 @@ type HostOf = Arc<dyn Fn(&Request) -> Box<dyn Host> + Send + Sync>;
 
 /// The routes of all pages except [`home`]. `host_of` is called once for each request.
 pub fn routes<H: Host>(host_of: impl Fn(&Request) -> H + Send + Sync + 'static) -> Router {
-    let host_of: HostOf = Arc::new(move |request| Box::new(host_of(request)));
+    pages(Arc::new(move |request| Box::new(host_of(request))))
+}
+
+/// Not generic, so that the pages are compiled here and not in the server.
+fn pages(host_of: HostOf) -> Router {
     Router::new()
         .route("/forecast", plain(forecast::page))
         .route("/schedules", plain(tasks::schedules))
@@ -100,7 +105,11 @@ pub fn routes<H: Host>(host_of: impl Fn(&Request) -> H + Send + Sync + 'static) 
 
 /// The overview at `/`. The host routes this path itself, because only browsers get a page there.
 pub async fn home(host: impl Host, request: Request) -> Response {
-    show(Visit::new(Box::new(host), request).await, overview::page).await
+    boxed_home(Box::new(host), request).await
+}
+
+fn boxed_home(host: Box<dyn Host>, request: Request) -> BoxFuture<'static, Response> {
+    Box::pin(async move { show(Visit::new(host, request).await, overview::page).await })
 }
 
 fn plain<P: Future<Output = PageResult> + Send + 'static>(page: fn(Arc<Visit>) -> P) -> MethodRouter<HostOf> {

@@ -15,6 +15,7 @@ pub mod readiness;
 pub mod recent;
 pub mod searches;
 pub mod secret;
+pub mod socket;
 pub mod trust;
 pub mod trusted_clock;
 pub mod version;

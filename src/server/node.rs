@@ -29,12 +29,15 @@ mod wait;
 mod world;
 
 use std::future::Future;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -44,6 +47,7 @@ use xcron_cluster::gossip::ClusterView;
 use xcron_cluster::net;
 use xcron_cluster::raft::Groups;
 use xcron_cluster::router::{DirectoryFollower, Router};
+use xcron_core::release::Feature;
 use xcron_fire::dispatch::Dispatcher;
 use xcron_fire::firing::Firing;
 use xcron_fire::test_clock::{ObservedDeliver, TestClock};
@@ -60,12 +64,12 @@ pub use audit_file::last_forwarded;
 pub use bootstrap::{Bootstrap, Bootstrapped, PeerAccess, bootstrap};
 pub use error::{BootstrapError, NodeError};
 pub use front::{Listeners, Shown, Waiting, waiting};
-pub use open::check_outbound;
-pub use open::{listen, note_damage};
+pub use open::{check_outbound, note_damage};
 pub use recover::{Offline, Survey};
 pub use restore::Restoring;
 pub use secret::check_files;
 pub use world::{Basics, LogWorld, PeerWorld, World};
+pub use xcron_runtime::socket::listen;
 
 use certificate::CertificateFiles;
 use front::ApiServer;
@@ -117,6 +121,7 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
     let secret = secret::in_use(&basics, &world);
     let node = Node::assemble(config, world, secret.clone()).await?;
     node.identity_store.note_sound()?;
+    node.check_downgrade()?;
     let (readiness, readiness_seen) = watch::channel(Readiness::Starting);
     front.show(node.api(readiness_seen, &basics, secret), node.directory.clone());
     let serving = node.watched().judge(&readiness, ready);
@@ -148,6 +153,35 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
         Some(fault) => Err(NodeError::Fault(fault)),
         None => result.map(drop),
     }
+}
+
+/// [`run`] on the disk and the network of this machine. `api` is the address of the API's listener, and `opened` gets the node's identity.
+///
+/// It is neither generic nor `async`, so that the node is compiled here, and not in the unoptimised command line.
+pub fn run_on_this_machine<'a>(
+    config: &'a Config,
+    basics: &'a Basics,
+    listeners: Listeners<TcpListener>,
+    api: SocketAddr,
+    opened: &'a dyn Fn(&Identity),
+    ready: &'a dyn Fn(),
+    shutdown: LocalBoxFuture<'a, ()>,
+) -> LocalBoxFuture<'a, Result<(), NodeError>> {
+    let (waiting, shown) = waiting();
+    let open = async move {
+        let world = World::open(config, basics, waiting, api).await?;
+        opened(&world.identity);
+        Ok(world)
+    };
+    Box::pin(run(
+        config.clone(),
+        basics.clone(),
+        shown,
+        open,
+        listeners,
+        ready,
+        shutdown,
+    ))
 }
 
 /// Reads the certificate of the API, if there is one, and keeps it up to date.
@@ -247,6 +281,14 @@ struct Node {
 }
 
 impl Node {
+    fn check_downgrade(&self) -> Result<(), NodeError> {
+        let lists_runs = self.groups.iter().any(|group| group.store().is_recording());
+        if lists_runs && !Feature::Runs.is_read_by(self.config.announced_release()) {
+            return Err(NodeError::TooLateToDowngrade(self.config.downgrade_to.to_string()));
+        }
+        Ok(())
+    }
+
     /// Stops in order, within the time that the reason allows.
     async fn stop(mut self, reason: Reason, front: ApiServer) {
         // The timeout of an attempt limits its time.

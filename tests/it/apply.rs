@@ -6,9 +6,11 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use xcron_client::TestNode;
+use xcron_client::types::namespaces::SetQuota;
 use xcron_types::task::Definition;
 
 use crate::harness::command::{ends, xcron};
+use crate::harness::eventually;
 use crate::harness::node::Place;
 use crate::harness::random;
 use crate::test_clock::start;
@@ -207,16 +209,33 @@ fn a_plan_says_that_it_cancels_an_open_run() {
     );
 }
 
-#[test]
-fn the_next_apply_finishes_one_that_has_broken_off() {
+#[tokio::test]
+async fn the_next_apply_finishes_one_that_has_broken_off() {
     let setup = Setup::new();
     let text = (0..50).fold("tasks:".to_owned(), |text, id| {
         text + &task(&format!("t{id}"), "{every: 1h}")
     });
     setup.types("namespace set default --pending 1", 0, "");
+    // A quota takes effect with the next count of the namespace's tasks.
+    let is_counted = async || {
+        setup
+            .node
+            .client()
+            .get_namespace("default")
+            .await
+            .ok()
+            .map(|status| status.pending.is_some())
+    };
+    eventually("the quota is in force", async || is_counted().await?.then_some(())).await;
     let (code, printed) = setup.with_key("apply --yes", &text, "");
     assert!(code != 0 && printed.contains("run it again"), "{printed}");
-    setup.types("namespace set default --pending 100", 0, "");
+    setup
+        .node
+        .client()
+        .put_namespace("default", &SetQuota::default())
+        .await
+        .expect("removed");
+    eventually("the quota is lifted", async || (!is_counted().await?).then_some(())).await;
     setup.ends("apply --yes", &text, 0, "applied");
     setup.ends("plan --exit-code", &text, 0, "unchanged: 50");
 }

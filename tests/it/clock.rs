@@ -47,6 +47,12 @@ impl WrongClock {
         std::io::Write::write_all(&mut options.expect("the file can be opened"), &bytes).expect("and written");
     }
 
+    /// The variables that give a process this clock.
+    pub fn variables(&self) -> [(&str, &str); 2] {
+        [("LD_PRELOAD", &self.shim), ("CLOCK_FILE", &self.file)]
+            .map(|(name, path)| (name, path.to_str().expect("UTF-8")))
+    }
+
     pub fn before(&self, launch: Launch) -> Launch {
         launch.before(&format!(
             "export LD_PRELOAD={} CLOCK_FILE={}",

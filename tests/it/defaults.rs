@@ -13,14 +13,9 @@ use crate::harness::node::Place;
 #[tokio::test(flavor = "multi_thread")]
 async fn without_arguments_a_node_uses_port_8000_and_the_current_directory() {
     let test = "defaults::without_arguments_a_node_uses_port_8000_and_the_current_directory";
-    let needs = "needs user and network namespaces (unshare -rn)";
+    let needs = "needs user and network namespaces (unshare -rn), and ip";
     if !namespace::is_inside(&["--map-root-user", "--net"], test, needs) {
         return;
-    }
-    // The loopback interface of a new namespace is down.
-    let up = Command::new("ip").args(["link", "set", "lo", "up"]).status();
-    if !up.is_ok_and(|status| status.success()) {
-        return namespace::not_run(test, "needs the program ip (iproute2)");
     }
     let place = Place::new();
     let empty = place.path("empty");

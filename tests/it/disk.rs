@@ -407,25 +407,25 @@ impl FailingSyncs {
             .arg(trace)
             .args(["-p", &node.id().to_string()])
             .spawn();
-        let Ok(strace) = strace else {
-            // Written directly to stderr, because the output of a passed test is not shown.
-            let _ = writeln!(
-                std::io::stderr(),
-                "NOT RUN: strace is not installed, so no sync of a real node was made to fail; src/wal/tests.rs alone covers it"
-            );
-            return None;
-        };
-        let mut strace = Self(strace);
-        eventually("the tracer has every thread", async || {
-            let ended = strace.0.try_wait().expect("it is our child");
-            assert!(
-                ended.is_none(),
-                "strace cannot trace the node (is it root's, or ours to trace?): {ended:?}"
-            );
-            node.has_every_thread_traced().then_some(())
+        let mut strace = strace.ok().map(Self);
+        // It ends at once if it may not trace a process that is not its child: the default for most users but root.
+        let is_attached = eventually("the tracer has every thread", async || {
+            match strace
+                .as_mut()
+                .map(|strace| strace.0.try_wait().expect("it is our child"))
+            {
+                Some(None) => node.has_every_thread_traced().then_some(true),
+                _ => Some(false),
+            }
         })
         .await;
-        Some(strace)
+        if !is_attached {
+            namespace::not_run(
+                "a failed sync of a real node",
+                "needs strace, and the right to attach it",
+            );
+        }
+        strace.filter(|_| is_attached)
     }
 }
 

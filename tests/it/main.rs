@@ -29,6 +29,7 @@ mod first_start;
 mod flows;
 mod front;
 mod fuzz;
+mod gate;
 mod golden;
 mod harness;
 mod header_keys;

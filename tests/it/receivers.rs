@@ -14,11 +14,12 @@ use xcron::signature::SigningSecret;
 use crate::harness::cluster::Cluster;
 use crate::harness::command::ends;
 use crate::harness::eventually;
+use crate::harness::namespace::not_run;
 use crate::harness::node::Place;
 
-/// A language, and the command that starts its receiver on a free port. `{}` is the folder of the examples.
+/// The compiler of a language, and the command that starts its receiver on a free port. `{}` is the folder of the examples.
 const RECEIVERS: &[(&str, &str)] = &[
-    ("java", "exec java {}/Receiver.java 0"),
+    ("javac", "exec java {}/Receiver.java 0"),
     ("go", "go build -o receiver-go {}/receiver.go && exec ./receiver-go 0"),
 ];
 
@@ -73,14 +74,9 @@ fn start_all(place: &Place, secret: &str) -> Vec<(&'static str, Receiver)> {
         if found.status.success() {
             running.push((*tool, Receiver::start(command, &directory, secret)));
         } else {
-            // Past the capture of the test's output.
-            drop(writeln!(
-                std::io::stderr(),
-                "NOT RUN: the receiver in doc/receivers/ that needs {tool}: it is not installed"
-            ));
+            not_run("a receiver in doc/receivers/", &format!("needs {tool}"));
         }
     }
-    assert!(!running.is_empty(), "no language is installed");
     running
 }
 

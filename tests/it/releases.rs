@@ -3,6 +3,7 @@
 //! `tests/releases` has them, with the answers that the release gave. A new release adds a folder there, and its lines here.
 
 mod fixture;
+mod of_7924237;
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
@@ -34,6 +35,9 @@ async fn opens(test: &str, name: &str) {
     }
     if let Some(secret) = fixture.saved["signing_secret_billing"].as_str() {
         ends(&format!("secret billing --secret-file {}", fixture.secret()), 0, secret);
+    }
+    if name.starts_with("7924237") {
+        of_7924237::goes_on(&fixture, &nodes[0]).await;
     }
     let mut client = nodes[0].client();
     eventually("a create is acknowledged", async || {
@@ -68,6 +72,9 @@ directories! {
     a_stopped_node_of_0742030_opens: "0742030/one-clean",
     a_killed_node_of_0742030_opens: "0742030/one-kill9",
     a_stopped_cluster_of_0742030_opens: "0742030/three-clean",
+    a_stopped_node_of_7924237_opens: "7924237/one-clean",
+    a_killed_node_of_7924237_opens: "7924237/one-kill9",
+    a_killed_cluster_of_7924237_opens: "7924237/three-kill9",
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -75,14 +82,7 @@ async fn a_backup_of_0742030_is_restored() {
     let Some(fixture) = Fixture::new("a_backup_of_0742030_is_restored", "0742030/one-clean") else {
         return;
     };
-    fixture.unpack("0742030/backup");
-    let (backup, data) = (fixture.place.path("backup"), fixture.place.path("n1"));
-    ends(&format!("backup verify {}", backup.display()), 0, "");
-    ends(
-        &format!("backup restore {} --data {}", backup.display(), data.display()),
-        0,
-        "",
-    );
+    fixture.restore("0742030/backup");
     fixture.is_answered_by(&fixture.start().await[0]).await;
 }
 

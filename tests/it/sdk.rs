@@ -1,34 +1,44 @@
 //! The Rust SDK against a real node: its examples, and the responses that they do not decode.
 
-#[path = "../../src/client/examples/errors.rs"]
-#[expect(dead_code, reason = "its main is for people")]
-mod errors;
 mod kills;
-#[path = "../../src/client/examples/nightly_clearing.rs"]
-#[expect(dead_code, reason = "its main is for people")]
-mod nightly_clearing;
-#[path = "../../src/client/examples/order_timeout.rs"]
-#[expect(dead_code, reason = "its main is for people")]
-mod order_timeout;
-#[path = "../../src/client/examples/paging.rs"]
-#[expect(dead_code, reason = "its main is for people")]
-mod paging;
-#[path = "../../src/client/examples/price_change.rs"]
-#[expect(dead_code, reason = "its main is for people")]
-mod price_change;
-#[path = "../../src/client/examples/verify_signature.rs"]
-#[expect(dead_code, reason = "its main is for people")]
-mod verify_signature;
+
+/// A module with the examples in this folder, and their tests.
+macro_rules! examples {
+    ($module:ident, $folder:literal, $tests:literal) => {
+        #[path = $folder]
+        #[expect(dead_code, reason = "their mains are for people")]
+        mod $module {
+            mod errors;
+            mod nightly_clearing;
+            mod order_timeout;
+            mod paging;
+            mod price_change;
+            #[path = $tests]
+            #[allow(clippy::duplicate_mod, reason = "the same tests for each release")]
+            mod tests;
+            mod verify_signature;
+        }
+    };
+}
+
+examples!(
+    examples,
+    "../../src/client/examples",
+    "../../../tests/it/sdk/examples.rs"
+);
+examples!(
+    examples_of_7924237,
+    "../releases/7924237/examples",
+    "../../../it/sdk/examples.rs"
+);
 
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
-use serde_json::{Value, json};
-use xcron_client::types::explain::ExplainQuery;
+use serde_json::Value;
 use xcron_client::types::fires::{FailedFilter, RedriveRequest};
 use xcron_client::types::operations::{BulkAction, BulkRequest, OperationStatus};
-use xcron_client::types::problem::Code;
-use xcron_client::types::task::{Callback, NewTask, RetryPreset, Schedule, Verdict};
+use xcron_client::types::task::{Callback, NewTask, RetryPreset, Schedule};
 use xcron_client::types::tasks::{Filter, PauseRequest};
 use xcron_client::{Client, Error};
 
@@ -47,93 +57,6 @@ async fn start(place: &Place) -> (Node, Client) {
 
 fn tomorrow(id: &str, url: &str) -> NewTask {
     NewTask::new(Schedule::after(Duration::from_hours(24)), Callback::new(url)).with_id(id)
-}
-
-#[tokio::test]
-async fn the_nightly_clearing_runs_on_demand() {
-    let (place, sink) = (Place::new(), Sink::start().await);
-    let (_node, client) = start(&place).await;
-    let outcome = nightly_clearing::run(&client, &sink.url("/ok")).await.expect("it runs");
-    assert_eq!((outcome.verdict, sink.of("clearing").len()), (Verdict::Delivered, 1));
-    let history = client.list_fires("clearing").await.expect("a page");
-    assert_eq!(history.fires[0].outcome, outcome);
-    let explanation = client.explain_task("clearing", &ExplainQuery::default()).await;
-    let next = explanation.expect("explained").next[0].at.to_string();
-    assert!(next.ends_with("T17:00:00.000Z"), "{next}");
-}
-
-#[tokio::test]
-async fn the_price_change_has_the_corrected_body() {
-    let place = Place::new();
-    let (_node, client) = start(&place).await;
-    let task = price_change::run(&client, URL).await.expect("it runs");
-    let body = json!({"sku": 4711, "price": 89}).into();
-    assert_eq!((task.revision, &task.definition.callback.body), (2, &Some(body)));
-    assert_eq!(task.next_due_at, "2100-01-01T00:00:00Z".parse().ok());
-    let stale = client
-        .replace_task(&task.id, &tomorrow("", URL).into())
-        .if_match(1)
-        .await;
-    assert_eq!(stale.expect_err("outdated").code(), Some(&Code::Outdated));
-}
-
-#[tokio::test]
-async fn a_payment_deletes_only_its_own_timeout() {
-    let place = Place::new();
-    let (_node, client) = start(&place).await;
-    for order in [1, 1, 2] {
-        order_timeout::on_order(&client, order, URL).await.expect("created");
-    }
-    for order in [1, 1, 3] {
-        order_timeout::on_payment(&client, order).await.expect("deleted");
-    }
-    let tasks = client.list_tasks(&Filter::default()).items().map_ok(|task| task.id);
-    assert_eq!(tasks.try_collect::<Vec<_>>().await.expect("listed"), ["order-2"]);
-}
-
-#[tokio::test]
-async fn paging_returns_every_task_once() {
-    let place = Place::new();
-    let (_node, client) = start(&place).await;
-    let mut ids = paging::run(&client, URL).await.expect("it runs");
-    ids.sort();
-    assert_eq!(
-        ids,
-        (0..120)
-            .map(|number| format!("invoice-{number:03}"))
-            .collect::<Vec<_>>()
-    );
-}
-
-#[tokio::test]
-async fn errors_are_told_apart() {
-    let place = Place::new();
-    let (_node, client) = start(&place).await;
-    assert!(
-        errors::run(&client, "0 25 * * *")
-            .await
-            .starts_with("rejected as bad_schedule")
-    );
-    assert_eq!(errors::run(&client, "0 6 * * *").await, "created report");
-    assert_eq!(errors::run(&client, "0 7 * * *").await, "another task has this id");
-
-    // Bound but not listening, so that no other test can take the port.
-    let closed = tokio::net::TcpSocket::new_v4().expect("a socket");
-    closed.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
-    let client = Client::builder().endpoint(&closed.local_addr().expect("bound").to_string());
-    let message = errors::run(&client.retries(0).build().expect("valid"), "0 6 * * *").await;
-    assert!(message.starts_with("no node is reachable"), "{message}");
-}
-
-#[tokio::test]
-async fn the_receiver_accepts_only_its_own_secret() {
-    let place = Place::new();
-    let (_node, client) = start(&place).await;
-    for (sign_with, reason) in [("shop", "http_204"), ("other", "http_401")] {
-        let id = verify_signature::run(&client, sign_with).await.expect("it runs");
-        let outcome = eventually("the outcome", async || client.get_task(&id).await.ok()?.outcomes.pop()).await;
-        assert_eq!(outcome.reason, reason);
-    }
 }
 
 /// The SDK repeats these writes after an unknown outcome.

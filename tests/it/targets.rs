@@ -210,7 +210,7 @@ async fn name_server() -> watch::Receiver<HashSet<Vec<u8>>> {
 
 /// Whether the test runs in new namespaces, with a working loopback interface and this test's name server.
 fn has_own_name_server(test: &str) -> bool {
-    let needs = "needs user, mount and network namespaces (unshare -rmn)";
+    let needs = "needs user, mount and network namespaces (unshare -rmn), and ip";
     if !namespace::is_inside(&["--map-root-user", "--mount", "--net"], test, needs) {
         return false;
     }
@@ -218,7 +218,6 @@ fn has_own_name_server(test: &str) -> bool {
         let status = Command::new(program).args(arguments).status();
         assert!(status.is_ok_and(|status| status.success()), "{program} {arguments:?}");
     };
-    run("ip", &["link", "set", "lo", "up"]);
     let place = Place::new();
     let file = place.path("resolv.conf");
     std::fs::write(&file, "nameserver 127.0.0.1\n").expect("the file can be written");

@@ -11,6 +11,7 @@ use xcron::limits::{BODY_BYTES_MAX, CONTENT_TYPE_BYTES_MAX};
 use crate::flows::call;
 use crate::harness::client::Client;
 use crate::harness::command::{ends, xcron};
+use crate::harness::namespace::not_run;
 use crate::harness::node::Place;
 
 const TEXT: &str = "x\u{1b}]0;title\u{7}\u{7f}\u{9b}2J\u{202e}\r\n'$(true)!\\n%s\ty";
@@ -122,7 +123,7 @@ async fn the_commands_on_the_page_of_a_task_make_the_same_task() {
     for (html, id) in commands.into_iter().zip(["by-curl", "by-xcron"]) {
         assert!(!html.contains(is_control), "{html:?}");
         if id == "by-curl" && Command::new("curl").arg("--version").output().is_err() {
-            println!("NOT RUN: the command with curl, which is not installed");
+            not_run("a page's command with curl", "needs curl");
             continue;
         }
         // The page has its address from the header `Host`, in which this client names no port.

@@ -60,7 +60,7 @@ fn every_expression_parses_and_every_alert_has_its_runbook() {
         .output()
     {
         Ok(checked) => assert!(checked.status.success(), "{checked:?}"),
-        Err(error) => println!("NOT RUN: promtool: {error}"),
+        Err(_) => not_run("the syntax of alerts and queries", "needs promtool"),
     }
 }
 

@@ -20,6 +20,13 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("storage", &["core", "runtime", "types"]),
     ("cluster", &["core", "runtime", "storage", "types"]),
     ("fire", &["cluster", "core", "runtime", "storage", "types"]),
+    ("bench", &["client", "runtime", "types"]),
+    (
+        "cli",
+        &[
+            "bench", "client", "cluster", "core", "fire", "runtime", "server", "storage", "types",
+        ],
+    ),
     (
         "server",
         &[
@@ -90,7 +97,7 @@ pub const ONLY: &[Only] = &[
         within: &["src/fire/deliver"],
     },
     Only {
-        path: "hickory_resolver",
+        path: "hickory_proto",
         within: &["src/fire/deliver/names/"],
     },
     Only {
@@ -137,7 +144,7 @@ pub const ONLY: &[Only] = &[
     },
     Only {
         path: "clap",
-        within: &["src/cli/", "src/server/config"],
+        within: &["src/bench/", "src/cli/", "src/server/config"],
     },
     Only {
         path: "toml",
@@ -155,7 +162,7 @@ pub const ONLY: &[Only] = &[
     },
     Only {
         path: "anyhow",
-        within: &["src/cli/", "src/main.rs", "src/cluster/gossip/transport"],
+        within: &["src/bench/", "src/cli/", "src/main.rs", "src/cluster/gossip/transport"],
     },
     Only {
         path: "rand",
@@ -165,6 +172,7 @@ pub const ONLY: &[Only] = &[
         path: "std::env",
         // The resolver reads the two variables that glibc's reads.
         within: &[
+            "src/bench/",
             "src/cli/",
             "src/client/test_node.rs",
             "src/fire/deliver/names/system.rs",
@@ -175,6 +183,7 @@ pub const ONLY: &[Only] = &[
     Only {
         path: "std::fs",
         within: &[
+            "src/bench/",
             "src/cli/",
             "src/server/config",
             "src/fire/deliver/credentials",
@@ -192,6 +201,7 @@ pub const ONLY: &[Only] = &[
     Only {
         path: "std::process",
         within: &[
+            "src/bench/",
             "src/cli/",
             "src/client/test_node.rs",
             "src/main.rs",
@@ -201,7 +211,7 @@ pub const ONLY: &[Only] = &[
     Only {
         path: "std::time::SystemTime",
         within: &[
-            "src/cli/bench/",
+            "src/bench/",
             "src/client/examples/",
             "src/client/receiver.rs",
             "src/client/signature.rs",
@@ -210,7 +220,7 @@ pub const ONLY: &[Only] = &[
     },
     Only {
         path: "std::time::Instant",
-        within: &["src/cli/bench/", "src/runtime/clock.rs"],
+        within: &["src/bench/", "src/runtime/clock.rs"],
     },
 ];
 
@@ -262,6 +272,12 @@ pub fn check_rust(path: &str, text: &str) -> Vec<String> {
         node_ids(&product, &mut found);
     }
     words(&code, &["todo!", "unimplemented!", "dbg!"], "unfinished", &mut found);
+    words(
+        text,
+        &[concat!("println!(\"NOT", " RUN")],
+        "the output of a passed test is hidden: call not_run()",
+        &mut found,
+    );
     found.sort();
     found.dedup();
     let mut all: Vec<String> = found

@@ -147,21 +147,12 @@ fn parse(text: &str) -> Option<Mutation> {
 
 /// Builds the copy with all bugs, and returns the path of its program.
 fn build(root: &Path, mutations: &[Mutation]) -> anyhow::Result<PathBuf> {
-    let target = std::env::var("CARGO_TARGET_DIR").map_or_else(|_| root.join("target"), PathBuf::from);
+    let target = std::env::var("CARGO_TARGET_DIR").map_or_else(|_| root.join("target"), |target| root.join(target));
     let tree = target.join("mutants");
     if tree.exists() {
         fs::remove_dir_all(&tree)?;
     }
-    for part in [
-        "Cargo.toml",
-        "Cargo.lock",
-        "src",
-        "sim/Cargo.toml",
-        "sim/Cargo.lock",
-        "sim/regressions.txt",
-        "sim/src",
-        "tests/testkit",
-    ] {
+    for part in ["Cargo.toml", "Cargo.lock", "src", "sim", "scripts", "tests/testkit"] {
         copy(&root.join(part), &tree.join(part))?;
     }
     for mutation in mutations {
@@ -184,28 +175,28 @@ fn build(root: &Path, mutations: &[Mutation]) -> anyhow::Result<PathBuf> {
         "pub mod id;",
         "pub mod mutation;\npub mod id;",
     )?;
-    // Another name, so that the program without bugs is not replaced.
-    let (name, lib) = ("name = \"xcron-sim\"", "name = \"xcron-mutants\"");
-    let run = "default-run = \"xcron-sim\"";
-    replace(&tree.join("sim/Cargo.toml"), run, "default-run = \"xcron-mutants\"")?;
-    replace(&tree.join("sim/Cargo.toml"), name, lib)?;
+    // Another name and version, so that nothing that was built without bugs is replaced.
+    replace(&tree.join("sim/Cargo.toml"), "default-run = \"xcron-sim\"", "")?;
     replace(
         &tree.join("sim/Cargo.toml"),
-        "[dependencies]",
-        "[lib]\nname = \"xcron_sim\"\n\n[dependencies]",
+        "[[bin]]\nname = \"xcron-sim\"",
+        "[[bin]]\nname = \"xcron-mutants\"",
     )?;
-    replace(&tree.join("sim/Cargo.lock"), name, lib)?;
+    let version = concat!("\nversion = \"", env!("CARGO_PKG_VERSION"));
+    replace(&tree.join("Cargo.toml"), version, &format!("{version}-mutants"))?;
     println!("building the product with {} bugs ...", mutations.len());
     let built = Command::new("cargo")
         .args([
             "build",
             "--quiet",
-            "--locked",
+            "--offline",
+            "--workspace",
+            "--config",
+            "scripts/fast-engine.toml",
             "--bin",
             "xcron-mutants",
-            "--manifest-path",
         ])
-        .arg(tree.join("sim/Cargo.toml"))
+        .current_dir(&tree)
         .env("CARGO_TARGET_DIR", &target)
         .output()?;
     // The warnings come from the inserted bugs.

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use xcron::wal::{Files, LogFile};
+use xcron_storage::wal::{Files, LogFile};
 
 use crate::dice::Dice;
 use crate::disk::{Mount, SECTOR_BYTES};

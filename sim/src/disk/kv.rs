@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use xcron::id::GroupId;
-use xcron::store::BACKLOG_FULL;
-use xcron::store::KvError;
-use xcron::store::key::{self, Fact, Table};
-use xcron::store::kv::{Kv, ReadKv, Row, Write};
+use xcron_storage::store::BACKLOG_FULL;
+use xcron_storage::store::KvError;
+use xcron_storage::store::key::{self, Fact, Table};
+use xcron_storage::store::kv::{Kv, ReadKv, Row, Write};
+use xcron_types::id::GroupId;
 
 use crate::dice::Dice;
 use crate::disk::work::STALL_STEP_US;

@@ -3,8 +3,8 @@
 use std::io;
 
 use bytes::Bytes;
-use xcron::id::GroupId;
-use xcron::store::Spools;
+use xcron_storage::store::Spools;
+use xcron_types::id::GroupId;
 
 use crate::dice::Dice;
 use crate::disk::Mount;

@@ -1,6 +1,6 @@
 //! Which of the states worth testing the reports, deletes and messages of a run show.
 
-use xcron::core::alert::message::EventKind;
+use xcron_core::alert::message::EventKind;
 
 use crate::history::runs::{Fired, Posted, Receipt, Report, Status};
 use crate::history::{Answered, Attempt, Call, CallResult, History, When, true_us};

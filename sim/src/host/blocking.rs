@@ -1,7 +1,7 @@
 //! The size of the disk, and blocking work, which runs as a job that takes turns with the other threads (`strands.rs`).
 
-use xcron::blocking::{Blocking, Job};
-use xcron::space::{Disk, Room};
+use xcron_runtime::blocking::{Blocking, Job};
+use xcron_runtime::disk::{Disk, Room};
 
 use crate::disk::Mount;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
-use xcron::wal::{Ended, RunWriter, Writer, WriterStep};
+use xcron_storage::wal::{Ended, RunWriter, Writer, WriterStep};
 
 use crate::disk::Mount;
 

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use xcron::core::task::TaskState;
+use xcron_core::task::TaskState;
 
 use crate::history::calendars::{Choice, MINUTES, STEP_SECS, TASKS, Write};
 use crate::history::{Attempt, START_WALL_MS, Violation, task_id};

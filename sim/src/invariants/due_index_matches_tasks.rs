@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use xcron::core::task::{LiveFire, Phase, TaskState, Trigger};
+use xcron_core::task::{LiveFire, Phase, TaskState, Trigger};
 
 use crate::history::Violation;
 use crate::invariants::facts::Run;

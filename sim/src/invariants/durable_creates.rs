@@ -1,7 +1,7 @@
 //! I11: a create that was acknowledged is stored at the end of the run, with its content. The retention is longer than any
 //! run.
 
-use xcron::core::task::{Delivery, Life, Schedule, Task as StoredTask};
+use xcron_core::task::{Delivery, Life, Schedule, Task as StoredTask};
 
 use crate::history::runs::Completion;
 use crate::history::{Call, CallResult, Op, Rules, Task, Violation, When};

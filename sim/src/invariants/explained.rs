@@ -2,10 +2,10 @@
 //!
 //! Other invariants compare these with the slow judge of schedules (I10), and with what the targets saw (I9, I23).
 
-use xcron::core::explain::explain;
-use xcron::core::instant::rfc3339_ms;
-use xcron::core::language::Language;
-use xcron::core::task::{Outcome, Task as StoredTask, TaskState, TaskView, Verdict};
+use xcron_core::explain::explain;
+use xcron_core::task::{Outcome, Task as StoredTask, TaskState, TaskView, Verdict};
+use xcron_types::instant::rfc3339_ms;
+use xcron_types::language::Language;
 
 use crate::history::Violation;
 use crate::invariants::facts::{Run, broken, wall_ms};

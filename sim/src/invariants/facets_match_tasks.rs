@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use xcron::core::calendar::CalendarId;
-use xcron::core::facet::{Facet, flow, id_text, label, owner, periodic};
-use xcron::core::task::{Life, LiveFire, Phase, Task as StoredTask, TaskState, Trigger};
+use xcron_core::calendar::CalendarId;
+use xcron_core::secondary_index::{Facet, flow, id_text, label, owner, periodic};
+use xcron_core::task::{Life, LiveFire, Phase, Task as StoredTask, TaskState, Trigger};
 
 use crate::history::Violation;
 use crate::invariants::facts::Run;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::history::calendars::PREFIX;
-use xcron::core::task::{Outcome, Task as StoredTask, TaskState, Trigger};
+use xcron_core::task::{Outcome, Task as StoredTask, TaskState, Trigger};
 
 use crate::history::runs::{Completion, Report, ShownRun, Status};
 use crate::history::{

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use xcron::core::alert::message::{AlertEvent, AlertMessage, EventKind};
-use xcron::core::task::Verdict;
+use xcron_core::alert::message::{AlertEvent, AlertMessage, EventKind};
+use xcron_core::task::Verdict;
 
 use crate::history::runs::ShownRun;
 use crate::history::{Violation, true_us};

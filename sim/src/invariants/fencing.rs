@@ -5,12 +5,12 @@
 
 use std::convert::Infallible;
 
-use xcron::core::apply::{Batch, GroupState, View};
-use xcron::core::op::job::{JobOp, OverdueJob};
-use xcron::core::op::{AttemptResult, Claim, FireRef, Op, Reply, Settle, Skipped};
-use xcron::core::reason::Reason;
-use xcron::core::task::{FireKey, Life, Task, TaskState};
-use xcron::id::TaskKey;
+use xcron_core::apply::{Batch, GroupState, View};
+use xcron_core::op::job::{JobOp, OverdueJob};
+use xcron_core::op::{AttemptResult, Claim, FireRef, Op, Reply, Settle, Skipped};
+use xcron_core::reason::Reason;
+use xcron_core::task::{FireKey, Life, Task, TaskState};
+use xcron_types::id::TaskKey;
 
 use crate::history::Violation;
 use crate::invariants::facts::Run;
@@ -186,14 +186,14 @@ mod tests {
         let said = replies(
             &view,
             TaskKey([1; 16]),
-            &TaskState::new(5_000, xcron::core::target::Target([7; 16])),
+            &TaskState::new(5_000, xcron_core::target::Target([7; 16])),
             REPORTS[1],
         );
         assert_eq!(wrong(said.expect("a task that waits"), Reply::Repeat), None);
         let said = claims(
             &view,
             TaskKey([1; 16]),
-            &TaskState::new(5_000, xcron::core::target::Target([7; 16])),
+            &TaskState::new(5_000, xcron_core::target::Target([7; 16])),
         );
         assert_eq!(wrong(said.expect("a task that waits"), Reply::Existed), None);
     }

@@ -1,8 +1,8 @@
 //! I23: every due time of every task has exactly one outcome, or is still open or in the future. Their number is that of the
 //! schedule.
 
-use xcron::core::reason::Reason;
-use xcron::core::task::{
+use xcron_core::reason::Reason;
+use xcron_core::task::{
     Life, LiveFire, MisfirePolicy, Outcome, Overlap, Task as StoredTask, TaskState, Trigger, Verdict,
 };
 

@@ -1,6 +1,6 @@
 //! I40: a running job counts for its flow's concurrency, also after a failover: no request begins while the flow is full of jobs.
 
-use xcron::core::task::{Outcome, Trigger};
+use xcron_core::task::{Outcome, Trigger};
 
 use crate::history::runs::{JOB_FLOW, JOB_FLOW_CONCURRENCY, Receipt, Status};
 use crate::history::{Answered, Attempt, Violation, true_us};

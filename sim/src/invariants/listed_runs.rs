@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use xcron::core::task::{Outcome, Verdict};
+use xcron_core::task::{Outcome, Verdict};
 
 use crate::history::runs::{Listing, ShownRun};
 use crate::history::{Violation, When, true_us};

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use xcron::id::{GroupId, TaskKey};
-use xcron::store::key::{self, Fact, Table};
-use xcron::store::kv::{ReadKv, Write};
+use xcron_storage::store::key::{self, Fact, Table};
+use xcron_storage::store::kv::{ReadKv, Write};
+use xcron_types::id::{GroupId, TaskKey};
 
 use crate::history::Violation;
 use crate::invariants::facts::Run;

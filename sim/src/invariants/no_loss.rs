@@ -1,9 +1,9 @@
 //! I1: a task with an acknowledged create fires at each due time, unless it was deleted before. If a periodic task could not
 //! fire at several due times, it fires for the latest of them.
 
-use xcron::core::reason::Reason;
-use xcron::core::task::{FireKey, MisfirePolicy, Outcome, Overlap};
-use xcron::limits::{CLOCK_OFFSET_MS_MAX, LIVE_FIRES_MAX};
+use xcron_core::reason::Reason;
+use xcron_core::task::{FireKey, MisfirePolicy, Outcome, Overlap};
+use xcron_types::limits::{CLOCK_OFFSET_MS_MAX, LIVE_FIRES_MAX};
 
 use crate::history::{Answered, Attempt, Call, Rules, Task, Violation, When, true_us};
 use crate::invariants::facts::{Facts, Run, broken, due, is_heard_2xx, ms, wall_ms};

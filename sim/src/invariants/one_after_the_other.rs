@@ -1,6 +1,6 @@
 //! I31: if a task says that its fires do not overlap, no fire of its schedule begins while an earlier one is still attempted.
 
-use xcron::core::task::Overlap;
+use xcron_core::task::Overlap;
 
 use crate::history::{Attempt, Violation};
 use crate::invariants::facts::{Facts, Run, broken, describe_attempt};

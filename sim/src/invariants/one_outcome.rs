@@ -1,7 +1,7 @@
 //! I34: a long job has exactly one outcome. It follows from a report, a timeout or a cancel, the first final report decides it, and it
 //! never changes.
 
-use xcron::core::task::{Outcome, Trigger, Verdict};
+use xcron_core::task::{Outcome, Trigger, Verdict};
 
 use crate::history::runs::{Completion, Receipt, Report, ShownRun, Status};
 use crate::history::{Answered, Attempt, Call, Violation, true_us};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use xcron::core::instant::instant_ms;
+use xcron_types::instant::instant_ms;
 
 use crate::history::calendars::{PREFIX, WINDOWS};
 use crate::history::{Attempt, Violation, task_id};

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use xcron::core::apply::digest_of_row;
-use xcron::core::auxiliary::AuxKind;
-use xcron::core::stored;
-use xcron::id::TaskKey;
+use xcron_core::apply::digest_of_row;
+use xcron_core::auxiliary::AuxKind;
+use xcron_core::stored;
+use xcron_types::id::TaskKey;
 
 use crate::history::Violation;
 use crate::invariants::facts::Run;

@@ -1,6 +1,6 @@
 //! I39: a restarted task is due `after` from its latest restart, or `max_wait` from the first one of its series, and then it runs.
 
-use xcron::limits::TOUCH_BEFORE_MS;
+use xcron_types::limits::TOUCH_BEFORE_MS;
 
 use crate::history::{Attempt, CallResult, Op, Violation, When, true_us};
 use crate::invariants::facts::{Facts, Run, broken, describe_attempt, ms};

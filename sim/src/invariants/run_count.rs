@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use xcron::core::task::{Outcome, TaskState, Trigger, Verdict};
+use xcron_core::task::{Outcome, TaskState, Trigger, Verdict};
 
 use crate::history::runs::Status;
 use crate::history::{CallResult, Op, Violation};

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use xcron::id::TaskId;
+use xcron_types::id::TaskId;
 
 use crate::history::{History, Op};
 use crate::invariants::NodeState;

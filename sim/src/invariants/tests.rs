@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use xcron::core::apply::{digest_of_row, timers_of};
-use xcron::core::facet::{id_text, label, periodic};
-use xcron::core::reason::Reason;
-use xcron::core::stored::encode_state;
-use xcron::core::target::Target;
-use xcron::core::task::{
+use xcron_core::apply::{digest_of_row, timers_of};
+use xcron_core::reason::Reason;
+use xcron_core::secondary_index::{id_text, label, periodic};
+use xcron_core::stored::encode_state;
+use xcron_core::target::Target;
+use xcron_core::task::{
     Bounds, Callback, Counts, Definition, Delivery, FireKey, HistoryLimit, Life, LiveFire, Misfire, Outcome, Overlap,
     Phase, Schedule, Task as StoredTask, TaskState, Verdict,
 };
-use xcron::id::{TaskId, TaskKey};
+use xcron_types::id::{TaskId, TaskKey};
 
 use super::{GroupView, NodeState, judge};
 use crate::history::{

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use xcron::core::auxiliary::AuxKey;
-use xcron::core::stored;
-use xcron::core::task::{HistoryPage, Task as StoredTask, TaskState};
-use xcron::id::{GroupCount, GroupId};
-use xcron::store::GroupMeta;
-use xcron::store::key::{self, Fact, Table};
-use xcron::store::kv::{ReadKv, Row};
+use xcron_core::auxiliary::AuxKey;
+use xcron_core::stored;
+use xcron_core::task::{HistoryPage, Task as StoredTask, TaskState};
+use xcron_storage::store::GroupMeta;
+use xcron_storage::store::key::{self, Fact, Table};
+use xcron_storage::store::kv::{ReadKv, Row};
+use xcron_types::id::{GroupCount, GroupId};
 
 use crate::position::Position;
 

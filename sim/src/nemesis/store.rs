@@ -1,7 +1,7 @@
 //! Faults of the store that show no error: it stalls, or it loses a row. They run beside the other faults, with dice of their own.
 
-use xcron::id::GroupId;
-use xcron::store::key::{self, Table};
+use xcron_storage::store::key::{self, Table};
+use xcron_types::id::GroupId;
 
 use crate::nemesis::{Kind, Plan};
 use crate::stage::Stage;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::task::{Poll, Waker};
 
 use futures_util::future::BoxFuture;
-use xcron::membership::{Datagrams, Network};
+use xcron_cluster::gossip::{Datagrams, Network};
 
 use crate::net::{DATAGRAMS_WAITING_MAX, Inner, Net, Travel, Waiting, What, host_at};
 

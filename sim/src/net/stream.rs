@@ -10,8 +10,8 @@ use std::task::{Context, Poll, Waker};
 use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use xcron::api;
-use xcron::net::{Dial, ListenPeers, PeerStream};
+use xcron_cluster::net::{Dial, ListenPeers, PeerStream};
+use xcron_server as api;
 
 use crate::net::{Inner, Net, NetHost, RESEND_US, Travel, Waiting, What, host_at};
 

@@ -2,7 +2,7 @@
 //! before its old callbacks have ended. Until such a callback has ended, this node begins no other attempt of its task. When
 //! it ends, it must not release anything that belongs to the new leadership.
 
-use xcron::config::Config;
+use xcron_server::config::Config;
 
 use crate::stage::{Act, Stage, once};
 use crate::options::Options;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use xcron::limits::CLOCK_OFFSET_MS_MAX;
+use xcron_types::limits::CLOCK_OFFSET_MS_MAX;
 
 use crate::history::{START_WALL_MS, true_us};
 use crate::stage::{Stage, once};

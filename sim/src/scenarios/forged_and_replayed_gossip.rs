@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use xcron::clock::Clock;
-use xcron::membership::{DATAGRAM_BYTES_MAX, Sealer};
-use xcron::secret::ClusterSecret;
+use xcron_runtime::clock::Clock;
+use xcron_cluster::gossip::{DATAGRAM_BYTES_MAX, Sealer};
+use xcron_runtime::secret::ClusterSecret;
 
 use crate::dice::{Dice, SeededEntropy};
 use crate::history::START_WALL_MS;

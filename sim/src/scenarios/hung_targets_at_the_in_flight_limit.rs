@@ -1,7 +1,7 @@
 //! Like `many_hung_targets`, but with large windows: all due tasks fit into memory. Those of a hung target wait in its queue,
 //! and only the limit of requests in flight is low.
 
-use xcron::config::Config;
+use xcron_server::config::Config;
 
 use crate::scenarios::many_hung_targets;
 use crate::stage::Stage;

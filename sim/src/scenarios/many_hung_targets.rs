@@ -2,7 +2,7 @@
 //! targets still fire in time, also tasks that are moved from a hung target to another one.
 
 use futures_util::future::join_all;
-use xcron::config::Config;
+use xcron_server::config::Config;
 
 use crate::history::{CallResult, true_us};
 use crate::stage::{Stage, once};

@@ -5,7 +5,7 @@
 use futures_util::future::{join, join_all};
 use hyper::Method;
 use serde_json::{Value, json};
-use xcron::config::Config;
+use xcron_server::config::Config;
 
 use crate::history::{CallResult, Task, true_us};
 use crate::options::Options;

@@ -3,7 +3,7 @@
 //! arrived, it must not elect itself beside the true leader.
 
 use futures_util::future::join;
-use xcron::raft::LogSteps;
+use xcron_cluster::raft::LogSteps;
 
 use crate::net::LinkConditions;
 use crate::options::{Options, STEP_US};

@@ -3,7 +3,7 @@
 use futures_util::future::join3;
 use hyper::Method;
 
-use xcron::core::task::MisfirePolicy;
+use xcron_core::task::MisfirePolicy;
 
 use crate::history::{Rules, Task, When};
 use crate::stage::{Stage, once};

@@ -1,8 +1,8 @@
 //! Stores lose rows without any error: first that of a follower, then that of the leader. Nobody asks for a verification. The
 //! replicas are repaired, and the tasks fire.
 
-use xcron::id::{GroupId, TaskId};
-use xcron::store::key::{self, Table};
+use xcron_types::id::{GroupId, TaskId};
+use xcron_storage::store::key::{self, Table};
 
 use crate::options::Options;
 use crate::stage::{Stage, once};

@@ -5,7 +5,7 @@
 use futures_util::future::{OptionFuture, join, join3, join5};
 
 use crate::workload::calendars::Keeper;
-use xcron::raft::LogSteps;
+use xcron_cluster::raft::LogSteps;
 
 use crate::dice::Dice;
 use crate::disk::{Faults, OFF_CPU_US_MAX};

@@ -3,7 +3,7 @@
 
 use hyper::Method;
 use serde_json::Value;
-use xcron::limits::DIRECTORY_STALE_MS_MAX;
+use xcron_types::limits::DIRECTORY_STALE_MS_MAX;
 
 use crate::stage::{Client, Stage, once};
 

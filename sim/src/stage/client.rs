@@ -10,8 +10,8 @@ use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::time::timeout;
-use xcron::core::instant::{instant_ms, rfc3339_ms};
 use xcron_testkit::linear;
+use xcron_types::instant::{instant_ms, rfc3339_ms};
 
 use crate::history::runs::WATCHED;
 use crate::history::{Call, CallResult, Op, Rules, START_WALL_MS, ShownTask, Task, When};

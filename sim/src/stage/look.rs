@@ -2,8 +2,8 @@
 
 use hyper::Method;
 use serde_json::Value;
-use xcron::id::{GroupCount, GroupId, TaskId};
-use xcron::store::key::{self, Fact, Table};
+use xcron_storage::store::key::{self, Fact, Table};
+use xcron_types::id::{GroupCount, GroupId, TaskId};
 
 use crate::history::{Attempt, CallResult, Draining, Rules, Task, When};
 use crate::invariants;

@@ -2,7 +2,7 @@
 
 use hyper::Method;
 use serde_json::Value;
-use xcron::core::instant::instant_ms;
+use xcron_types::instant::instant_ms;
 
 use crate::history::runs::{Deletion, Fired, Listing, ShownRun};
 use crate::stage::Stage;

@@ -1,9 +1,9 @@
 //! A request with several runs: each is recorded as an attempt of its own, and the response may list some as failed.
 
 use serde_json::json;
-use xcron::fire::deliver::{Attempt, Reading};
-use xcron::id::{FireId, Namespace, TaskId};
-use xcron::webhook::BatchedRun;
+use xcron_fire::deliver::{Attempt, Reading};
+use xcron_types::id::{FireId, Namespace, TaskId};
+use xcron_types::webhook::BatchedRun;
 
 use crate::dice::Dice;
 use crate::history::Answered;

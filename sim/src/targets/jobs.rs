@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use xcron::core::reason::NoAnswer;
+use xcron_core::reason::NoAnswer;
 
 use crate::dice::Dice;
 use crate::history::Answered;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use xcron::core::reason::NoAnswer;
-use xcron::core::retry::{TargetAnswer, Wish};
-use xcron::core::task::Captured;
-use xcron::fire::deliver::Reading;
+use xcron_core::reason::NoAnswer;
+use xcron_core::retry::{TargetAnswer, Wish};
+use xcron_core::task::Captured;
+use xcron_fire::deliver::Reading;
 
 use crate::history::Answered;
 

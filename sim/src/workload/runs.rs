@@ -2,7 +2,7 @@
 //! restarts and batches. Each kind has one client with its own dice. It needs the set-up of `alerts.rs`.
 
 use futures_util::future::join4;
-use xcron::core::task::Overlap;
+use xcron_core::task::Overlap;
 
 use crate::dice::Dice;
 use crate::history::runs::{Completion, JOB_FLOW};

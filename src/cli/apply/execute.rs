@@ -3,9 +3,9 @@
 use anyhow::Context;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use crate::cli::apply::manifest::{Body, Kind};
-use crate::cli::apply::planner::{AT_ONCE, Action, Step, put};
-use crate::cli::complain;
+use crate::apply::manifest::{Body, Kind};
+use crate::apply::planner::{AT_ONCE, Action, Step, put};
+use crate::complain;
 use xcron_client::Client;
 
 /// Stops at the first failure. Deletes come last, so that a renamed task never has a gap.

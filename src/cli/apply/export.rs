@@ -6,9 +6,9 @@ use futures_util::TryStreamExt;
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::cli::complain;
-use crate::cli::online::Api;
-use crate::cli::output::yaml;
+use crate::complain;
+use crate::online::Api;
+use crate::output::yaml;
 use xcron_client::Client;
 use xcron_core::task::{HIDDEN, secret};
 use xcron_types::flows::FlowLimits;
@@ -27,7 +27,7 @@ struct File {
     tasks: Vec<Box<RawValue>>,
 }
 
-pub(in crate::cli) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) -> anyhow::Result<()> {
+pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) -> anyhow::Result<()> {
     let client = api.lookup();
     let (tasks, countdowns) = tasks(client, owner).await?;
     let flows = client.list_flows().await?.flows.into_iter();

@@ -11,8 +11,8 @@ use schemars::generate::SchemaSettings;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::cli::apply::document::{self, Mistake, Node, Value};
-use crate::cli::exit::usage;
+use crate::apply::document::{self, Mistake, Node, Value};
+use crate::exit::usage;
 use xcron_types::alerts::{AlertDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
 use xcron_types::flows::FlowLimits;

@@ -6,8 +6,8 @@ use futures_util::future::OptionFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
-use crate::cli::apply::manifest::{Body, Item, Kind, refusal};
-use crate::cli::apply::runs::{self, Runs};
+use crate::apply::manifest::{Body, Item, Kind, refusal};
+use crate::apply::runs::{self, Runs};
 use xcron_client::{Client, Error, Request};
 use xcron_core::flow::Rate;
 use xcron_core::form::rule;

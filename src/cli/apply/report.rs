@@ -1,7 +1,7 @@
 //! A plan as text. No I/O.
 
-use crate::cli::apply::planner::{Action, Plan, Step};
-use crate::cli::apply::runs::{RunChange, Runs};
+use crate::apply::planner::{Action, Plan, Step};
+use crate::apply::runs::{RunChange, Runs};
 use xcron_core::schedule::local_time;
 use xcron_types::json::RawJson;
 use xcron_types::json::diff::FieldChange;

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::cli::task::schedule::zone;
+use crate::task::schedule::zone;
 use xcron_client::{Client, Error};
 use xcron_core::schedule::LocalClock;
 use xcron_types::calendars::{CalendarEffect, RunChangeKind};

@@ -129,7 +129,7 @@ fn runs_on_the_same_date_move_and_others_appear_or_vanish() {
 
 #[test]
 fn the_schema_in_the_manual_is_current() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/doc/xcron.schema.json");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../doc/xcron.schema.json");
     let stored: serde_json::Value =
         serde_json::from_str(&std::fs::read_to_string(path).expect("it is there")).expect("JSON");
     assert!(stored == schema(), "run: xcron plan --schema > doc/xcron.schema.json");

@@ -6,10 +6,10 @@ use anyhow::Context;
 use http::StatusCode;
 use indicatif::ProgressBar;
 
-use crate::cli::backup::location::{FORMAT, Location, Manifest};
-use crate::cli::complain;
-use crate::cli::exit::Exit;
-use crate::cli::online::Api;
+use crate::backup::location::{FORMAT, Location, Manifest};
+use crate::complain;
+use crate::exit::Exit;
+use crate::online::Api;
 use xcron_core::backup::{BackupCheck, BackupPart};
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_types::id::{GroupCount, GroupId};

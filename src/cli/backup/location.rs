@@ -12,14 +12,13 @@ use object_store::local::LocalFileSystem;
 use object_store::prefix::PrefixStore;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
-use crate::cli::backup::s3::{self, Credentials, Variables};
-use crate::cli::exit::{CliError, Exit, usage};
-use crate::cli::{complain, tls};
+use crate::backup::s3::{self, Credentials, Variables};
+use crate::exit::{CliError, Exit, usage};
+use crate::{complain, tls};
+use xcron_core::backup::file::{checksum, compress, decompress};
 use xcron_core::backup::{BackupPart, Inventory};
 use xcron_storage::identity::DataDirectory;
-use xcron_types::limits::{PEER_MESSAGE_BYTES_MAX, PEER_PARTS_BYTES_MAX};
 
 pub(super) const FORMAT: u32 = 1;
 const MANIFEST: &str = "manifest.json";
@@ -152,7 +151,7 @@ impl Location {
 
     /// Stores a part, and returns its name.
     pub(super) async fn add(&self, part: &[u8]) -> anyhow::Result<String> {
-        let file = lz4_flex::block::compress(part);
+        let file = compress(part);
         let name = checksum(&file);
         self.store
             .put(&format!("parts/{name}").into(), file.into())
@@ -241,10 +240,7 @@ impl Location {
     pub(super) async fn part(&self, name: &str) -> anyhow::Result<BackupPart> {
         let file = self.read(&format!("parts/{name}")).await?.context("it is missing")?;
         ensure!(checksum(&file) == name, "its checksum is wrong");
-        // The buffer is allocated whole, and only the part with the directory can need the large one.
-        let unpacked = |bytes_max| lz4_flex::block::decompress(&file, bytes_max);
-        let part = unpacked(PEER_MESSAGE_BYTES_MAX).or_else(|_| unpacked(PEER_PARTS_BYTES_MAX))?;
-        Ok(BackupPart::decode(&part)?)
+        Ok(BackupPart::decode(&decompress(&file)?)?)
     }
 
     /// The names of the directories in this location.
@@ -327,9 +323,4 @@ fn no_backup(text: &str) -> CliError {
         Exit::NotFound,
         format!("{text} has no {MANIFEST}: it is not a backup, or the backup is unfinished"),
     )
-}
-
-fn checksum(file: &[u8]) -> String {
-    let bytes: Vec<String> = Sha256::digest(file).iter().map(|byte| format!("{byte:02x}")).collect();
-    bytes.concat()
 }

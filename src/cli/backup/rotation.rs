@@ -6,9 +6,9 @@
 use std::fmt::Write;
 use std::num::NonZeroUsize;
 
-use crate::cli::backup::location::Location;
-use crate::cli::complain;
-use crate::cli::exit::Exit;
+use crate::backup::location::Location;
+use crate::complain;
+use crate::exit::Exit;
 use xcron_types::instant::{instant_ms, rfc3339_ms};
 
 /// An unfinished backup of this age was abandoned, in milliseconds. A younger one may still be running.

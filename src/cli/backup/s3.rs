@@ -10,7 +10,7 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
 use object_store::path::Path;
 use object_store::{ClientConfigKey, RetryConfig};
 
-use crate::cli::exit::{CliError, Exit};
+use crate::exit::{CliError, Exit};
 
 /// Less than a node keeps the view of a group.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);

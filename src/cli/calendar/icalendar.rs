@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use jiff::civil::{self, Weekday};
 
-use crate::cli::calendar::dates::{Dates, Kind};
+use crate::calendar::dates::{Dates, Kind};
 use xcron_types::instant::read_duration;
 use xcron_types::json::Date;
 use xcron_types::limits::CALENDAR_YEAR_MAX;

@@ -1,6 +1,6 @@
 //! Reads the dates of a CSV file: one in each row, in any column. No I/O.
 
-use crate::cli::calendar::dates::{Dates, Kind};
+use crate::calendar::dates::{Dates, Kind};
 use xcron_types::json::Date;
 
 /// Headings of a column with the last date of a period, of one that says whether the day is off, and of one that says the opposite.

@@ -9,9 +9,9 @@ use std::time::Duration;
 use anyhow::bail;
 use tokio::time::{sleep, timeout};
 
-use crate::cli::exit::Exit;
-use crate::cli::online::Api;
-use crate::cli::{complain, print};
+use crate::exit::Exit;
+use crate::online::Api;
+use crate::{complain, print};
 use xcron_types::cluster::{ClusterFounded, ClusterStatus};
 
 /// How often the state of the cluster is read.

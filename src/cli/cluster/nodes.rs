@@ -5,11 +5,11 @@ use std::time::Duration;
 use anyhow::Context;
 use tokio::time::sleep;
 
-use crate::cli::cluster::tables::count;
-use crate::cli::exit::{CliError, Exit};
-use crate::cli::online::Api;
-use crate::cli::output::Show;
-use crate::cli::{complain, print};
+use crate::cluster::tables::count;
+use crate::exit::{CliError, Exit};
+use crate::online::Api;
+use crate::output::Show;
+use crate::{complain, print};
 use xcron_types::cluster::ClusterStatus;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -108,7 +108,7 @@ async fn wait_until_replaced(api: &Api, show: Show, id: String) -> anyhow::Resul
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::cluster::tests::status;
+    use crate::cluster::tests::status;
 
     #[test]
     fn a_node_is_found_by_a_unique_prefix_of_its_id() {

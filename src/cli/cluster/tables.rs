@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::output::table::{Column, Table};
+use crate::output::table::{Column, Table};
 use xcron_runtime::version;
 use xcron_types::cluster::{ClusterStatus, GroupStatus, NodeStatus};
 
@@ -72,7 +72,7 @@ const MOVES: Table<Move> = Table {
 };
 
 /// A summary, the problems, and the nodes.
-pub(in crate::cli) fn nodes_table(status: &ClusterStatus, is_wide: bool) -> String {
+pub(crate) fn nodes_table(status: &ClusterStatus, is_wide: bool) -> String {
     let row = |node: &NodeStatus| {
         let led = status
             .groups
@@ -168,7 +168,7 @@ fn shorts<'a>(ids: impl IntoIterator<Item = &'a String>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::cluster::tests::status;
+    use crate::cluster::tests::status;
 
     #[test]
     fn the_summary_counts_nodes_and_leaders() {

@@ -3,10 +3,10 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use crate::cli::exit::{CliError, Exit};
-use crate::cli::online::Api;
-use crate::cli::output::Show;
-use crate::cli::print;
+use crate::exit::{CliError, Exit};
+use crate::online::Api;
+use crate::output::Show;
+use crate::print;
 use xcron_types::cluster::{ReplicaResult, Verification, VerifyQuery};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -6,7 +6,7 @@ use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use serde_json::json;
 
-use crate::cli::dev::tally::DemoTally;
+use crate::dev::tally::DemoTally;
 use xcron_client::Client;
 use xcron_types::json::Timestamp;
 use xcron_types::task::{Callback, NewTask, Schedule};

@@ -16,7 +16,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::cli::receiver::accept;
+use xcron_bench::receiver::accept;
 use xcron_server::node::listen;
 
 const LINE_BYTES_MAX: usize = 100;

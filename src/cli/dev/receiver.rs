@@ -11,10 +11,10 @@ use hyper::header::HeaderMap;
 use hyper::{Request, Response};
 use parking_lot::Mutex;
 
-use crate::cli::callback::{ReceivedCallback, shown};
-use crate::cli::dev::tally::{Arrival, DemoTally};
-use crate::cli::print;
-use crate::cli::receiver::{Receive, serve};
+use crate::dev::tally::{Arrival, DemoTally};
+use crate::print;
+use xcron_bench::callback::{ReceivedCallback, shown};
+use xcron_bench::receiver::{Receive, serve};
 use xcron_runtime::clock::Clock;
 use xcron_server::node::listen;
 use xcron_types::instant::rfc3339_ms;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use crate::cli::import::found::{Command, Found, Job, SIGNED_WITH, Setting};
+use crate::import::found::{Command, Found, Job, SIGNED_WITH, Setting};
 
 mod columns;
 

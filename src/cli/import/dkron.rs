@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::cli::import::found::{Found, Job, Setting};
+use crate::import::found::{Found, Job, Setting};
 use xcron_core::schedule::split_timezone;
 use xcron_core::task::secret::masked;
 use xcron_types::json::Timestamp;

@@ -11,14 +11,14 @@ use anyhow::Context;
 use futures_util::TryStreamExt;
 use serde_json::{Value, json};
 
-use crate::cli::exit::{Exit, explain, usage};
-use crate::cli::import::crontab::Columns;
-use crate::cli::import::found::{Found, Job, SHOWN_DUES, Setting};
-use crate::cli::import::reimport::{Existing, Updates, reconcile};
-use crate::cli::import::worker::{self, WorkerFile};
-use crate::cli::import::{crontab, dkron, plan};
-use crate::cli::online::{Api, is_only_printed};
-use crate::cli::{complain, print};
+use crate::exit::{Exit, explain, usage};
+use crate::import::crontab::Columns;
+use crate::import::found::{Found, Job, SHOWN_DUES, Setting};
+use crate::import::reimport::{Existing, Updates, reconcile};
+use crate::import::worker::{self, WorkerFile};
+use crate::import::{crontab, dkron, plan};
+use crate::online::{Api, is_only_printed};
+use crate::{complain, print};
 use xcron_runtime::clock::Clock;
 use xcron_types::explain::{Preview, PreviewRequest};
 use xcron_types::limits::LABEL_CHARS_MAX;
@@ -229,7 +229,7 @@ fn agrees(is_answerable: bool, count: usize) -> anyhow::Result<bool> {
         complain("pass --yes to create them");
         return Ok(false);
     }
-    let mut stderr = crate::cli::terminal::errors();
+    let mut stderr = crate::terminal::errors();
     write!(stderr, "import these {count} tasks? [y/N] ")?;
     stderr.flush()?;
     let mut answer = String::new();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use crate::cli::import::requests::send;
+use crate::import::requests::send;
 use xcron_client::{Client, Request};
 use xcron_core::export::{FlowLine, QuotaLine};
 use xcron_core::quota::FullQuota;

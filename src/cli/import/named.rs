@@ -1,7 +1,7 @@
 //! Imports calendars, channels and alert rules. Those that the cluster has already stay as they are.
 
-use crate::cli::import::limits::Outcome;
-use crate::cli::import::requests::send;
+use crate::import::limits::Outcome;
+use crate::import::requests::send;
 use xcron_client::{Client, Request};
 use xcron_core::export::NamedLine;
 use xcron_core::form::{calendar, channel, rule};

@@ -96,7 +96,7 @@ impl<'a, R: BufRead> Parts<'a, R> {
         }
         let is_limit = head.flow.is_some() || head.quota.is_some();
         if !is_limit && head.channel.is_none() && head.alert.is_none() && head.calendar.is_none() {
-            let line: ReadLine<'_> = serde_json::from_slice(&text).with_context(is_line)?;
+            let line = ReadLine::from_json(&text).with_context(is_line)?;
             if !["pending", "finished"].contains(&line.state.life.as_str()) {
                 return Err(anyhow::anyhow!("`state.life` must be pending or finished").context(is_line()));
             }
@@ -104,20 +104,21 @@ impl<'a, R: BufRead> Parts<'a, R> {
             part.losses
                 .extend(plan.losses.iter().map(|loss| (plan.name.clone(), *loss)));
             part.tasks.extend(plan.task.map(|task| (plan.name, task)));
+        } else {
+            part.flows.extend(head.flow);
+            part.quotas.extend(head.quota);
+            part.channels.extend(head.channel);
+            part.alerts.extend(head.alert);
+            part.calendars.extend(head.calendar);
         }
-        part.flows.extend(head.flow);
-        part.quotas.extend(head.quota);
-        part.channels.extend(head.channel);
-        part.alerts.extend(head.alert);
-        part.calendars.extend(head.calendar);
         (part.lines, part.bytes) = (part.lines + 1, part.bytes + text.len());
         Ok(true)
     }
 
     /// Reads on until `text` is a whole object: release 0.1.0 has written the line breaks of a body as they are.
-    fn complete(&mut self, text: &mut Vec<u8>) -> anyhow::Result<serde_json::Result<LimitLine>> {
+    fn complete(&mut self, text: &mut Vec<u8>) -> anyhow::Result<serde_json::Result<Box<LimitLine>>> {
         loop {
-            match serde_json::from_slice(text) {
+            match LimitLine::from_json(text) {
                 Err(error) if error.is_eof() => loop {
                     if !self.read_line(text)? {
                         return Ok(Err(error));

@@ -3,8 +3,8 @@
 use comfy_table::Table;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 
-use crate::cli::import::found::{Found, Job};
-use crate::cli::import::reimport::Updates;
+use crate::import::found::{Found, Job};
+use crate::import::reimport::Updates;
 use xcron_types::explain::Preview;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::text::escaped;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::cli::import::crontab::program;
-use crate::cli::import::found::{Found, Job};
-use crate::cli::task::body::replacing;
+use crate::import::crontab::program;
+use crate::import::found::{Found, Job};
+use crate::task::body::replacing;
 use xcron_core::task::secret::masked;
 use xcron_types::task::{CallbackPatch, Definition, DefinitionPatch, Schedule};
 
@@ -193,8 +193,8 @@ fn rename(job: &mut Job, id: String, to: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::import::crontab::{Columns, read};
-    use crate::cli::import::found::Setting;
+    use crate::import::crontab::{Columns, read};
+    use crate::import::found::Setting;
 
     const TO: &str = "http://h/run/{id}";
 

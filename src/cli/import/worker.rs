@@ -11,10 +11,10 @@ use anyhow::Context;
 use serde::Serialize;
 use url::{Host, Url};
 
-use crate::cli::exit::{CliError, Exit, usage};
-use crate::cli::import::found::{Command, Found, SIGNED_WITH};
-use crate::cli::online::Api;
-use crate::cli::worker::config::{Config, DEFAULT_CONCURRENCY, DEFAULT_LISTEN};
+use crate::exit::{CliError, Exit, usage};
+use crate::import::found::{Command, Found, SIGNED_WITH};
+use crate::online::Api;
+use crate::worker::config::{Config, DEFAULT_CONCURRENCY, DEFAULT_LISTEN};
 use xcron_types::limits::WORKER_RUNS_MAX;
 use xcron_types::text::shell_word;
 use xcron_types::text_file::{self, Comments};

@@ -18,7 +18,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context, Layer};
 use tracing_subscriber::registry::LookupSpan;
 
-use crate::cli::tls;
+use crate::tls;
 use xcron_runtime::clock::{Clock, SystemClock};
 
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(300);

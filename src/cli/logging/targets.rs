@@ -5,6 +5,7 @@
 const TARGETS: &[(&str, &str)] = &[
     ("api", "server::http"),
     ("api::reference::routes", "server::http::routes"),
+    ("cli", "cli"),
     ("cluster", "cluster::admin"),
     ("config", "server::config"),
     ("fire", "fire"),

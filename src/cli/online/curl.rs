@@ -7,8 +7,8 @@ use futures_util::future::BoxFuture;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Method, Request, Response};
 
-use crate::cli::exit::{CliError, Exit};
-use crate::cli::print;
+use crate::exit::{CliError, Exit};
+use crate::print;
 use xcron_client::{Body, BoxError, Transport, TransportError};
 use xcron_types::text::shell_word;
 
@@ -22,7 +22,7 @@ pub(super) struct Curl {
 struct OnlyPrinted;
 
 /// Whether a command ended only because `--curl` printed its request. Its exit code is then 0.
-pub(in crate::cli) fn is_only_printed(error: &anyhow::Error) -> bool {
+pub(crate) fn is_only_printed(error: &anyhow::Error) -> bool {
     error.chain().any(<dyn std::error::Error>::is::<OnlyPrinted>)
 }
 

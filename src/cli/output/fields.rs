@@ -4,7 +4,7 @@
 
 use serde_json::value::RawValue;
 
-use crate::cli::output::times::Times;
+use crate::output::times::Times;
 use xcron_types::json::JsonMembers;
 use xcron_types::text::{escaped, escaped_json};
 

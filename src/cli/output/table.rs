@@ -8,8 +8,8 @@ use comfy_table::{ColumnConstraint, Width};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use crate::cli::output::fields;
-use crate::cli::output::times::Times;
+use crate::output::fields;
+use crate::output::times::Times;
 use xcron_types::json::JsonMembers;
 use xcron_types::text::escaped;
 
@@ -21,16 +21,16 @@ const WRAP_WIDTH_MIN: u16 = 16;
 const ROW_LINES_MAX: usize = 3;
 
 /// One item of a list response.
-pub(in crate::cli) struct Row<T> {
-    pub(in crate::cli) value: T,
+pub(crate) struct Row<T> {
+    pub(crate) value: T,
     /// The time zone of its timestamps on a terminal. Default: UTC.
-    pub(in crate::cli) zone: Option<String>,
+    pub(crate) zone: Option<String>,
     /// The item as the server sent it, including fields that this build does not know.
     pub(super) json: Box<RawValue>,
 }
 
 impl<T> Row<T> {
-    pub(in crate::cli) fn map<U>(self, convert: impl FnOnce(T) -> U) -> Row<U> {
+    pub(crate) fn map<U>(self, convert: impl FnOnce(T) -> U) -> Row<U> {
         let Self { value, zone, json } = self;
         let value = convert(value);
         Row { value, zone, json }
@@ -38,7 +38,7 @@ impl<T> Row<T> {
 }
 
 /// The items of the array `field` in a response body.
-pub(in crate::cli) fn rows<T: DeserializeOwned>(body: &[u8], field: &str) -> anyhow::Result<Vec<Row<T>>> {
+pub(crate) fn rows<T: DeserializeOwned>(body: &[u8], field: &str) -> anyhow::Result<Vec<Row<T>>> {
     let JsonMembers(members) = serde_json::from_slice(body)?;
     let array = members.iter().find(|(name, _)| name == field);
     let (_, array) = array.with_context(|| format!("the response has no `{field}`"))?;
@@ -55,16 +55,16 @@ pub(in crate::cli) fn rows<T: DeserializeOwned>(body: &[u8], field: &str) -> any
 }
 
 /// How values of one type are listed.
-pub(in crate::cli) struct Table<T: 'static> {
-    pub(in crate::cli) columns: &'static [Column<T>],
+pub(crate) struct Table<T: 'static> {
+    pub(crate) columns: &'static [Column<T>],
     /// What `-o id` prints.
-    pub(in crate::cli) id: fn(&T) -> String,
+    pub(crate) id: fn(&T) -> String,
     /// Printed instead of a table without rows.
-    pub(in crate::cli) if_empty: &'static str,
+    pub(crate) if_empty: &'static str,
 }
 
 /// A column of a [`Table`]. Control characters in its cells are escaped.
-pub(in crate::cli) struct Column<T> {
+pub(crate) struct Column<T> {
     name: &'static str,
     content: Content<T>,
     is_wide: bool,
@@ -89,32 +89,32 @@ impl<T> Column<T> {
     }
 
     /// A value that users pass to other commands. It is never wrapped or cut, and hidden only if it is [minor](Self::minor).
-    pub(in crate::cli) const fn id(name: &'static str, cell: fn(&T) -> String) -> Self {
+    pub(crate) const fn id(name: &'static str, cell: fn(&T) -> String) -> Self {
         Self::new(name, Content::Id(cell))
     }
 
-    pub(in crate::cli) const fn text(name: &'static str, cell: fn(&T) -> String) -> Self {
+    pub(crate) const fn text(name: &'static str, cell: fn(&T) -> String) -> Self {
         Self::new(name, Content::Text(cell))
     }
 
     /// An RFC 3339 timestamp. Any other string is printed unchanged.
-    pub(in crate::cli) const fn time(name: &'static str, cell: fn(&T) -> String) -> Self {
+    pub(crate) const fn time(name: &'static str, cell: fn(&T) -> String) -> Self {
         Self::new(name, Content::Time(cell))
     }
 
     /// Lines of text that may contain timestamps.
-    pub(in crate::cli) const fn lines(name: &'static str, cell: fn(&T, &Times) -> Vec<String>) -> Self {
+    pub(crate) const fn lines(name: &'static str, cell: fn(&T, &Times) -> Vec<String>) -> Self {
         Self::new(name, Content::Lines(cell))
     }
 
     /// Shows the column only with `-o wide`.
-    pub(in crate::cli) const fn wide(mut self) -> Self {
+    pub(crate) const fn wide(mut self) -> Self {
         self.is_wide = true;
         self
     }
 
     /// Hides the column before others on a narrow terminal. Otherwise the rightmost goes first.
-    pub(in crate::cli) const fn minor(mut self) -> Self {
+    pub(crate) const fn minor(mut self) -> Self {
         self.is_minor = true;
         self
     }
@@ -130,13 +130,13 @@ impl<T> Column<T> {
 }
 
 /// The cell of an optional value: empty for `None`.
-pub(in crate::cli) fn optional(value: Option<impl ToString>) -> String {
+pub(crate) fn optional(value: Option<impl ToString>) -> String {
     value.map(|value| value.to_string()).unwrap_or_default()
 }
 
 impl<T> Table<T> {
     /// Lays out values that the command has computed, fitted to the terminal if there is one.
-    pub(in crate::cli) fn render(&self, values: impl IntoIterator<Item = T>, is_wide: bool) -> String {
+    pub(crate) fn render(&self, values: impl IntoIterator<Item = T>, is_wide: bool) -> String {
         let row = |value| Row {
             value,
             zone: None,
@@ -144,7 +144,7 @@ impl<T> Table<T> {
         };
         let rows: Vec<_> = values.into_iter().map(row).collect();
         let grid = Grid::new(self, &rows, is_wide, |_| Times::default());
-        match crate::cli::terminal::width().map(|width| grid.fitted(width)) {
+        match crate::terminal::width().map(|width| grid.fitted(width)) {
             None => grid.full(),
             Some((text, hidden)) if hidden.is_empty() => text,
             Some((text, hidden)) => format!("{text}hidden columns: {}\n", hidden.join(", ")),

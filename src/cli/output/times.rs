@@ -7,7 +7,7 @@ use jiff::tz::TimeZone;
 
 /// How timestamps are printed. The default leaves them unchanged.
 #[derive(Clone, Debug, Default)]
-pub(in crate::cli) struct Times {
+pub(crate) struct Times {
     zone: Option<TimeZone>,
     has_millis: bool,
 }
@@ -23,7 +23,7 @@ impl Times {
     }
 
     /// Formats an RFC 3339 timestamp. Any other string, such as "never", is returned unchanged.
-    pub(in crate::cli) fn format(&self, timestamp: impl Display) -> String {
+    pub(crate) fn format(&self, timestamp: impl Display) -> String {
         let timestamp = timestamp.to_string();
         let (Some(zone), Ok(instant)) = (&self.zone, timestamp.parse::<Timestamp>()) else {
             return timestamp;
@@ -36,7 +36,7 @@ impl Times {
     }
 
     /// Formats the timestamps in a sentence from the server. A part in parentheses may be the user's note, so formatting stops there.
-    pub(in crate::cli) fn format_within(&self, sentence: &str) -> String {
+    pub(crate) fn format_within(&self, sentence: &str) -> String {
         let (own, rest) = sentence.split_at(sentence.find(" (").unwrap_or(sentence.len()));
         let word = |word: &str| {
             let bare = word.trim_end_matches(['.', ',', ':']);

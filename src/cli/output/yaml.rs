@@ -24,7 +24,7 @@ pub(super) fn list(items: &[&RawValue]) -> anyhow::Result<String> {
     Ok(out)
 }
 
-pub(in crate::cli) fn one(value: &RawValue) -> anyhow::Result<String> {
+pub(crate) fn one(value: &RawValue) -> anyhow::Result<String> {
     let mut out = String::new();
     block(value, 0, true, &mut out)?;
     Ok(out)

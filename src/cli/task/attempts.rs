@@ -1,6 +1,6 @@
 //! Shows attempts with their responses, errors and job reports. Whatever a target or a job has written stays text.
 
-use crate::cli::output::times::Times;
+use crate::output::times::Times;
 use xcron_types::fires::{Attempt, AttemptReport, AttemptResponse};
 use xcron_types::text::{escaped, escaped_except};
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::cli::exit::Exit;
-use crate::cli::online::Api;
-use crate::cli::output::Show;
-use crate::cli::task::ids::checked;
+use crate::exit::Exit;
+use crate::online::Api;
+use crate::output::Show;
+use crate::task::ids::checked;
 use xcron_types::json::Timestamp;
 use xcron_types::tasks::BackfillRequest;
 
@@ -16,7 +16,7 @@ const BUSY_DELAY: Duration = Duration::from_secs(1);
 pub(super) struct Backfill {
     /// Task id
     id: String,
-    /// Start of the period, inclusive, such as 2027-01-01T08:00:00Z
+    /// Start of the period, inclusive, such as 2026-01-01T08:00:00Z
     #[arg(long, value_name = "TIMESTAMP")]
     from: Timestamp,
     /// End of the period, exclusive

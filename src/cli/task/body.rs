@@ -5,7 +5,7 @@ use std::io::{self, Read};
 
 use anyhow::{Context, bail};
 
-use crate::cli::exit::usage;
+use crate::exit::usage;
 use xcron_types::json::{JsonMembers, RawJson};
 use xcron_types::limits::BODY_BYTES_MAX;
 use xcron_types::text_file;
@@ -73,7 +73,7 @@ pub(super) fn kept(stored: &RawJson, patch: &RawJson) -> Vec<String> {
 /// The merge patch that turns `stored` into `new`. Fails if `new` adds a null field, which a merge patch cannot express.
 ///
 /// A `PUT` could, but it would also restart an `after` countdown, and so run a finished task again.
-pub(in crate::cli) fn replacing(stored: Option<&RawJson>, new: &RawJson) -> anyhow::Result<RawJson> {
+pub(crate) fn replacing(stored: Option<&RawJson>, new: &RawJson) -> anyhow::Result<RawJson> {
     if new.as_str() == "null" {
         return Err(usage(
             "--replace-body cannot set a field to null: leave it out, or replace the task with PUT /v1/tasks/ID",

@@ -7,9 +7,9 @@ use std::str::FromStr;
 
 use clap::ValueEnum;
 
-use crate::cli::exit::usage;
-use crate::cli::task::body;
-use crate::cli::task::schedule::ScheduleFlags;
+use crate::exit::usage;
+use crate::task::body;
+use crate::task::schedule::ScheduleFlags;
 use xcron_types::json::{Duration, Patch, RawJson, is_default};
 use xcron_types::task::BatchingPatch;
 use xcron_types::task::{

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::exit::{CliError, Exit, usage};
-use crate::cli::online::Api;
-use crate::cli::output::Show;
-use crate::cli::output::table::{Column, Table, optional, rows};
-use crate::cli::task::attempts::{block, excerpt};
-use crate::cli::task::paging::{Items, require_all_groups};
-use crate::cli::task::schedule::look_up_zone;
-use crate::cli::{complain, print};
+use crate::exit::{CliError, Exit, usage};
+use crate::online::Api;
+use crate::output::Show;
+use crate::output::table::{Column, Table, optional, rows};
+use crate::task::attempts::{block, excerpt};
+use crate::task::paging::{Items, require_all_groups};
+use crate::task::schedule::look_up_zone;
+use crate::{complain, print};
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_types::common::Label;
 use xcron_types::fires::{FailedFilter, FailedFire, FailedVerdict, Fire, FireRef, RedriveRequest};
@@ -98,7 +98,7 @@ const REDRIVEN: Table<FireRef> = Table {
     if_empty: "no failed runs",
 };
 
-pub(in crate::cli) fn since(text: &str) -> Result<Timestamp, &'static str> {
+pub(crate) fn since(text: &str) -> Result<Timestamp, &'static str> {
     match text.parse::<Duration>() {
         Ok(ago) => Ok(Timestamp::from_millis(
             SystemClock::default().wall_ms().saturating_sub(ago.as_millis()),

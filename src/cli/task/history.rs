@@ -1,14 +1,14 @@
 //! `xcron task history`: lists the past runs of a task.
 
-use crate::cli::online::Api;
-use crate::cli::output::Show;
-use crate::cli::output::table::{Column, Row, Table, optional, rows};
-use crate::cli::output::times::Times;
-use crate::cli::task::attempts::{block, excerpt, reason};
-use crate::cli::task::ids::checked;
-use crate::cli::task::paging::Items;
-use crate::cli::task::schedule::look_up_zone;
-use crate::cli::{complain, print};
+use crate::online::Api;
+use crate::output::Show;
+use crate::output::table::{Column, Row, Table, optional, rows};
+use crate::output::times::Times;
+use crate::task::attempts::{block, excerpt, reason};
+use crate::task::ids::checked;
+use crate::task::paging::Items;
+use crate::task::schedule::look_up_zone;
+use crate::{complain, print};
 use xcron_types::fires::{Attempt, Fire, FireInProgress};
 use xcron_types::task::Outcome;
 

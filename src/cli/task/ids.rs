@@ -1,9 +1,9 @@
 //! Runs a command for one or several task ids.
 
-use crate::cli::exit::{CliError, Exit, usage};
-use crate::cli::online::{Api, is_only_printed};
-use crate::cli::output::{Form, Show};
-use crate::cli::{print, report};
+use crate::exit::{CliError, Exit, usage};
+use crate::online::{Api, is_only_printed};
+use crate::output::{Form, Show};
+use crate::{print, report};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Ids {

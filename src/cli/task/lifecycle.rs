@@ -2,11 +2,11 @@
 
 use http::StatusCode;
 
-use crate::cli::complain;
-use crate::cli::online::Api;
-use crate::cli::output::Show;
-use crate::cli::task::ids::{checked, for_each};
-use crate::cli::task::written;
+use crate::complain;
+use crate::online::Api;
+use crate::output::Show;
+use crate::task::ids::{checked, for_each};
+use crate::task::written;
 use xcron_types::json::Duration;
 use xcron_types::task::Definition;
 use xcron_types::tasks::Fired;

@@ -1,10 +1,10 @@
 //! `xcron task list`: lists the tasks of the cluster.
 
-use crate::cli::online::Api;
-use crate::cli::output::Show;
-use crate::cli::output::table::{Column, Table, optional};
-use crate::cli::task::paging::Items;
-use crate::cli::task::schedule;
+use crate::online::Api;
+use crate::output::Show;
+use crate::output::table::{Column, Table, optional};
+use crate::task::paging::Items;
+use crate::task::schedule;
 use xcron_types::common::Label;
 use xcron_types::tasks::{Filter, Health, KindFilter, ListOrder, StatusFilter, Task};
 

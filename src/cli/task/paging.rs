@@ -3,20 +3,20 @@
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-use crate::cli::complain;
-use crate::cli::exit::{CliError, Exit};
-use crate::cli::output::Show;
-use crate::cli::output::table::{Row, Table, rows};
+use crate::complain;
+use crate::exit::{CliError, Exit};
+use crate::output::Show;
+use crate::output::table::{Row, Table, rows};
 use xcron_client::Request;
 use xcron_types::common::Page;
 use xcron_types::json::JsonMembers;
 use xcron_types::limits::LIST_TASKS_MAX;
 
 /// The first items of a list.
-pub(in crate::cli) struct Items<T> {
-    pub(in crate::cli) rows: Vec<Row<T>>,
-    pub(in crate::cli) has_more: bool,
-    pub(in crate::cli) missing_groups: usize,
+pub(crate) struct Items<T> {
+    pub(crate) rows: Vec<Row<T>>,
+    pub(crate) has_more: bool,
+    pub(crate) missing_groups: usize,
     first_page: Bytes,
 }
 
@@ -30,7 +30,7 @@ impl<T: DeserializeOwned + Send> Items<T> {
     }
 
     /// The same, and shows each page to `look`.
-    pub(in crate::cli) async fn read_with<P>(
+    pub(crate) async fn read_with<P>(
         request: Request<P>,
         field: &str,
         limit: u32,
@@ -83,7 +83,7 @@ impl<T: DeserializeOwned + Send> Items<T> {
 }
 
 /// Fails if groups did not respond, so that a partial result is not mistaken for the whole.
-pub(in crate::cli) fn require_all_groups(missing: usize) -> anyhow::Result<()> {
+pub(crate) fn require_all_groups(missing: usize) -> anyhow::Result<()> {
     if missing == 0 {
         return Ok(());
     }

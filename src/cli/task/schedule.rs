@@ -1,9 +1,9 @@
 //! The flags of a schedule, and how a schedule is shown.
 
-use crate::cli::exit::usage;
-use crate::cli::online::Api;
-use crate::cli::output::Show;
-use crate::cli::output::times::Times;
+use crate::exit::usage;
+use crate::online::Api;
+use crate::output::Show;
+use crate::output::times::Times;
 use xcron_core::schedule::{LocalClock, split_timezone};
 use xcron_types::instant::Written;
 use xcron_types::json::{Duration, ScheduleTime, Timestamp};
@@ -14,7 +14,7 @@ pub(super) struct ScheduleFlags {
     /// Cron expression, such as '0 8 * * MON-FRI' (preview it with 'xcron cron next'); can be repeated
     #[arg(long, value_name = "EXPRESSION", group = "kind")]
     cron: Vec<String>,
-    /// Run once at this time, such as 2027-01-01T08:00:00Z, or '2027-01-01 08:00' with --timezone
+    /// Run once at this time, such as 2100-01-01T08:00:00Z, or '2100-01-01 08:00' with --timezone
     #[arg(long, value_name = "TIMESTAMP", group = "kind")]
     at: Option<ScheduleTime>,
     /// Run once after this delay, such as 30m or 1h30m
@@ -113,7 +113,7 @@ fn exclusion(text: &str) -> Result<Exclusion, &'static str> {
 }
 
 /// The time zone of the schedule, or of its first cron expression.
-pub(in crate::cli) fn zone(schedule: &Schedule) -> Option<&str> {
+pub(crate) fn zone(schedule: &Schedule) -> Option<&str> {
     let entries = schedule
         .any
         .iter()
@@ -129,7 +129,7 @@ pub(in crate::cli) fn zone(schedule: &Schedule) -> Option<&str> {
 }
 
 /// The time zone of a task, if the output needs it. If the task cannot be read, its times are shown in UTC.
-pub(in crate::cli) async fn look_up_zone(api: &Api, show: Show, id: &str) -> Option<String> {
+pub(crate) async fn look_up_zone(api: &Api, show: Show, id: &str) -> Option<String> {
     if !show.uses_zones() {
         return None;
     }

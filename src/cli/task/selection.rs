@@ -6,13 +6,13 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::ArgGroup;
 
-use crate::cli::bench::{counted, thousands};
-use crate::cli::online::Api;
-use crate::cli::{complain, print, terminal};
+use crate::online::Api;
+use crate::{complain, print, terminal};
 use xcron_types::common::Label;
 use xcron_types::operations::{BulkAction, BulkPreview, BulkRequest, Operation, OperationStatus};
 use xcron_types::tasks::{Filter, Health, PauseRequest, StatusFilter};
 use xcron_types::text::escaped;
+use xcron_types::text::{counted, thousands};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -102,7 +102,7 @@ fn question(preview: &BulkPreview) -> String {
     format!("{action} {at_least}{count} ({samples}{others})? [y/N] ")
 }
 
-pub(in crate::cli) fn confirm(question: &str) -> anyhow::Result<bool> {
+pub(crate) fn confirm(question: &str) -> anyhow::Result<bool> {
     if !io::stdin().is_terminal() {
         bail!("{question}\ncannot ask for confirmation without a terminal: pass --yes");
     }

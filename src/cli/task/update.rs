@@ -1,16 +1,16 @@
 //! `xcron task update`: sends the given flags as a merge patch.
 
-use crate::cli::bench::counted;
-use crate::cli::complain;
-use crate::cli::exit::usage;
-use crate::cli::online::Api;
-use crate::cli::output::Show;
-use crate::cli::task::definition::{DefinitionFlags, Reset};
-use crate::cli::task::ids::checked;
-use crate::cli::task::{body, written};
+use crate::complain;
+use crate::exit::usage;
+use crate::online::Api;
+use crate::output::Show;
+use crate::task::definition::{DefinitionFlags, Reset};
+use crate::task::ids::checked;
+use crate::task::{body, written};
 use xcron_types::json::{Patch, RawJson, is_default};
 use xcron_types::task::{DefinitionPatch, Schedule, Verdict};
 use xcron_types::tasks::Task;
+use xcron_types::text::counted;
 use xcron_types::text::escaped;
 
 mod schedule;

@@ -8,11 +8,11 @@ use anyhow::Context;
 use futures_util::TryStreamExt;
 use tokio::time::{sleep, timeout};
 
-use crate::cli::exit::{CliError, Exit, usage};
-use crate::cli::online::Api;
-use crate::cli::output::Show;
-use crate::cli::task::ids::checked;
-use crate::cli::{complain, print};
+use crate::exit::{CliError, Exit, usage};
+use crate::online::Api;
+use crate::output::Show;
+use crate::task::ids::checked;
+use crate::{complain, print};
 use xcron_client::Client;
 use xcron_types::fires::{Attempt, Fire, ReportedStatus};
 use xcron_types::problem::Code;

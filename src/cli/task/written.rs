@@ -1,7 +1,7 @@
 //! What the response to a write of a task says besides its result: notes, and the findings of a dry run.
 
-use crate::cli::output::Show;
-use crate::cli::{complain, print};
+use crate::output::Show;
+use crate::{complain, print};
 use xcron_client::Request;
 use xcron_types::explain::RenderedRequest;
 use xcron_types::tasks::{TaskRevision, WriteResponse};

@@ -15,9 +15,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::{sleep, timeout};
 
-use crate::cli::worker::config::{DEFAULT_SHELL, Job};
-use crate::cli::worker::ledger::private_file;
-use crate::cli::worker::output::Tail;
+use crate::worker::config::{DEFAULT_SHELL, Job};
+use crate::worker::ledger::private_file;
+use crate::worker::output::Tail;
 
 /// Reads the group's id, and then waits for the end of its input: the worker's death. `$1` is the seconds until SIGKILL.
 const GUARD: &str = r#"trap '' HUP INT TERM

@@ -14,8 +14,8 @@ use serde::Deserialize;
 use toml::Spanned;
 use url::Url;
 
-use crate::cli::exit::usage;
-use crate::cli::tls;
+use crate::exit::usage;
+use crate::tls;
 use xcron_client::{Client, Reporter};
 use xcron_types::id::TaskId;
 use xcron_types::json;
@@ -23,8 +23,8 @@ use xcron_types::limits::{WORKER_CONFIG_BYTES_MAX, WORKER_RUNS_MAX};
 use xcron_types::signature::SigningSecret;
 use xcron_types::text_file::{self, Comments};
 
-pub(in crate::cli) const DEFAULT_LISTEN: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 8700));
-pub(in crate::cli) const DEFAULT_CONCURRENCY: usize = 16;
+pub(crate) const DEFAULT_LISTEN: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 8700));
+pub(crate) const DEFAULT_CONCURRENCY: usize = 16;
 pub(super) const DEFAULT_SHELL: &str = "/bin/sh";
 const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_mins(1);
 const DEFAULT_KILL_AFTER: Duration = Duration::from_secs(10);
@@ -37,7 +37,7 @@ const SECRET_VARIABLE: &str = "WEBHOOK_SECRET";
 const INHERITED: [&str; 7] = ["HOME", "LANG", "LC_ALL", "LOGNAME", "PATH", "TZ", "USER"];
 
 #[derive(Debug)]
-pub(in crate::cli) struct Config {
+pub(crate) struct Config {
     pub(super) listen: SocketAddr,
     pub(super) state: PathBuf,
     /// Two while the cluster secret is being rotated.
@@ -112,11 +112,7 @@ impl Config {
     }
 
     /// Reads `text` as the content of the file at `path`. `variable` is the worker's environment.
-    pub(in crate::cli) fn parse(
-        path: &Path,
-        text: &str,
-        variable: &dyn Fn(&str) -> Option<String>,
-    ) -> anyhow::Result<Self> {
+    pub(crate) fn parse(path: &Path, text: &str, variable: &dyn Fn(&str) -> Option<String>) -> anyhow::Result<Self> {
         let source = Source { path, text, variable };
         let file: Document = toml::from_str(text).map_err(|error| source.syntax_error(&error))?;
         let concurrency = match &file.concurrency {

@@ -18,11 +18,11 @@ use tokio::task::block_in_place;
 use tokio::time::sleep;
 use tracing::{debug, error, info, warn};
 
-use crate::cli::worker::command::{Finished, Process, orphan_gone};
-use crate::cli::worker::config::{Config, Job};
-use crate::cli::worker::ledger::{Ending, Ledger, Record, Standing};
-use crate::cli::worker::output::{message, read_progress};
-use crate::cli::worker::request::{Refusal, RunRequest};
+use crate::worker::command::{Finished, Process, orphan_gone};
+use crate::worker::config::{Config, Job};
+use crate::worker::ledger::{Ending, Ledger, Record, Standing};
+use crate::worker::output::{message, read_progress};
+use crate::worker::request::{Refusal, RunRequest};
 use xcron_client::{Error, Reporter};
 use xcron_runtime::clock::Clock;
 use xcron_types::jobs::{REPORTS_PATH, ReportRequest, ReportResponse, ReportStatus};

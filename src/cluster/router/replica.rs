@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 
 use crate::raft::{Bar, Group, Groups, ProposeError};
 use crate::router::LeaderHints;
@@ -115,9 +116,13 @@ impl Replicas {
     pub(super) async fn execute(&self, call: &GroupCall) -> Result<GroupReply, Refusal> {
         match call {
             GroupCall::Write(request) => self.write(request).await.map(GroupReply::Written),
-            // Boxed, so that the future of a write, which is copied several times, stays small.
-            _ => Box::pin(self.execute_any(call)).await,
+            _ => self.execute_boxed(call).await,
         }
+    }
+
+    /// Keeps the future of a write small, which is copied several times. And callers in other crates do not compile every call again.
+    fn execute_boxed<'a>(&'a self, call: &'a GroupCall) -> BoxFuture<'a, Result<GroupReply, Refusal>> {
+        Box::pin(self.execute_any(call))
     }
 
     async fn execute_any(&self, call: &GroupCall) -> Result<GroupReply, Refusal> {

@@ -27,6 +27,14 @@ pub struct LimitLine {
     pub calendar: Option<NamedLine<CalendarDefinition>>,
 }
 
+impl LimitLine {
+    /// Unlike `serde_json::from_slice`, it is compiled here, so an unoptimised caller is fast too. Boxed, because such a caller
+    /// copies it at every move.
+    pub fn from_json(json: &[u8]) -> serde_json::Result<Box<Self>> {
+        serde_json::from_slice(json)
+    }
+}
+
 #[derive(Debug, Serialize, Deserialize)]
 pub struct FlowLine {
     pub namespace: String,

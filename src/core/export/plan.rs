@@ -67,10 +67,8 @@ pub struct PlannedTask {
 impl PlannedTask {
     /// The body that creates it with its original schedule.
     pub fn with_original(&self) -> Option<String> {
-        Some(merge(
-            &merge(&self.definition, r#"{"schedule":null}"#),
-            self.original.as_ref()?,
-        ))
+        let original = self.original.as_ref()?;
+        Some(merge(&merge(&self.definition, r#"{"schedule":null}"#), original))
     }
 
     /// Whether it exceeds a limit of new tasks. A node takes it only as an import, and not in a batch.

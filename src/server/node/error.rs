@@ -36,6 +36,9 @@ pub enum NodeError {
         /// Size of the file system.
         total_bytes: u64,
     },
+    /// The setting could not keep its promise, and would hold alerts back.
+    #[error("downgrade_to = \"{0}\": this node already has data that release {0} cannot read. Remove the setting")]
+    TooLateToDowngrade(String),
     #[error("cannot listen for peers on {address}: {error}; choose another address with --peer-listen")]
     PeerListen { address: SocketAddr, error: io::Error },
     #[error(transparent)]

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use crate::config::Config;
@@ -33,12 +33,13 @@ use xcron_runtime::clock::Clock;
 use xcron_runtime::disk::{DISK_BYTES_MIN, Disk, DiskOf};
 use xcron_runtime::metrics::Counter;
 use xcron_runtime::secret::ClusterSecret;
+use xcron_runtime::socket::listen;
 use xcron_runtime::trust::certificates_in;
 use xcron_storage::header_keys::HeaderKeys;
 use xcron_storage::identity::{DataDirectory, IdentityError};
 use xcron_storage::store::fjall_kv::FjallKv;
 use xcron_storage::wal;
-use xcron_types::limits::{ACCEPT_BACKLOG, IDLE_PER_TARGET_MAX};
+use xcron_types::limits::IDLE_PER_TARGET_MAX;
 
 /// Every error text for damaged data on this disk contains this flag.
 const REJOIN: &str = "--rejoin";
@@ -260,16 +261,4 @@ pub fn note_damage(config: &Config, error: &NodeError) {
     if let Err(error) = DataDirectory::note_damage(&config.data, &text) {
         tracing::warn!(%error, "cannot record the damage in the data directory: --rejoin will be refused until this succeeds");
     }
-}
-
-/// The queue of the socket is long enough for a burst of clients.
-pub fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
-    let socket = if address.is_ipv4() {
-        TcpSocket::new_v4()?
-    } else {
-        TcpSocket::new_v6()?
-    };
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    socket.listen(ACCEPT_BACKLOG)
 }

@@ -13,6 +13,13 @@ pub struct BatchResponse {
     pub results: Vec<BatchResult>,
 }
 
+impl BatchResponse {
+    /// Unlike `serde_json::from_slice`, it is compiled here, so an unoptimised caller is fast too.
+    pub fn from_json(json: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(json)
+    }
+}
+
 /// The result of one item of a batch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BatchResult {

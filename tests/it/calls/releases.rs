@@ -1,9 +1,9 @@
 //! A program that was written against a release keeps working: replays the calls and commands that `scripts/record.py` has recorded
-//! from each release, and compares answers, exit codes, metrics, settings and flags.
+//! from each release, and compares answers, exit codes, metrics with their labels, settings, flags and OpenAPI schemas.
 //!
 //! An answer may gain fields. Any other difference must stand in `releases/changed.tsv`, and the changelog has its upgrade step.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::process::Command;
 
@@ -27,14 +27,15 @@ async fn what_0742030_has_answered_is_still_answered() {
 }
 
 #[tokio::test]
-async fn the_golden_responses_of_this_version_are_given() {
-    replay("0.2.0", include_str!("releases/0.2.0.ndjson")).await;
+async fn what_7924237_has_answered_is_still_answered() {
+    replay("7924237", include_str!("releases/7924237.ndjson")).await;
 }
 
 async fn replay(release: &str, recording: &str) {
     let place = Place::new();
     let node = place.node().set("groups", 4).start().await;
     let (api, defaults) = (node.address(), defaults());
+    let document = call(api, "GET /openapi.json HTTP/1.0", "").await;
     let changed = CHANGED
         .lines()
         .filter_map(|line| line.strip_prefix(release)?.split('\t').nth(1));
@@ -47,6 +48,8 @@ async fn replay(release: &str, recording: &str) {
             call(api, head, body).await
         } else if let Some(name) = text("metric") {
             metric(api, name).await
+        } else if let Some(name) = text("schema") {
+            document["json"]["components"]["schemas"][name].clone()
         } else if let Some(key) = text("setting") {
             json!(defaults.get(key))
         } else if record["flags"].is_array() {
@@ -126,15 +129,11 @@ async fn metric(api: SocketAddr, name: &str) -> Value {
     let (_, page) = exchange(api, "GET /metrics HTTP/1.0", "").await;
     let prefix = format!("# TYPE {name} ");
     let mut lines = page.lines().skip_while(|line| !line.starts_with(&prefix));
-    let mut found = json!({"type": lines.next().and_then(|line| line.strip_prefix(&prefix))});
+    let kind = lines.next().and_then(|line| line.strip_prefix(&prefix));
     let series = lines.take_while(|line| !line.starts_with('#'));
-    for (label, _) in series
-        .flat_map(|line| line.split(['{', ',']))
-        .filter_map(|pair| pair.split_once('='))
-    {
-        found[label] = json!("label");
-    }
-    found
+    let pairs = series.flat_map(|line| line.split(['{', ',']));
+    let labels: BTreeSet<_> = pairs.filter_map(|pair| Some(pair.split_once('=')?.0)).collect();
+    json!({"type": kind, "labels": labels})
 }
 
 /// Exit code, output and errors. The settings of whoever runs the tests have no effect.

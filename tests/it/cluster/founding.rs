@@ -233,6 +233,9 @@ async fn a_node_with_a_given_secret_or_with_found_never_waits() {
 
 #[test]
 fn the_cluster_script_founds_a_new_cluster_after_its_only_node_was_wiped() {
+    if Command::new("ps").output().is_err() {
+        return crate::harness::namespace::not_run("scripts/cluster.sh", "needs ps");
+    }
     let place = Place::new();
     // Between the ports of the other tests and those that the system gives out.
     let port = (30_100 + std::process::id() % 2_000).to_string();

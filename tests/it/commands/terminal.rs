@@ -4,6 +4,7 @@ use std::process::{Command, Stdio};
 
 use crate::commands::fixture::Fixture;
 use crate::commands::{TARGET, told};
+use crate::harness::namespace::not_run;
 use xcron_types::text::shell_word;
 
 const LONG_ID: &str = "invoice-reminder-for-customer-7000";
@@ -12,7 +13,7 @@ const LONG_ID: &str = "invoice-reminder-for-customer-7000";
 async fn start() -> Option<Fixture> {
     let version = Command::new("script").arg("--version").output();
     if !version.is_ok_and(|version| told(&version).1.contains("util-linux")) {
-        println!("NOT RUN: `script` of util-linux is not installed");
+        not_run("a test in a terminal", "needs `script` of util-linux");
         return None;
     }
     Some(Fixture::start().await)

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::client::Client;
 use super::cluster::free_address;
 use super::eventually;
+use super::namespace::not_run;
 
 /// Nothing that a browser does for itself: its requests are checked.
 const ARGUMENTS: [&str; 9] = [
@@ -45,7 +46,7 @@ impl Browser {
             .stderr(Stdio::null())
             .spawn();
         let Ok(driver) = driver else {
-            println!("NOT RUN: this machine has no chromedriver (Debian: chromium-driver)");
+            not_run("a test in a browser", "needs chromedriver");
             return None;
         };
         let mut browser = Self {
@@ -74,7 +75,10 @@ impl Browser {
         .await;
         let made: Value = serde_json::from_slice(&made.body).expect("JSON");
         let Some(session) = made["value"]["sessionId"].as_str() else {
-            println!("NOT RUN: chromedriver finds no chromium: {}", made["value"]["message"]);
+            not_run(
+                "a test in a browser",
+                &format!("needs chromium: {}", made["value"]["message"]),
+            );
             return None;
         };
         session.clone_into(&mut browser.session);

@@ -74,6 +74,7 @@ pub struct Client {
     token: Option<String>,
     /// The cookies of a browser.
     cookies: Option<String>,
+    headers: Vec<(String, String)>,
     /// The current step of the request, for the error text if it never ends.
     stage: &'static str,
 }
@@ -87,6 +88,7 @@ impl Client {
             if_match: None,
             token: None,
             cookies: None,
+            headers: Vec::new(),
             stage: "no request was sent",
         }
     }
@@ -94,6 +96,12 @@ impl Client {
     /// Sends this token with every request.
     pub fn with_token(mut self, token: &str) -> Self {
         self.token = Some(token.to_owned());
+        self
+    }
+
+    /// Sends this header with every request.
+    pub fn with_header(mut self, name: &str, value: &str) -> Self {
+        self.headers.push((name.to_owned(), value.to_owned()));
         self
     }
 
@@ -128,6 +136,9 @@ impl Client {
             .uri(path)
             .header(HOST, "127.0.0.1")
             .header(CONTENT_TYPE, "application/json");
+        for (name, value) in &self.headers {
+            request = request.header(name, value);
+        }
         if let Some(token) = &self.token {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }

@@ -26,7 +26,7 @@ const PORT_COUNT: u16 = 18_000;
 const GROUPS: u64 = 16;
 
 /// Clusters at the same time. Each waits more than it works, but too many would starve one another into elections.
-static TURNS: Semaphore = Semaphore::const_new(2);
+static TURNS: Semaphore = Semaphore::const_new(6);
 static PORTS: AtomicU16 = AtomicU16::new(0);
 
 /// One node, which may be stopped.

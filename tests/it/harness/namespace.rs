@@ -13,7 +13,17 @@ pub fn is_inside(unshare: &[&str], test: &str, needs: &str) -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
     }
-    let allowed = Command::new("unshare").args(unshare).arg("true").output();
+    // Some systems let a user make namespaces, but do nothing in them. And the loopback interface of a new one is down.
+    let has = |flag, command| if unshare.contains(&flag) { command } else { "true" };
+    let (network, mount) = (
+        has("--net", "ip link set lo up"),
+        has("--mount", "mount -t tmpfs none /tmp"),
+    );
+    let probe = format!("{network} && {mount}");
+    let allowed = Command::new("unshare")
+        .args(unshare)
+        .args(["sh", "-c", &probe])
+        .output();
     if !allowed.is_ok_and(|output| output.status.success()) {
         not_run(test, needs);
         return false;
@@ -21,6 +31,7 @@ pub fn is_inside(unshare: &[&str], test: &str, needs: &str) -> bool {
     let program = std::env::current_exe().expect("a test knows its program");
     let inner = Command::new("unshare")
         .args(unshare)
+        .args(["sh", "-c", &format!("{network} && exec \"$0\" \"$@\"")])
         .arg(program)
         .args(["--exact", test, "--nocapture"])
         .env(INSIDE, "1")
@@ -34,10 +45,19 @@ pub fn is_inside(unshare: &[&str], test: &str, needs: &str) -> bool {
         inner.status
     );
     println!("{stdout}");
+    stderr
+        .lines()
+        .filter(|line| line.starts_with("NOT RUN"))
+        .for_each(report);
     false
 }
 
-/// Reports a test that did not run. Written directly to stderr, because the output of a passed test is not shown.
+/// Reports a test that did not run. `scripts/steps.sh` counts these lines.
 pub fn not_run(test: &str, needs: &str) {
-    let _ = writeln!(std::io::stderr(), "NOT RUN: {test}: {needs} (doc/testing.md)");
+    report(&format!("NOT RUN: {test}: {needs} (doc/testing.md)"));
+}
+
+/// Directly to stderr, because the output of a passed test is not shown; and in one write, because other tests write too.
+fn report(line: &str) {
+    drop(std::io::stderr().write_all(format!("{line}\n").as_bytes()));
 }

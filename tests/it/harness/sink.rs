@@ -24,6 +24,7 @@ use super::{eventually, wall_ms};
 pub struct Arrival {
     /// The path that was called.
     pub path: String,
+    pub query: String,
     /// `xcron-task-id`.
     pub task: String,
     /// `webhook-id`.
@@ -67,7 +68,7 @@ impl Sink {
         Self::start_on("0.0.0.0:0").await
     }
 
-    async fn start_on(address: &str) -> Self {
+    pub async fn start_on(address: &str) -> Self {
         let listener = TcpListener::bind(address).await.expect("a free port");
         let address = listener.local_addr().expect("it listens");
         let state = Arc::new(State::default());
@@ -153,6 +154,7 @@ impl Receive for State {
             generation: number(&head.headers, "xcron-generation"),
             at_ms,
             path: path.clone(),
+            query: head.uri.query().unwrap_or_default().to_owned(),
             headers: head.headers,
             body,
         });

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::clock::{WrongClock, becomes_ready};
 use crate::harness::client::Client;
+use crate::harness::command::ends;
 use crate::harness::node::{Launch, Node, Place};
 use crate::harness::{eventually, namespace, wall_secs};
 
@@ -31,7 +32,7 @@ pub struct Fixture {
     pub place: Place,
     pub saved: Value,
     /// It shows the time at which the data was written, so nothing in it comes due or expires as the years pass.
-    clock: WrongClock,
+    pub clock: WrongClock,
 }
 
 impl Fixture {
@@ -39,20 +40,27 @@ impl Fixture {
     pub fn new(test: &str, name: &str) -> Option<Self> {
         let (test, needs) = (
             format!("releases::{test}"),
-            "needs user and network namespaces (unshare -rn)",
+            "needs user and network namespaces (unshare -rn), and ip",
         );
         if !namespace::is_inside(&["--map-root-user", "--net"], &test, needs) {
             return None;
         }
-        let up = Command::new("ip").args(["link", "set", "lo", "up"]).status();
-        assert!(up.expect("the program ip is there").success());
         let text = std::fs::read_to_string(stored(&format!("{name}.json"))).expect("a fixture");
         let text = CHANGED.iter().fold(text, |text, (old, new)| text.replace(old, new));
-        let (saved, place): (Value, _) = (serde_json::from_str(&text).expect("JSON"), Place::new());
+        let (mut saved, place): (Value, _) = (serde_json::from_str(&text).expect("JSON"), Place::new());
+        let keys = format!("{}/keys", name.split('/').next().expect("a release"));
+        let has_keys = stored(&format!("{keys}.tar.gz")).exists();
+        if has_keys {
+            normalize(&mut saved);
+        }
         let written: jiff::Timestamp = text_of(&saved["written_at"]).parse().expect("an instant");
         let clock = WrongClock::new(&place, &test)?;
         clock.set(written.as_second() + 10 - wall_secs().cast_signed());
-        Some(Self { place, saved, clock })
+        let fixture = Self { place, saved, clock };
+        if has_keys {
+            fixture.unpack(&keys);
+        }
+        Some(fixture)
     }
 
     /// Unpacks `NAME.tar.gz`.
@@ -61,6 +69,18 @@ impl Fixture {
         tar.arg("xzf").arg(stored(&format!("{name}.tar.gz")));
         tar.args(["--no-same-owner", "-C"]).arg(self.place.path(""));
         assert!(tar.status().expect("the program tar is there").success());
+    }
+
+    /// Verifies the backup in `NAME.tar.gz`, and restores it for the first node.
+    pub fn restore(&self, name: &str) {
+        self.unpack(name);
+        let (backup, data) = (self.place.path("backup"), self.place.path("n1"));
+        ends(&format!("backup verify {}", backup.display()), 0, "");
+        ends(
+            &format!("backup restore {} --data {}", backup.display(), data.display()),
+            0,
+            "",
+        );
     }
 
     fn texts(&self, field: &str) -> Vec<&str> {
@@ -81,7 +101,12 @@ impl Fixture {
             let (data, log) = (format!("n{number}"), format!("n{number}.log"));
             let launch = Launch::new(&self.place.path(&data), &self.place.path(&log));
             let launch = launch.listen(format!("{address}:8000").parse().expect("an address"));
-            let launch = self.texts("flags").into_iter().fold(launch, Launch::argument);
+            let mut launch = self.texts("flags").into_iter().fold(launch, Launch::argument);
+            let header_keys = self.place.path("header-keys");
+            if header_keys.exists() {
+                launch = (launch.set_text("secret_file", &self.secret()))
+                    .set_text("header_key_file", &header_keys.display().to_string());
+            }
             let others = addresses.iter().filter(|other| *other != address);
             let others: Vec<_> = others.map(|other| format!("{other}:8100")).collect();
             if others.is_empty() {
@@ -128,6 +153,21 @@ impl Fixture {
     }
 }
 
+/// Gives the saved answers of 7924237 the form of the earlier ones. Each begins with the days for which it holds, and `written_at`
+/// is when the writing began.
+fn normalize(saved: &mut Value) {
+    let ended = jiff::Timestamp::from_second(saved["written_at"].as_i64().expect("seconds") + 600);
+    saved["written_at"] = ended.expect("an instant").to_string().into();
+    saved["flags"] = json!([
+        "--groups=4",
+        "--retention-secs=316224000",
+        "--failed-retention-secs=316224000"
+    ]);
+    for answer in saved["answers"].as_object_mut().expect("answers by path").values_mut() {
+        answer.as_array_mut().expect("a list").remove(0);
+    }
+}
+
 pub fn text_of(value: &Value) -> &str {
     value.as_str().expect("a text")
 }
@@ -146,8 +186,14 @@ async fn answer(client: &mut Client, path: &str) -> Value {
 pub fn differences(at: &str, saved: &Value, found: &Value, wrong: &mut Vec<String>) {
     match (saved, found) {
         (Value::Object(fields), Value::Object(others)) => {
-            let is_skipped =
-                |name: &str| NOT_COMPARED.contains(&name) || name == "type" && fields.contains_key("title");
+            let is_skipped = |name: &str| match name {
+                "type" => fields.contains_key("title"),
+                // It grows while the run is open.
+                "duration_ms" => saved["status"] == "running" || saved["status"] == "retrying",
+                // A message that is still being retried gets a new one.
+                "error" => at.starts_with("/v1/alerts/") || at.starts_with("/v1/channels"),
+                _ => NOT_COMPARED.contains(&name),
+            };
             for (name, value) in fields.iter().filter(|(name, _)| !is_skipped(name)) {
                 match others.get(name) {
                     Some(other) => differences(&format!("{at}.{name}"), value, other, wrong),

@@ -32,11 +32,15 @@ pub struct Worker {
 impl Worker {
     /// Starts one for the file `jobs.toml`, with `place` as its home directory.
     pub fn start(place: &Place, secret: &str) -> Self {
+        Self::start_with(place, "jobs.toml", &[("WEBHOOK_SECRET", secret)])
+    }
+
+    pub fn start_with(place: &Place, file: &str, variables: &[(&str, &str)]) -> Self {
         let log = place.path("worker.log");
         let mut child = Command::new(env!("CARGO_BIN_EXE_xcron"))
             .args(["worker", "--config"])
-            .arg(place.path("jobs.toml"))
-            .env("WEBHOOK_SECRET", secret)
+            .arg(place.path(file))
+            .envs(variables.iter().copied())
             .env("HOME", place.path(""))
             .env_remove("STATE_DIRECTORY")
             .stdout(Stdio::piped())

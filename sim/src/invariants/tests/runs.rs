@@ -1,11 +1,11 @@
 //! Tests of the invariants about jobs, deletes, alerts, revivals, restarts and the list of runs.
 
 use bytes::Bytes;
-use xcron::core::alert::message::{AlertEvent, AlertMessage, EventDigest, EventKind, EventRun};
-use xcron::core::auxiliary::{AuxRow, Recording};
-use xcron::core::reason::Reason;
-use xcron::core::task::{FireKey, Life, Outcome, Overlap, Verdict};
-use xcron::id::{FireId, TaskKey};
+use xcron_core::alert::message::{AlertEvent, AlertMessage, EventDigest, EventKind, EventRun};
+use xcron_core::auxiliary::{AuxRow, Recording};
+use xcron_core::reason::Reason;
+use xcron_core::task::{FireKey, Life, Outcome, Overlap, Verdict};
+use xcron_types::id::{FireId, TaskKey};
 
 use super::{Sample, attempt, key, once, op, outcome, over, reindex, spec, wall};
 use crate::history::runs::{Completion, Deletion, Fired, Listing, Posted, Receipt, Report, ShownRun, Status};

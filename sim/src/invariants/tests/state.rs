@@ -1,8 +1,8 @@
 //! Faults in the final states of the nodes.
 
-use xcron::core::reason::Reason;
-use xcron::core::target::Target;
-use xcron::core::task::{Life, TaskState, Verdict};
+use xcron_core::reason::Reason;
+use xcron_core::target::Target;
+use xcron_core::task::{Life, TaskState, Verdict};
 
 use super::{Sample, cron, key, once, outcome, spec, waiting, wall};
 use crate::history::CallResult;

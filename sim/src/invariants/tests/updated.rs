@@ -1,6 +1,6 @@
 //! Updated tasks, and at-most-once tasks.
 
-use xcron::core::task::{FireKey, LiveFire, Overlap, Phase, Verdict};
+use xcron_core::task::{FireKey, LiveFire, Overlap, Phase, Verdict};
 
 use super::{Sample, attempt, cron, once, op, outcome, query, spec, wall};
 use crate::history::{Answered, Attempt, Call, CallResult, Task};

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use xcron::core::apply::{DueEntry, GroupState, TimerKind};
-use xcron::core::stored;
-use xcron::core::target::Target;
-use xcron::core::task::TaskState;
-use xcron::id::{GroupCount, GroupId, TaskId};
-use xcron::store::GroupMeta;
-use xcron::store::key::{self, Fact, Table};
-use xcron::store::kv::{KvError, ReadKv, Row, Write};
+use xcron_core::apply::{DueEntry, GroupState, TimerKind};
+use xcron_core::stored;
+use xcron_core::target::Target;
+use xcron_core::task::TaskState;
+use xcron_storage::store::GroupMeta;
+use xcron_storage::store::key::{self, Fact, Table};
+use xcron_storage::store::kv::{KvError, ReadKv, Row, Write};
+use xcron_types::id::{GroupCount, GroupId, TaskId};
 
 use super::{cron, good, spec, wall};
 use crate::invariants::{ALL, Commits, low_water, read, story};

@@ -9,7 +9,7 @@ fn variables(pairs: &[(&str, &str)]) -> Result<Variables, CliError> {
 }
 
 fn refusal(pairs: &[(&str, &str)], bucket: &str) -> Option<String> {
-    crate::cli::tls::install_provider();
+    crate::tls::install_provider();
     let opened = variables(pairs).and_then(|variables| variables.open(bucket));
     opened.err().map(|complaint| complaint.text)
 }

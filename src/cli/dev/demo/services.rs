@@ -13,7 +13,7 @@ use hyper::header::CONTENT_TYPE;
 use hyper::{Request, Response};
 use tokio::time::sleep;
 
-use crate::cli::receiver::{Receive, serve};
+use xcron_bench::receiver::{Receive, serve};
 use xcron_client::{Client, JobHeaders, Reporter};
 use xcron_server::node::listen;
 use xcron_types::jobs::{ReportRequest, ReportStatus};
@@ -53,7 +53,7 @@ impl Services {
         let start = || {
             let listener = listen((Ipv4Addr::LOCALHOST, 0).into()).context("cannot listen for callbacks")?;
             let origin = format!("http://{}", listener.local_addr()?);
-            tokio::spawn(serve(listener, Arc::new(service.clone())));
+            tokio::spawn(serve(listener, Arc::new(Endpoint(service.clone()))));
             anyhow::Ok(origin)
         };
         Ok(Self {
@@ -64,14 +64,16 @@ impl Services {
     }
 }
 
-impl Receive for Arc<Service> {
+struct Endpoint(Arc<Service>);
+
+impl Receive for Endpoint {
     async fn receive(&self, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, &'static str> {
         let (head, body) = request.into_parts();
         drop(Limited::new(body, BATCHED_BYTES_MAX).collect().await);
         let (status, body) = match (head.uri.path(), JobHeaders::parse(&head.headers)) {
             ("/clear", Ok(job)) => {
                 let trigger = head.headers.get(TRIGGER).and_then(|trigger| trigger.to_str().ok());
-                tokio::spawn(self.clone().clear(job, trigger.unwrap_or_default().to_owned()));
+                tokio::spawn(self.0.clone().clear(job, trigger.unwrap_or_default().to_owned()));
                 (202, r#"{"accepted": true}"#)
             }
             ("/sync", _) => (500, r#"{"error": "connection pool exhausted", "database": "stock-db"}"#),

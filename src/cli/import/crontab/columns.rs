@@ -39,10 +39,10 @@ const WEEKDAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 
 /// What the user has said of the columns.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::cli::import) struct Columns {
-    pub(in crate::cli::import) has_users: Option<bool>,
+pub(in crate::import) struct Columns {
+    pub(in crate::import) has_users: Option<bool>,
     /// A line with six time fields begins with the second.
-    pub(in crate::cli::import) has_seconds: bool,
+    pub(in crate::import) has_seconds: bool,
 }
 
 pub(super) struct Line<'a> {

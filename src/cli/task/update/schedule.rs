@@ -1,8 +1,8 @@
 //! Fills in what the flags of an update leave out, because the API replaces a schedule as a whole. No I/O.
 
-use crate::cli::exit::usage;
-use crate::cli::task::definition::Reset;
-use crate::cli::task::schedule::zone;
+use crate::exit::usage;
+use crate::task::definition::Reset;
+use crate::task::schedule::zone;
 use xcron_core::schedule::split_timezone;
 use xcron_types::json::Timestamp;
 use xcron_types::task::{Schedule, ScheduleEntry};

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hickory_resolver::proto::rr::Name;
+use hickory_proto::rr::Name;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use tokio::sync::OnceCell;

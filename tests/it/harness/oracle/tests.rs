@@ -25,6 +25,7 @@ fn oracle() -> Oracle {
 
 fn arrival(after_due_ms: i64, generation: u64) -> Arrival {
     Arrival {
+        query: String::new(),
         path: "/ok".to_owned(),
         task: "t".to_owned(),
         fire: "f".to_owned(),

@@ -5,8 +5,8 @@ use std::io::Write;
 use std::net::UdpSocket;
 use std::process::Command;
 
-use hickory_resolver::proto::op::{Message, MessageType, ResponseCode};
-use hickory_resolver::proto::rr::{RData, Record, RecordType};
+use hickory_proto::op::{Message, MessageType, ResponseCode};
+use hickory_proto::rr::{RData, Record, RecordType};
 
 use super::*;
 

@@ -1,0 +1,36 @@
+#!/usr/bin/env bash
+# The checks that need more than Rust: lints, dependencies, SDKs, generated clients, the Go and Java receivers, and the dashboard in a browser.
+# doc/testing.md lists their tools. It never changes the working tree. Runs from any directory.
+set -euo pipefail
+# `scripts/test.sh full` sources this file, and has one closing line for all steps.
+if [ "${BASH_SOURCE[0]}" = "$0" ]; then
+    [ $# = 0 ] || { echo 'usage: scripts/check.sh' >&2 && exit 2; }
+    cd "$(dirname "$0")/.."
+    source scripts/steps.sh
+fi
+CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+export CARGO_TARGET_DIR
+
+dependencies() {
+    command -v cargo-deny >/dev/null || { echo 'NOT RUN: cargo-deny is not installed' && return; }
+    cargo deny --locked check licenses sources || return
+    # Without a network, the advisories that were fetched last are used.
+    timeout 20 cargo deny fetch db 2>/dev/null || compgen -G "${CARGO_HOME:-$HOME/.cargo}/advisory-dbs/*/crates" >/dev/null ||
+        { echo 'NOT RUN: the advisories cannot be fetched' && return; }
+    cargo deny --locked check --disable-fetch advisories
+}
+
+# As in scripts/test.sh, so that it is built only once.
+it=(cargo test --locked --workspace --config scripts/fast-engine.toml --test it)
+required_step 'build' "${it[@]}" --no-run
+
+# These often wait for registries and elections, so they run side by side, and the lints get the time that they leave.
+for check in clients sdk-python sdk-typescript dashboard; do
+    in_background step "$check" "scripts/$check.sh" "$CARGO_TARGET_DIR/debug/xcron"
+done
+in_background step 'receivers, and pages while nodes die' "${it[@]}" -- receivers:: pages::in_browser::
+step 'format' cargo fmt --all -- --check
+step 'scripts: lint' scripts/lint.sh
+step 'dependencies' dependencies
+step 'lint' nice -n 5 cargo clippy --locked --workspace --all-targets --all-features -- -D warnings
+finish

@@ -1,0 +1,307 @@
+//! The command line. Each command has a file or folder, which parses its flags and calls the library.
+//!
+//! `exit.rs` has the exit codes, `online.rs` the connection to a node, and `output.rs` the output formats.
+//!
+//! `cargo install` does not optimise this crate, nor the generic and `async` functions that it calls. So work on many tasks or bytes
+//! belongs in a plain function of another crate (doc/decisions/039-profiles.md).
+
+mod alert;
+mod apply;
+mod backup;
+mod bench;
+mod calendar;
+mod channel;
+mod check;
+mod clock;
+mod cluster;
+mod config;
+mod cron;
+mod dev;
+mod doctor;
+mod exit;
+mod export;
+mod flow;
+mod forecast;
+mod import;
+mod listen;
+mod logging;
+mod namespace;
+mod online;
+mod output;
+mod process;
+mod profile;
+mod recover;
+mod runs;
+mod secret;
+mod serve;
+mod shell;
+mod signals;
+mod stats;
+mod systemd;
+mod task;
+mod terminal;
+mod tls;
+mod token;
+mod worker;
+
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use clap::error::{ContextKind, ContextValue};
+use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
+
+use xcron_runtime::clock::SystemClock;
+
+pub use xcron_bench::receiver;
+
+/// Exit code for invalid flags or settings. clap uses the same one.
+const EXIT_USAGE: u8 = 2;
+
+/// A timer service: create a task on any node, and the cluster sends its callback when it is due.
+#[derive(Debug, Parser)]
+#[command(name = "xcron", version = xcron_runtime::version::own(), after_help = EXAMPLES)]
+struct Cli {
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run a node (the default command)
+    #[command(after_help = serve::EXAMPLES)]
+    Serve(serve::Args),
+    /// Create, list, show, update, pause, run and delete tasks
+    Task(task::Args),
+    /// List the runs of all tasks: those in progress, then the finished ones, newest first
+    Runs(runs::Args),
+    /// Count the runs of the last 7 days, by verdict and time
+    Stats(stats::Args),
+    /// Benchmark a cluster: create tasks, receive their callbacks, report throughput and lateness
+    Bench(xcron_bench::BenchArgs),
+    /// Preview the run times of a cron expression
+    Cron(cron::CronArgs),
+    /// Inspect and manage a cluster and its nodes
+    Cluster(cluster::Args),
+    /// Save and switch between connection profiles
+    Profile(profile::Args),
+    /// Create, verify and restore backups
+    Backup(backup::Args),
+    /// Report cluster health as one line and an exit code, for monitoring
+    Check(check::Args),
+    /// Check disk, clock, limits and ports before starting a node; takes the same options as `serve`
+    Doctor(xcron_server::config::Flags),
+    /// Export the tasks of a cluster or data directory as NDJSON
+    Export(export::Args),
+    /// Forecast the callbacks of the next 24 hours
+    Forecast(forecast::Args),
+    /// Import tasks from an export, a crontab or dkron; existing tasks are not changed
+    Import(import::Args),
+    /// Rebuild a cluster from a surviving data directory after a permanent loss of quorum
+    Recover(recover::Args),
+    /// Show a node's time, accept a jump of its clock, or advance the test clock
+    Clock(clock::Args),
+    /// Run a local playground cluster, with a receiver that prints every callback
+    Dev(dev::Args),
+    /// Run a test receiver that prints every callback
+    Listen(listen::Args),
+    /// Run the commands in a file as long jobs
+    Worker(worker::Args),
+    /// Print the secret that receivers use to verify callback signatures
+    Secret(secret::Args),
+    /// Show how the cluster differs from a file of tasks, calendars, flows, channels and alert rules
+    Plan(apply::PlanArgs),
+    /// Make the cluster match such a file
+    Apply(apply::ApplyArgs),
+    /// Set up the business days that schedules can follow
+    Calendar(calendar::Args),
+    /// Rate-limit or pause the callbacks of a group of tasks
+    Flow(flow::Args),
+    /// Set up and test the chats, webhooks and mailboxes that alerts are sent to
+    Channel(channel::Args),
+    /// Choose which failures and delays are sent to which channels
+    Alert(alert::Args),
+    /// Manage namespace quotas
+    Namespace(namespace::Args),
+    /// Create, list and revoke API tokens
+    Token(token::Args),
+    /// Show or check settings
+    Config(config::Args),
+    /// Generate shell completions
+    Completion(shell::Completion),
+    /// Generate man pages
+    Man(shell::Man),
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  xcron                                     run a node: API on 127.0.0.1:8000, data in ./xcron-data
+  xcron serve --listen 127.0.0.1:9000       run it on another port
+  xcron serve --config xcron.toml           run it with settings from a file
+  xcron dev                                 run a local three-node cluster
+  xcron listen                              print every callback received
+  xcron task create --after 5s --to URL     send a callback in five seconds
+  xcron task list                           list tasks
+  xcron cron next '0 8 * * MON-FRI'         preview a cron expression
+  xcron config show                         show each setting, its value and its source
+  xcron bench --tasks 1000                  benchmark the local node
+
+Exit codes:
+  0 success, 1 failure, 2 invalid usage, 3 not found, 4 conflict,
+  5 unavailable or result unknown, 6 unauthorized, 7 rate limited";
+
+/// Runs the command in `arguments`. The first argument is the name of the program.
+pub fn run(arguments: impl IntoIterator<Item = OsString>) -> anyhow::Result<ExitCode> {
+    let arguments: Vec<OsString> = arguments.into_iter().collect();
+    let command = match parse(&arguments) {
+        Ok(command) => command,
+        Err(error) => return usage(error, &arguments),
+    };
+    match start(command) {
+        // With --curl there is nothing more to do.
+        Err(error) if online::is_only_printed(&error) => Ok(ExitCode::SUCCESS),
+        ended => ended,
+    }
+}
+
+fn start(command: Command) -> anyhow::Result<ExitCode> {
+    match command {
+        Command::Serve(args) => serve::run(args),
+        Command::Task(args) => task::run(args),
+        Command::Runs(args) => runs::run(&args),
+        Command::Stats(args) => stats::run(&args),
+        Command::Bench(args) => bench::run(args, Arc::new(SystemClock::default())),
+        Command::Cron(args) => {
+            let clock = SystemClock::default();
+            Ok(cron::run(args, &clock, &mut terminal::out(), &mut terminal::errors()))
+        }
+        Command::Cluster(args) => cluster::run(args),
+        Command::Profile(args) => profile::run(args),
+        Command::Backup(args) => backup::run(args),
+        Command::Check(args) => check::run(&args),
+        Command::Doctor(flags) => doctor::run(flags),
+        Command::Export(args) => export::run(args),
+        Command::Forecast(args) => forecast::run(&args),
+        Command::Import(args) => import::run(&args, &SystemClock::default()),
+        Command::Recover(args) => recover::run(args),
+        Command::Clock(args) => clock::run(&args),
+        Command::Dev(args) => dev::run(&args),
+        Command::Listen(args) => listen::run(args, SystemClock::default()),
+        Command::Worker(args) => worker::run(&args, Arc::new(SystemClock::default())),
+        Command::Secret(args) => secret::run(&args),
+        Command::Plan(args) => apply::plan(&args),
+        Command::Apply(args) => apply::apply(&args),
+        Command::Calendar(args) => calendar::run(args),
+        Command::Flow(args) => flow::run(args),
+        Command::Channel(args) => channel::run(args),
+        Command::Alert(args) => alert::run(args),
+        Command::Namespace(args) => namespace::run(args),
+        Command::Token(args) => token::run(args),
+        Command::Config(args) => config::run(args),
+        Command::Completion(args) => args.run(definition()).map(|()| ExitCode::SUCCESS),
+        Command::Man(args) => args.run(definition()).map(|()| ExitCode::SUCCESS),
+    }
+}
+
+/// All commands and their options.
+fn definition() -> clap::Command {
+    with_conventions(Cli::command())
+}
+
+/// Applies what holds for every command: `ls` means `list`, `--tz` means `--timezone`, and global options have their own heading.
+fn with_conventions(command: clap::Command) -> clap::Command {
+    let option = |option: Arg| match option.get_long() {
+        _ if option.is_global_set() => option.help_heading("Global options"),
+        Some("timezone") => option.visible_alias("tz"),
+        Some("tz") => option.visible_alias("timezone"),
+        _ => option,
+    };
+    let alias = (command.get_name() == "list").then_some("ls");
+    (command.visible_aliases(alias))
+        .mut_args(option)
+        .mut_subcommands(with_conventions)
+}
+
+/// Without a command, `serve` runs. It is parsed from no arguments, so that environment variables apply.
+fn parse(arguments: &[OsString]) -> Result<Command, clap::Error> {
+    match Cli::from_arg_matches(&definition().try_get_matches_from(arguments)?)?.command {
+        Some(command) => Ok(command),
+        None => Ok(Command::Serve(serve::Args::parse_from_environment()?)),
+    }
+}
+
+/// Prints help (exit code 0) or an error in the arguments (exit code 2).
+fn usage(mut error: clap::Error, arguments: &[OsString]) -> anyhow::Result<ExitCode> {
+    name_variable(&mut error, arguments);
+    if error.use_stderr() {
+        // It repeats the wrong argument, which a script may have taken from a task.
+        complain(error.render().to_string().trim_end());
+    } else {
+        unless_closed(error.print())?;
+    }
+    // For a monitor, 2 would mean that the cluster is down.
+    if error.use_stderr() && arguments.get(1).is_some_and(|command| command == "check") {
+        return Ok(ExitCode::from(check::Level::Unknown as u8));
+    }
+    Ok(ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(EXIT_USAGE)))
+}
+
+/// If an invalid value came from a variable of the environment, names the variable. clap always names the flag.
+fn name_variable(error: &mut clap::Error, arguments: &[OsString]) {
+    let Some(ContextValue::String(argument)) = error.get(ContextKind::InvalidArg) else {
+        return;
+    };
+    let flag = argument.split_whitespace().next().unwrap_or_default().to_owned();
+    let is_flag = |given: &OsString| {
+        let given = given.to_string_lossy();
+        given == flag || given.strip_prefix(&flag).is_some_and(|rest| rest.starts_with('='))
+    };
+    let Some(name) = flag.strip_prefix("--").filter(|_| !arguments.iter().any(is_flag)) else {
+        return;
+    };
+    let variable = format!("XCRON_{}", name.replace('-', "_").to_uppercase());
+    if std::env::var_os(&variable).is_some() {
+        error.insert(ContextKind::InvalidArg, ContextValue::String(variable));
+    }
+}
+
+/// Prints to stdout. A closed pipe is not an error: `head` closes it.
+fn print(text: &str) -> io::Result<()> {
+    let mut stdout = terminal::out();
+    unless_closed(stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()))
+}
+
+/// Prints to stderr. Errors are ignored: nothing else could report them.
+fn complain(text: &str) {
+    let _ = writeln!(terminal::errors(), "{text}");
+}
+
+/// Prints an error, and returns the exit code that it has.
+pub fn report(error: &anyhow::Error) -> ExitCode {
+    let (text, code) = exit::explain(error);
+    complain(&text);
+    code
+}
+
+fn unless_closed(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_well_formed() {
+        definition().debug_assert();
+    }
+
+    #[test]
+    fn no_command_means_serve() {
+        assert!(matches!(parse(&["xcron".into()]), Ok(Command::Serve(_))));
+    }
+}
