@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
-import { after, before, test } from "node:test";
+import { after, afterEach, before, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import axe from "axe-core";
 import { chromium } from "playwright-core";
@@ -42,7 +42,6 @@ function story(name, steps) {
     const click = (locator) => (assert.ok(++clicks <= 3, "more than three clicks"), locator.first().click());
     const sees = (selector, hasText) => page.locator(selector, { hasText }).first().waitFor();
     await steps({ page, click, sees, link: (name) => page.getByRole("link", { name, exact: true }) });
-    await page.context().close();
   });
 }
 
@@ -56,11 +55,15 @@ before(async () => {
   dev.stdout.resume();
   await until("the clearing runs", async () => (await api("/v1/tasks/clearing")).running?.[0].trigger === "manual");
   await until("the stock sync fails", async () => (await api("/v1/tasks/stock-sync")).health === "failing");
-  browser = await chromium.launch({ executablePath: BROWSER });
 });
 
+// Each test has its own browser, so a crash fails only that test.
+beforeEach(async () => {
+  browser = await chromium.launch({ executablePath: BROWSER });
+});
+afterEach(() => browser?.close());
+
 after(async () => {
-  await browser?.close();
   if (dev.kill()) await once(dev, "close");
 });
 
@@ -99,7 +102,6 @@ test("axe finds nothing serious, and no page is wider than a phone", async () =>
     await page.click("[value=zh]");
     for (const [name, [path, prepare]] of Object.entries(STATES)) await page.goto(path), await prepare?.(page), await save(`zh-${name}`);
   }
-  await page.context().close();
   assert.deepEqual(faults, []);
 });
 
@@ -167,7 +169,6 @@ test("a new schedule names the retry that it cancels, and the run then says so",
   await page.goto(run);
   assert.match(await page.locator("h1").innerText(), /Cancelled/);
   assert.equal(await retry.count(), 0);
-  await page.context().close();
 });
 
 test("a rejected field has the focus and the reason", async () => {
@@ -176,7 +177,6 @@ test("a rejected field has the focus and the reason", async () => {
   await page.getByRole("button", { name: "Create task" }).click();
   await page.locator("[name=url][aria-invalid]:focus").waitFor();
   assert.match(await page.locator("#about-url").innerText(), /“URL”/);
-  await page.context().close();
 });
 
 test("the browser asks before it leaves unsaved changes", async () => {
@@ -186,15 +186,17 @@ test("the browser asks before it leaves unsaved changes", async () => {
   await page.getByLabel("Sat", { exact: true }).click();
   const asked = page.waitForEvent("dialog");
   await page.close({ runBeforeUnload: true });
-  assert.equal((await asked).type(), "beforeunload");
-  await page.context().close();
+  const dialog = await asked;
+  // Chromium may crash if a page goes away while its dialog is open.
+  await dialog.dismiss();
+  assert.equal(dialog.type(), "beforeunload");
+  assert.equal(await page.getByLabel("Sat", { exact: true }).isChecked(), false);
 });
 
 test("an alert rule for an unknown task is saved with a warning", async () => {
   const page = await open("/alerts/rule?name=typo&tasks=claering");
   await page.getByRole("button", { name: "Save" }).click();
   await page.getByText("the rule names a task that does not exist").waitFor();
-  await page.context().close();
 });
 
 test("the keyboard finds a task, and a dialog asks before it is skipped", async () => {
@@ -215,7 +217,6 @@ test("the keyboard finds a task, and a dialog asks before it is skipped", async 
   await dialog.getByRole("button", { name: "Skip run" }).press("Enter");
   await page.getByText("Next run skipped.").waitFor();
   assert.notEqual(await next(), due);
-  await page.context().close();
 });
 
 test("times are in the browser's zone, or in UTC on request", async () => {
@@ -225,7 +226,6 @@ test("times are in the browser's zone, or in UTC on request", async () => {
   await page.getByTitle("Time zone").click();
   await page.getByRole("button", { name: "UTC", exact: true }).click();
   await row.getByText("01:00:00").waitFor();
-  await page.context().close();
 });
 
 test("without script, pages can be read and an action asks first", async () => {
@@ -238,7 +238,6 @@ test("without script, pages can be read and an action asks first", async () => {
   await page.getByRole("button", { name: "Menu" }).click();
   await page.getByRole("link", { name: "Runs", exact: true }).click();
   await page.locator("#failures").getByText("connection pool exhausted").waitFor();
-  await page.context().close();
 });
 
 test("a dead node ranks above a failing task, and its problems are in Chinese too", async () => {
@@ -251,7 +250,6 @@ test("a dead node ranks above a failing task, and its problems are in Chinese to
   await page.locator(".problems", { hasText: "已降级" }).waitFor();
   assert.doesNotMatch(await page.locator(".problems").innerText(), /[a-z]{3,} [a-z]{2,} [a-z]{2,}/);
   if (SCREENSHOTS) await page.screenshot({ path: `${SCREENSHOTS}/zh-cluster-node-down.png` });
-  await page.context().close();
 });
 
 test("no script has failed, and none has broken the content security policy", () => assert.deepEqual(complaints, []));
