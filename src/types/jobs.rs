@@ -68,6 +68,70 @@ pub struct ReportResponse {
     pub late: bool,
 }
 
+/// A heartbeat of a long job, or its outcome.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(deny_unknown_fields, rename = "ReportRequest")]
+#[non_exhaustive]
+pub struct ClaimedReport {
+    /// Whether the job is running, has succeeded or has failed.
+    pub status: ReportStatus,
+    /// How much of the job is done, from 0 to 1. If omitted, the last value stays.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 1))]
+    pub progress: Option<f64>,
+    /// A line for people, of at most 1 KiB. If a heartbeat omits it, the last one stays.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = JOB_MESSAGE_BYTES_MAX))]
+    pub message: Option<String>,
+    /// The job's output, at most 16 KiB. Not allowed in a heartbeat.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = JOB_OUTPUT_BYTES_MAX))]
+    pub output: Option<String>,
+    /// A random text that is the same in all reports of one execution. The first claimant may run the job; all others are told to cancel.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(pattern("^[A-Za-z0-9_-]{1,64}$"))]
+    pub claimant: Option<String>,
+    /// With `failed`: some or all of the work may be done, so the job is not rerun automatically.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub in_doubt: Option<bool>,
+}
+
+impl From<ReportRequest> for ClaimedReport {
+    fn from(report: ReportRequest) -> Self {
+        Self {
+            status: report.status,
+            progress: report.progress,
+            message: report.message,
+            output: report.output,
+            claimant: None,
+            in_doubt: None,
+        }
+    }
+}
+
+/// The response to a report.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ReportResponse")]
+#[non_exhaustive]
+pub struct ClaimResponse {
+    /// The job should stop, or not start: its run was cancelled, has exceeded its timeout, or belongs to another claimant.
+    pub cancel: bool,
+    /// The job had already ended in another way, which this report does not change. Absent if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub late: bool,
+    /// A fencing token for the winner of a claim. It rises with each claim of the task, also after a restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fence: Option<u64>,
+}
+
+impl ClaimResponse {
+    /// `response`, with the fencing token of a claim that was won.
+    pub fn new(response: ReportResponse, fence: Option<u64>) -> Self {
+        let ReportResponse { cancel, late } = response;
+        Self { cancel, late, fence }
+    }
+}
+
 /// A run whose job a receiver has accepted, and that has no outcome yet.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RunningJob {

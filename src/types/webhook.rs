@@ -77,6 +77,9 @@ headers! {
 /// The header of a test call, which no run has. Its value is `true`.
 pub const TEST: &str = "xcron-test";
 
+/// How the [`ID`] of a test call begins. Unlike [`TEST`], it is signed.
+pub const TEST_ID_PREFIX: &str = "7e577e577e577e57";
+
 headers! {
     /// The names and descriptions of the response headers with which a receiver controls xcron.
     RESPONSE_HEADERS:
