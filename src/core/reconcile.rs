@@ -6,6 +6,7 @@
 //! These rules hold for every step, whatever nodes fail and however often the plan changes:
 //! - no step begins while a change of members is unfinished, or while a majority of the voters is not alive;
 //! - only a learner that is alive and caught up becomes a voter, and a majority of the new voters is alive and caught up;
+//! - a live voter keeps its vote while a dead one votes, even if it drains. A node that joins replaces the dead one first;
 //! - a leader never removes its own vote. It transfers leadership, and its successor removes the vote;
 //! - the number of voters is odd, with one exception: a single voter is replaced by way of two, so that leadership can be
 //!   transferred and no election timeout passes without a leader. While there are two, both are needed. So the next two steps
@@ -122,10 +123,9 @@ impl<'a> View<'a> {
         let alive = members(&|replica| replica.is_alive || is_me(replica));
         let draining = members(&|replica| replica.is_draining);
         let planned_voters = situation.planned.iter().take(situation.planned_voters).copied();
-        let mut wanted: BTreeSet<NodeId> = planned_voters.clone().collect();
-        let joining = planned_voters
-            .filter(|node| !voters.contains(node) && ready.contains(node) && !draining.contains(node))
-            .collect();
+        let mut wanted: BTreeSet<NodeId> = planned_voters.collect();
+        let can_join = |node: &NodeId| !voters.contains(node) && ready.contains(node) && !draining.contains(node);
+        let able = situation.planned.iter().copied().filter(can_join);
         let mut others: Vec<NodeId> = voters.iter().copied().filter(|node| *node != situation.me).collect();
         others.sort_by_key(|node| (alive.contains(node), ready.contains(node), *node));
         // If the plan has fewer nodes than the group has voters that stay, the planning node does not know all of them yet.
@@ -135,13 +135,15 @@ impl<'a> View<'a> {
         let kept = std::iter::once(situation.me)
             .chain(others.iter().rev().copied())
             .filter(is_kept);
-        for node in kept {
+        let (live, dead): (Vec<NodeId>, Vec<NodeId>) = kept.partition(|node| alive.contains(node));
+        for node in live.into_iter().chain(able.clone()).chain(dead) {
             // Without a plan there is no step.
             if wanted.is_empty() || wanted.len() >= least {
                 break;
             }
             wanted.insert(node);
         }
+        let joining = able.filter(|node| wanted.contains(node)).collect();
         Self {
             situation,
             learners: members(&|replica| !replica.is_voter),
@@ -170,11 +172,14 @@ impl<'a> View<'a> {
         let are_too_many =
             now > wanted && leaving.len() >= 2 && (are_all_wanted_in || !self.alive.contains(&leaving[1]));
         let too_many = are_too_many.then(|| self.changed(&[], &leaving[..2])).flatten();
-        let is_replaced = !joining.is_empty() && !leaving.is_empty();
         let replaced = || {
-            is_replaced
-                .then(|| self.changed(&joining[..1], &leaving[..1]))
-                .flatten()
+            let (joins, leaves) = (joining.first()?, leaving.first()?);
+            // The plan may still count on the dead voter. Then it stays a learner, and gets a vote again if it returns.
+            let dead = leaving
+                .iter()
+                .chain(&self.others)
+                .find(|node| !self.alive.contains(node));
+            self.changed(&[*joins], &[*dead.unwrap_or(leaves)])
         };
         let are_too_few = now < wanted && joining.len() >= 2;
         let too_few = || are_too_few.then(|| self.changed(&joining[..2], &[])).flatten();
@@ -188,6 +193,9 @@ impl<'a> View<'a> {
         let mut after = self.voters.clone();
         after.extend(joins);
         after.retain(|node| !leaves.contains(node));
+        if leaves.iter().any(|node| self.alive.contains(node)) && !after.is_subset(&self.alive) {
+            return None;
+        }
         let change = Change {
             before: &self.voters,
             after: &after,

@@ -205,7 +205,11 @@ impl Model {
             .planned
             .iter()
             .take(self.planned_voters)
-            .any(|node| removed.contains(node));
+            .any(|node| self.alive(&removed).contains(node));
+        assert!(
+            self.alive(&removed).is_empty() || voters.is_disjoint(&self.dead),
+            "a live voter is demoted while a dead one votes: {self:?} to {voters:?}"
+        );
         assert!(!are_wanted || was_even, "{self:?} to {voters:?}");
         assert!(added.len().max(removed.len()) <= 2 && (added.is_empty() || removed.len() <= 1));
     }
@@ -388,6 +392,20 @@ fn a_dead_member_is_waited_for_and_does_not_count_as_ready() {
 }
 
 #[test]
+fn a_new_node_takes_the_vote_of_a_dead_one_that_the_plan_still_has() {
+    let mut model = case(&[1, 2, 3], &[4], &[1, 3, 4], 3).model();
+    model.dead.insert(3);
+    assert_eq!(model.step(), set_voters(&[1, 2, 4], &[3]));
+}
+
+#[test]
+fn a_planned_learner_takes_the_vote_of_a_lost_node() {
+    let mut model = case(&[1, 2, 3, 4, 5], &[6], &[1, 2, 3, 6, 4], 3).model();
+    model.dead = [4, 5].into();
+    assert_eq!(model.step(), set_voters(&[1, 2, 3, 5, 6], &[4]));
+}
+
+#[test]
 fn the_number_of_voters_falls_only_for_nodes_that_drain() {
     // A plan that does not contain a node does not lower the number of voters.
     let forgotten = Model {
@@ -416,8 +434,8 @@ fn the_number_of_voters_falls_only_for_nodes_that_drain() {
     one_away.learners.insert(4);
     assert_eq!(
         one_away.step(),
-        set_voters(&[1, 2, 4], &[3]),
-        "one node replaces the one that leaves"
+        set_voters(&[1, 3, 4], &[2]),
+        "the dead voter is replaced before the one that drains"
     );
 
     // A leader that drains leaves when it has nothing else to do, even while another node is away.
