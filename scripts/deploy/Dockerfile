@@ -13,6 +13,6 @@ USER 65532:65532
 ENV XCRON_DATA=/var/lib/xcron XCRON_LISTEN=0.0.0.0:8000 XCRON_METRICS_LISTEN=0.0.0.0:9100
 VOLUME /var/lib/xcron
 EXPOSE 8000 8100 8100/udp 9100
-HEALTHCHECK --interval=10s --start-period=60s CMD xcron check --ready --api 127.0.0.1:9100 || exit 1
+HEALTHCHECK --interval=10s --start-period=60s CMD xcron check --ready --scope node --api 127.0.0.1:9100 || exit 1
 ENTRYPOINT ["xcron"]
 CMD ["serve"]

@@ -25,7 +25,7 @@ x-node: &node
 services:
   node1:
     <<: *node
-    command: serve --peer-listen 172.29.81.11:8100
+    command: serve --name node1 --peer-listen 172.29.81.11:8100
     networks:
       default:
         ipv4_address: 172.29.81.11
@@ -33,7 +33,7 @@ services:
     volumes: ["node1:/var/lib/xcron"]
   node2:
     <<: *node
-    command: serve --peer-listen 172.29.81.12:8100
+    command: serve --name node2 --peer-listen 172.29.81.12:8100
     networks:
       default:
         ipv4_address: 172.29.81.12
@@ -41,7 +41,7 @@ services:
     volumes: ["node2:/var/lib/xcron"]
   node3:
     <<: *node
-    command: serve --peer-listen 172.29.81.13:8100
+    command: serve --name node3 --peer-listen 172.29.81.13:8100
     networks:
       default:
         ipv4_address: 172.29.81.13

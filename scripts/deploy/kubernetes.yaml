@@ -67,6 +67,10 @@ spec:
         - name: xcron
           image: xcron:0.3.0
           env:
+            # A pod that returns with an empty volume replaces the node that had its name.
+            - name: XCRON_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
             - name: POD_IP
               valueFrom:
                 fieldRef: {fieldPath: status.podIP}
@@ -87,7 +91,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
+            httpGet: {path: "/readyz?scope=node", port: metrics}
             periodSeconds: 2
           # No limit on the processor: a throttled leader loses its lease.
           resources:

@@ -90,6 +90,8 @@ pub struct Host {
     is_excused: bool,
     /// The number of replicas that it is started with.
     pub replicas: u8,
+    /// The name that it is started with; empty for none.
+    pub name: String,
     common: Common,
     /// Number of starts of its process.
     runs: u64,
@@ -133,6 +135,7 @@ impl Host {
             is_paused: false,
             is_excused: false,
             replicas: common.config.replicas,
+            name: String::new(),
             common,
             runs: 0,
             process: None,
@@ -195,6 +198,7 @@ impl Host {
         let clock = Arc::new(NodeClock::new(common.origin, began, timeline, self.skew_ms.clone()));
         let mut config = common.config.clone();
         config.replicas = self.replicas;
+        config.name.clone_from(&self.name);
         config.listen = net::address(self.index, API_PORT);
         // Its clients need no token, and may have one.
         config.allow_remote = true;
@@ -382,6 +386,7 @@ async fn life(parts: Parts, is_ready: Arc<AtomicBool>, stopped: oneshot::Receive
             metrics: from.metrics,
             deliver,
             messenger: channels,
+            watchdog: None,
             identity: bootstrapped.identity,
             log: LogWorld {
                 files: Arc::new(mount.clone()),

@@ -71,6 +71,8 @@ pub enum Act {
     RestoreBackup(usize),
     /// Sets the number of replicas for its next start.
     Replicas(usize, u8),
+    /// Sets the name for its next start.
+    Name(usize, String),
 }
 
 /// The visible state of a node.

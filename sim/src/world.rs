@@ -276,6 +276,7 @@ impl World {
                     self.start(node, &join);
                 }
             }
+            Act::Name(node, name) => self.hosts[node].name = name,
             Act::Replicas(node, replicas) => self.hosts[node].replicas = replicas,
             Act::Stop(node) => self.hosts[node].stop(),
             Act::Kill(node) => self.hosts[node].kill(),

@@ -25,6 +25,9 @@ pub(super) struct Args {
     /// Only check that this node is ready; needs no token
     #[arg(long)]
     ready: bool,
+    /// With --ready: 'node' checks /readyz?scope=node, as a container's health check should
+    #[arg(long, requires = "ready", value_parser = ["cluster", "node"])]
+    scope: Option<String>,
     #[command(flatten)]
     online: Online,
 }
@@ -50,7 +53,11 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
 
 async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
     api.refuse_curl()?;
-    api.sdk().ready().raw().await?;
+    let mut ready = api.sdk().ready();
+    if let Some(scope) = &args.scope {
+        ready = ready.param("scope", scope);
+    }
+    ready.raw().await?;
     if args.ready {
         return Ok((Level::Ok, "the node is ready".to_owned()));
     }

@@ -13,7 +13,7 @@ use crate::exit::usage;
 use crate::online::{Api, Online};
 use crate::output::{Form, Show};
 use crate::{complain, print};
-use xcron_types::cluster::SetReplicas;
+use xcron_types::cluster::{NamedStatus, SetReplicas};
 
 pub(super) use tables::nodes_table;
 
@@ -34,7 +34,7 @@ Examples:
   xcron cluster status
   xcron cluster status --api http://10.0.0.1:8000 --groups
   xcron cluster verify
-  xcron cluster drain 9f3a0c1d5e7b2a48 --wait
+  xcron cluster drain xcron-2 --wait
   xcron cluster remove 5c01d2e7 --wait
   xcron cluster replicas 5
   xcron cluster moves";
@@ -57,7 +57,7 @@ enum Command {
     Verify,
     /// Move a node's replicas to the other nodes, then stop it
     Drain {
-        /// The node's id, or a unique prefix of it
+        /// The node's name, its id, or a unique prefix of its id
         #[arg(value_name = "NODE")]
         node: String,
         /// Show progress until the node has left; point --api at a different node
@@ -66,7 +66,7 @@ enum Command {
     },
     /// Permanently remove a dead node, and replace its replicas now
     Remove {
-        /// The node's id, or a unique prefix of it
+        /// The node's name, its id, or a unique prefix of its id
         #[arg(value_name = "NODE")]
         node: String,
         /// Wait until all its replicas are replaced
@@ -117,17 +117,17 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 async fn status(api: &Api, show: Show, groups: bool) -> anyhow::Result<()> {
-    let (request, form) = (api.sdk().cluster(), show.form());
+    let (request, form) = (api.sdk().cluster_with_names(), show.form());
     if matches!(form, Form::Json | Form::Yaml) {
         return show.one(&request.raw().await?.body, "cluster");
     }
-    let status = request.await?;
+    let NamedStatus { status, names, .. } = request.await?;
     if form == Form::Id {
         let ids = status.nodes.iter().map(|node| format!("{}\n", node.id));
         return Ok(print(&ids.collect::<String>())?);
     }
     let is_wide = form == Form::Wide;
-    print(&nodes_table(&status, is_wide))?;
+    print(&nodes_table(&status, &names, is_wide))?;
     print(&tables::builds(&status))?;
     if groups || is_wide {
         print(&tables::GROUPS.render(status.groups, is_wide))?;

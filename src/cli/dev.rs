@@ -284,7 +284,7 @@ impl Dev {
     }
 
     async fn status(&mut self) -> anyhow::Result<String> {
-        let table = cluster::nodes_table(&self.cluster().await?, false);
+        let table = cluster::nodes_table(&self.cluster().await?, &[].into(), false);
         Ok(format!("{table}{}\n", self.summary()))
     }
 

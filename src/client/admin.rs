@@ -124,6 +124,11 @@ impl Client {
         self.request(Method::GET, "/v1/cluster")
     }
 
+    /// Like [`Self::cluster`], with the names of the nodes.
+    pub fn cluster_with_names(&self) -> Request<xcron_types::cluster::NamedStatus> {
+        self.cluster().decode_as()
+    }
+
     /// Reads the recent load of the cluster.
     pub fn activity(&self) -> Request<Activity> {
         self.request(Method::GET, "/v1/activity")
@@ -139,12 +144,12 @@ impl Client {
         self.request(Method::POST, "/v1/cluster/init").node_local()
     }
 
-    /// Moves all replicas off a node, which then leaves the cluster.
+    /// Moves all replicas off a node, which then leaves the cluster. `id` may be its name.
     pub fn drain_node(&self, id: &str) -> Request<NodeDraining> {
         self.request(Method::POST, &format!("/v1/cluster/nodes/{}:drain", segment(id)))
     }
 
-    /// Removes a dead node from the cluster.
+    /// Removes a dead node from the cluster. `id` may be its name.
     pub fn remove_node(&self, id: &str) -> Request<NodeRemoved> {
         self.request(Method::DELETE, &format!("/v1/cluster/nodes/{}", segment(id)))
     }

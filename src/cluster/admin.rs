@@ -11,9 +11,11 @@ mod health;
 pub mod init;
 mod links;
 mod metrics;
+mod names;
 mod node_log;
 mod observe;
 mod publish;
+mod readiness;
 mod relay;
 pub mod status;
 pub mod verify;
@@ -46,6 +48,7 @@ use activity::Observation;
 pub use metrics::Metrics;
 pub use node_log::log_nodes;
 pub use observe::{Observing, OwnActivity};
+pub use readiness::Takeover;
 pub use relay::Routes;
 use status::{Answer, ClusterStatus, Report, Request};
 
@@ -152,6 +155,11 @@ pub trait ClusterCalls: Send + Sync + 'static {
     /// The state of the cluster, as this node sees it.
     fn status(&self) -> BoxFuture<'_, ClusterStatus>;
 
+    /// The names of the nodes that have one, by their ids.
+    fn names(&self) -> BTreeMap<String, String> {
+        BTreeMap::new()
+    }
+
     /// State and activity of the cluster, about a second old at most. All who ask in that time share the work.
     fn observe(&self) -> BoxFuture<'_, Arc<Observation>>;
 
@@ -178,6 +186,10 @@ impl ClusterCalls for Cluster {
 
     fn status(&self) -> BoxFuture<'_, ClusterStatus> {
         Box::pin(self.status())
+    }
+
+    fn names(&self) -> BTreeMap<String, String> {
+        names::by_id(&self.0.view.borrow())
     }
 
     fn observe(&self) -> BoxFuture<'_, Arc<Observation>> {
@@ -294,6 +306,7 @@ impl Cluster {
         let (count, copies) = (parts.groups.count(), self.wanted_replicas());
         let mut status = status::picture(parts.cluster, count, &sources, copies, now_ms);
         status.problems.extend(directory.hold_problem());
+        status.problems.extend(names::shared(&view, &status));
         // A replica's own list of members counts only while no leader is known, because it may be outdated.
         let unled = parts.groups.iter().filter(|group| group.leader().is_none());
         let members = unled.flat_map(|group| group.members().members.into_keys());

@@ -8,6 +8,7 @@ mod driver;
 pub mod facts;
 mod health;
 mod metrics;
+mod namesakes;
 mod observe;
 mod readings;
 mod replay;

@@ -1,5 +1,6 @@
 //! `/cluster`: the nodes, the placement of groups and shards, and recent changes. A node can be drained.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use crate::findings::{self, Finding, Remedy};
 use crate::format::{grouped, short, tenths};
 use crate::status::Badge;
 use crate::visit::{PageResult, Visit};
-use xcron_types::cluster::{ClusterStatus, GroupStatus, NodeDisk, NodeStatus};
+use xcron_types::cluster::{ClusterStatus, GroupStatus, NamedStatus, NodeDisk, NodeStatus};
 use xcron_types::limits::SHARDS;
 use xcron_types::tokens::Scope;
 
@@ -24,10 +25,19 @@ const COLOURS: usize = 7;
 struct ClusterPage<'a> {
     v: &'a Visit,
     cluster: ClusterStatus,
+    names: BTreeMap<String, String>,
     findings: Vec<Finding>,
 }
 
 impl ClusterPage<'_> {
+    /// The node's name and the start of its id, which tells it from a namesake that it has replaced.
+    fn label(&self, id: &str) -> String {
+        let start = short(id);
+        self.names
+            .get(id)
+            .map_or_else(|| start.to_owned(), |name| format!("{name} ({start})"))
+    }
+
     fn badge(&self, node: &NodeStatus) -> Badge {
         let v = self.v;
         match node.health.as_str() {
@@ -82,13 +92,16 @@ fn is_moving(group: &GroupStatus) -> bool {
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
-    let cluster = v.api.cluster().param("cached", true).await?;
+    let NamedStatus {
+        status: cluster, names, ..
+    } = v.api.cluster_with_names().param("cached", true).await?;
     let findings = findings::of_cluster(&v, &cluster);
     Ok(v.show(
         v.t("Cluster"),
         &ClusterPage {
             v: &v,
             cluster,
+            names,
             findings,
         },
     ))

@@ -27,6 +27,17 @@ impl Readiness {
     }
 }
 
+/// What only `/readyz?scope=node` depends on.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Belonging {
+    /// Members of the cluster that this node is in contact with, including itself.
+    pub reached: usize,
+    pub members: usize,
+    /// What a node that began empty still waits for.
+    pub awaited: Option<String>,
+}
+
 /// The observations of one check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
@@ -59,12 +70,55 @@ pub struct Observed {
 pub struct Judge {
     unled_since: Option<Duration>,
     has_served: bool,
+    unreached_since: Option<Duration>,
+    /// The last result of [`Self::judge_node`] was that it is ready.
+    is_node_ready: bool,
 }
 
 impl Judge {
     /// The result of a check at `now` (monotonic).
     pub fn judge(&mut self, seen: &Observed, now: Duration) -> Readiness {
         self.unled_since = (seen.unled + seen.unreached > 0).then(|| self.unled_since.unwrap_or(now));
+        let grace = if self.has_served { UNLED_GRACE } else { Duration::ZERO };
+        let is_unled = self.unled_since.is_some_and(|since| now >= since + grace);
+        let readiness = Self::verdict(seen, is_unled.then(|| self.without_leaders(seen)));
+        self.has_served |= readiness == Readiness::Ready;
+        readiness
+    }
+
+    /// The result for `?scope=node`, after [`Self::judge`] has had the same check. Groups that have no leader for anybody do not
+    /// count: no other node would serve them either.
+    pub fn judge_node(&mut self, seen: &Observed, belonging: &Belonging, now: Duration) -> Readiness {
+        self.unreached_since = (seen.unreached > 0).then(|| self.unreached_since.unwrap_or(now));
+        let has_lasted = |since: Option<Duration>| since.is_some_and(|since| now >= since + UNLED_GRACE);
+        let Belonging { reached, members, .. } = *belonging;
+        let trouble = if !has_lasted(self.unled_since) {
+            // An election changes nothing, either way.
+            (self.unled_since.is_some() && !self.is_node_ready).then(|| self.without_leaders(seen))
+        } else if 2 * reached <= members {
+            Some(format!(
+                "this node is in contact with only {reached} of {members} members; {}",
+                self.without_leaders(seen)
+            ))
+        } else if has_lasted(self.unreached_since) {
+            Some(self.without_leaders(&Observed {
+                unled: 0,
+                ..seen.clone()
+            }))
+        } else {
+            (seen.unled == seen.groups).then(|| self.without_leaders(seen))
+        };
+        let awaited = belonging
+            .awaited
+            .as_ref()
+            .map(|what| format!("this node is new: {what}"));
+        let readiness = Self::verdict(seen, trouble.or(awaited));
+        self.is_node_ready = readiness == Readiness::Ready;
+        readiness
+    }
+
+    /// The first reason against the node. `trouble` is the one that concerns other nodes.
+    fn verdict(seen: &Observed, trouble: Option<String>) -> Readiness {
         if let Some(why) = &seen.clock {
             return Readiness::NotReady(why.clone());
         }
@@ -73,9 +127,8 @@ impl Judge {
                 "the store is stalled: log entries are not being applied. Check the disk".to_owned(),
             );
         }
-        let grace = if self.has_served { UNLED_GRACE } else { Duration::ZERO };
-        if self.unled_since.is_some_and(|since| now >= since + grace) {
-            return Readiness::NotReady(self.without_leaders(seen));
+        if let Some(why) = trouble {
+            return Readiness::NotReady(why);
         }
         if seen.lacks_directory {
             return Readiness::NotReady("the node is starting: it has not loaded the cluster directory yet".to_owned());
@@ -84,7 +137,6 @@ impl Judge {
             let reason = "the directory leader is not responding, so this node cannot check tokens";
             return Readiness::NotReady(reason.to_owned());
         }
-        self.has_served = true;
         Readiness::Ready
     }
 
@@ -222,5 +274,62 @@ mod tests {
         };
         assert_eq!(reason_of(&judge.judge(&held, Duration::ZERO)), "the clock");
         assert_eq!(judge.judge(&seen(0), Duration::ZERO), Readiness::Ready);
+    }
+
+    /// The reasons of `?scope=node` at the start, and when the same has been seen for a while.
+    fn node_reasons(seen: &Observed, reached: usize, awaited: Option<&str>) -> [String; 2] {
+        let belonging = Belonging {
+            reached,
+            members: 4,
+            awaited: awaited.map(str::to_owned),
+        };
+        let mut judge = Judge::default();
+        [Duration::ZERO, UNLED_GRACE].map(|now| {
+            judge.judge(seen, now);
+            reason_of(&judge.judge_node(seen, &belonging, now)).to_owned()
+        })
+    }
+
+    #[test]
+    fn the_node_scope_ignores_groups_that_stay_without_a_leader() {
+        assert_eq!(
+            node_reasons(&seen(3), 3, None),
+            ["the node is starting: no leader for 3 of 32 groups", "ready"]
+        );
+    }
+
+    #[test]
+    fn the_node_scope_fails_for_what_is_wrong_with_this_node() {
+        for (seen, reached, awaited, part) in [
+            (seen(3), 2, None, "only 2 of 4 members"),
+            (seen(32), 3, None, "no leader for 32 of 32"),
+            (
+                Observed {
+                    unreached: 1,
+                    ..seen(3)
+                },
+                3,
+                None,
+                "no TCP connection",
+            ),
+            (
+                Observed {
+                    is_stalled: true,
+                    ..seen(0)
+                },
+                4,
+                None,
+                "stalled",
+            ),
+            (seen(0), 4, Some("a vote"), "this node is new: a vote"),
+        ] {
+            let [_, reason] = node_reasons(&seen, reached, awaited);
+            assert!(reason.contains(part), "{reason}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_reaches_every_leader_needs_no_other_members() {
+        assert_eq!(node_reasons(&seen(0), 2, None), ["ready", "ready"]);
     }
 }

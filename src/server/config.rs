@@ -13,6 +13,7 @@ mod macros;
 mod origins;
 mod show;
 mod values;
+mod watchdog;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -37,6 +38,7 @@ pub use listen::{HostNames, NotAListen};
 pub use load::{Flags, LoadError, Loaded, Source, check_file};
 pub use origins::{NotOrigins, PublicOrigins};
 pub use show::show;
+pub use watchdog::WatchdogUrl;
 
 const TIMEOUT_MS_MAX: u64 = 10 * 60 * 1_000;
 const DAY_SECS: u64 = 24 * 60 * 60;
@@ -55,6 +57,10 @@ settings! {
         allow_remote: bool = false, "BOOL";
         /// Additional address for /metrics, /healthz and /readyz, over plain HTTP and without a token
         metrics_listen: OptionalAddress = OptionalAddress::default(), "IP:PORT";
+        /// URL that this node requests once a minute while every group can fire, for a monitor that alerts on silence.
+        /// It is never shown
+        #[arg(hide_env_values = true)]
+        watchdog_url: WatchdogUrl = WatchdogUrl::default(), "URL";
         /// PEM certificate chain of the API, reloaded when it changes. Clients must then use https
         tls_cert_file: PathBuf = PathBuf::new(), "FILE";
         /// PEM private key of the certificate
@@ -83,6 +89,9 @@ settings! {
         /// Whether an empty node creates a cluster. auto: unless `join` or `secret_file` is set; never: only on `xcron
         /// cluster init`
         found: Found = Found::Auto, "CHOICE";
+        /// Name of this node, unique in its cluster and accepted wherever its id is. An empty node replaces a dead one
+        /// of its name at once
+        name: String = String::new(), "NAME";
         /// Failure domain of this node, such as a rack or site. Replicas are spread across zones where possible
         zone: String = String::new(), "NAME";
         /// Cluster secret file, one key per line. Defaults to `secret` in the data directory

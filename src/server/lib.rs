@@ -74,6 +74,8 @@ pub struct ApiState {
     pub secret: ClusterSecret,
     /// The state that `/readyz` reports.
     pub readiness: watch::Receiver<Readiness>,
+    /// That of `/readyz?scope=node`.
+    pub node_readiness: watch::Receiver<Readiness>,
     pub metrics_text: Arc<dyn Fn() -> String + Send + Sync>,
     pub metrics: Arc<Metrics>,
     /// What happens on this node.

@@ -17,6 +17,7 @@ mod gauges;
 mod jobs;
 mod known_peers;
 mod metrics;
+mod newcomer;
 mod open;
 mod readiness;
 mod recover;
@@ -26,6 +27,7 @@ mod secret;
 mod time;
 mod trusted_time;
 mod wait;
+mod watchdog;
 mod world;
 
 use std::future::Future;
@@ -75,7 +77,7 @@ use certificate::CertificateFiles;
 use front::ApiServer;
 use known_peers::Memory;
 use metrics::AllMetrics;
-use readiness::{Unserved, Watched};
+use readiness::{Unserved, Verdicts, Watched};
 use reload::reload;
 use xcron_runtime::secret::ClusterSecret;
 
@@ -119,12 +121,13 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
     };
     let memory = world.peers.as_ref().map(|peers| peers.memory.clone());
     let secret = secret::in_use(&basics, &world);
+    let (awaited, monitor) = (newcomer::begin(&world)?, world.watchdog.clone());
     let node = Node::assemble(config, world, secret.clone()).await?;
     node.identity_store.note_sound()?;
     node.check_downgrade()?;
-    let (readiness, readiness_seen) = watch::channel(Readiness::Starting);
-    front.show(node.api(readiness_seen, &basics, secret), node.directory.clone());
-    let serving = node.watched().judge(&readiness, ready);
+    let verdicts = Verdicts::new(Readiness::Starting);
+    front.show(node.api(&verdicts, &basics, secret), node.directory.clone());
+    let serving = node.watched().judge(&verdicts, &awaited, ready);
     let result = tokio::select! {
         biased;
         fault = node.failure.wait() => Err(NodeError::Fault(fault)),
@@ -132,6 +135,8 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
         duplicate = node.cluster.duplicate() => Err(BootstrapError::duplicate(node.groups.node(), &duplicate).into()),
         () = &mut shutdown => Ok(Reason::Told),
         never = serving => match never {},
+        error = newcomer::follow(&node, &awaited) => Err(error.into()),
+        never = watchdog::run(&node, &verdicts, monitor) => match never {},
         () = node.cluster.drained() => {
             tracing::info!("this node is drained; shutting down");
             mark_drained(node.identity_store.as_ref()).map(|()| Reason::Drained)
@@ -141,7 +146,8 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
         .as_ref()
         .err()
         .map_or("the node is stopping".to_owned(), ToString::to_string);
-    readiness.send_replace(Readiness::NotReady(why));
+    verdicts.node.send_replace(Readiness::NotReady(why.clone()));
+    verdicts.cluster.send_replace(Readiness::NotReady(why));
     node.metrics.node.ready.set(false);
     let failure = node.failure.clone();
     match &result {
@@ -357,7 +363,7 @@ impl Node {
     }
 
     /// The API of a node that serves.
-    fn api(&self, readiness: watch::Receiver<Readiness>, basics: &Basics, secret: ClusterSecret) -> crate::App {
+    fn api(&self, verdicts: &Verdicts, basics: &Basics, secret: ClusterSecret) -> crate::App {
         let known = basics.secret.clone();
         let signing_secrets = move |namespace: &str, name: &str| Some(known.get()?.signing_texts(namespace, name));
         crate::app(crate::ApiState {
@@ -376,7 +382,8 @@ impl Node {
             runs: self.router.clone(),
             clock: Arc::new(self.trusted_clock.clone()),
             entropy: self.entropy.clone(),
-            readiness,
+            readiness: verdicts.cluster.subscribe(),
+            node_readiness: verdicts.node.subscribe(),
             metrics_text: self.metrics_text(),
             metrics: self.metrics.api.clone(),
             events: self.dispatcher.events().clone(),

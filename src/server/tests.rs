@@ -419,6 +419,7 @@ pub(crate) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
         clock: Arc::new(FixedClock(now_ms)),
         entropy: Arc::new(CountingEntropy::default()),
         secret: xcron_runtime::secret::ClusterSecret::parse("the secret of these tests").expect("long enough"),
+        node_readiness: seen.clone(),
         readiness: seen,
         metrics_text: Arc::new(|| "xcron_up 1\n# EOF\n".to_owned()),
         metrics,

@@ -39,6 +39,8 @@ const PEERS_FILE: &str = "peers";
 const DAMAGE_FILE: &str = "damage";
 /// This file exists while a backup is being restored.
 const RESTORING_FILE: &str = "restoring";
+/// This file exists from when an empty node joins until the votes of dead nodes have been taken over.
+const NEWCOMER_FILE: &str = "newcomer";
 /// The version of the file, which is read before anything else.
 const IDENTITY_V4: u8 = 4;
 /// That of data format 1.
@@ -204,6 +206,14 @@ pub trait IdentityStore: Debug + Send + Sync + 'static {
     fn note_sound(&self) -> Result<(), IdentityError>;
     /// The error for a directory that is an older copy.
     fn superseded(&self) -> IdentityError;
+    /// Whether the node is marked as one that began empty, and still waits for dead voters to be replaced.
+    fn is_newcomer(&self) -> bool {
+        false
+    }
+    /// Sets or clears that mark. By default it is not kept over a restart.
+    fn mark_newcomer(&self, _is_newcomer: bool) -> Result<(), IdentityError> {
+        Ok(())
+    }
 }
 
 /// The data directory, locked for this process.
@@ -259,8 +269,13 @@ impl DataDirectory {
 
     /// Until this is taken back, the directory cannot be opened again.
     pub fn mark_restoring(&self, is_restoring: bool) -> Result<(), IdentityError> {
-        let file = self.path.join(RESTORING_FILE);
-        let marked = if is_restoring {
+        self.mark(RESTORING_FILE, is_restoring)
+    }
+
+    /// Creates or removes an empty file.
+    fn mark(&self, name: &str, is_set: bool) -> Result<(), IdentityError> {
+        let file = self.path.join(name);
+        let marked = if is_set {
             write_whole(&file, &[])
         } else {
             fs::remove_file(&file).and_then(|()| sync_directory(&self.path))
@@ -325,6 +340,7 @@ impl DataDirectory {
             IDENTITY_FILE,
             PEERS_FILE,
             DAMAGE_FILE,
+            NEWCOMER_FILE,
             LOG_DIRECTORY,
             STATE_DIRECTORY,
             SPOOL_DIRECTORY,
@@ -397,6 +413,14 @@ impl DataDirectory {
 }
 
 impl IdentityStore for DataDirectory {
+    fn is_newcomer(&self) -> bool {
+        self.path.join(NEWCOMER_FILE).exists()
+    }
+
+    fn mark_newcomer(&self, is_newcomer: bool) -> Result<(), IdentityError> {
+        self.mark(NEWCOMER_FILE, is_newcomer)
+    }
+
     fn identity(&self) -> Result<Option<Identity>, IdentityError> {
         match self.stored()? {
             Some(identity) => self.with_its_data(identity).map(Some),

@@ -1,12 +1,14 @@
 //! Requests and responses of `/v1/cluster`, `/v1/activity`, `/v1/clock` and `/v1/limits`, and the health of a node.
 
 mod activity;
+mod names;
 mod status;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use activity::{ActiveNamespace, Activity, ClusterChange, DueSoon, NodeDisk, Period};
+pub use names::{AmbiguousName, NamedStatus, is_node_name};
 pub use status::{ClusterStatus, GroupStatus, NodeStatus, StatusQuery};
 
 /// The response of `/healthz` and `/readyz`.

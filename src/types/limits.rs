@@ -15,6 +15,8 @@ pub const REPLICAS_DEFAULT: u8 = 3;
 pub const REPLICAS_MAX: u8 = 7;
 /// Longest name of a zone, in bytes. It is part of the gossip.
 pub const ZONE_BYTES_MAX: usize = 64;
+/// Longest name of a node, in bytes. It is part of the gossip.
+pub const NODE_NAME_BYTES_MAX: usize = 64;
 
 /// Longest task id, in bytes.
 pub const TASK_ID_BYTES_MAX: usize = 64;

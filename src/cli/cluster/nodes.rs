@@ -10,7 +10,7 @@ use crate::exit::{CliError, Exit};
 use crate::online::Api;
 use crate::output::Show;
 use crate::{complain, print};
-use xcron_types::cluster::ClusterStatus;
+use xcron_types::cluster::{ClusterStatus, NamedStatus};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// `--wait` gives up after this many polls in a row that show nothing.
@@ -19,7 +19,7 @@ const FAILED_POLLS_MAX: u32 = 30;
 const ID_DIGITS: usize = 16;
 
 pub(super) async fn drain(api: &Api, show: Show, prefix: &str, wait: bool) -> anyhow::Result<()> {
-    let id = find(&api.lookup().cluster().await?, prefix)?;
+    let id = resolve(&api.lookup().cluster_with_names().await?, prefix, true)?;
     let response = api.sdk().drain_node(&id).raw().await?;
     let message = format!("draining node {id}; it exits when its groups have moved");
     show.done(&id, &response.body, &message)?;
@@ -31,7 +31,7 @@ pub(super) async fn drain(api: &Api, show: Show, prefix: &str, wait: bool) -> an
 
 pub(super) async fn remove(api: &Api, show: Show, prefix: &str, wait: bool) -> anyhow::Result<()> {
     let is_whole = prefix.len() == ID_DIGITS && prefix.bytes().all(|digit| digit.is_ascii_hexdigit());
-    let id = match find(&api.lookup().cluster().await?, prefix) {
+    let id = match resolve(&api.lookup().cluster_with_names().await?, prefix, false) {
         // A node that was removed before is no longer listed.
         Err(_) if is_whole => prefix.to_owned(),
         found => found?,
@@ -48,11 +48,23 @@ pub(super) async fn remove(api: &Api, show: Show, prefix: &str, wait: bool) -> a
     Ok(())
 }
 
+/// The id of the node that `text` means. A name comes before a prefix of an id.
+fn resolve(named: &NamedStatus, text: &str, prefers_alive: bool) -> anyhow::Result<String> {
+    match named.id_of(text, prefers_alive) {
+        Ok(Some(id)) => Ok(id.to_owned()),
+        Ok(None) => find(&named.status, text),
+        Err(error) => Err(CliError::new(Exit::Usage, error.to_string()).into()),
+    }
+}
+
 /// The id of the only node that starts with `prefix`.
 fn find(status: &ClusterStatus, prefix: &str) -> anyhow::Result<String> {
     let mut matching = status.node_ids().into_iter().filter(|id| id.starts_with(prefix));
     let (exit, message) = match (matching.next(), matching.next()) {
-        _ if prefix.is_empty() => (Exit::Usage, "NODE must be a node id, or a prefix of one".to_owned()),
+        _ if prefix.is_empty() => (
+            Exit::Usage,
+            "NODE must be a node id, a prefix of one, or a name".to_owned(),
+        ),
         (Some(id), None) => return Ok(id.clone()),
         (Some(_), Some(_)) => (Exit::Usage, format!("several nodes match {prefix}; use more digits")),
         (None, _) => (Exit::NotFound, format!("no node matches {prefix}")),

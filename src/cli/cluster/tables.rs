@@ -11,6 +11,7 @@ const ID_DIGITS: usize = 8;
 
 struct NodeRow {
     node: NodeStatus,
+    name: Option<String>,
     /// The highest lag among the groups that the node leads.
     lag: Option<u64>,
 }
@@ -30,6 +31,8 @@ const NODES: Table<NodeRow> = Table {
             or_dash(row.node.alive.then_some(row.node.clock_offset_ms))
         }),
         Column::id("health", |row: &NodeRow| health(&row.node).to_owned()),
+        // The last, so that the other columns keep their places for scripts.
+        Column::id("name", |row: &NodeRow| or_dash(row.name.as_ref())),
     ],
     id: |row| row.node.id.clone(),
     if_empty: "no nodes",
@@ -72,7 +75,7 @@ const MOVES: Table<Move> = Table {
 };
 
 /// A summary, the problems, and the nodes.
-pub(crate) fn nodes_table(status: &ClusterStatus, is_wide: bool) -> String {
+pub(crate) fn nodes_table(status: &ClusterStatus, names: &BTreeMap<String, String>, is_wide: bool) -> String {
     let row = |node: &NodeStatus| {
         let led = status
             .groups
@@ -80,9 +83,11 @@ pub(crate) fn nodes_table(status: &ClusterStatus, is_wide: bool) -> String {
             .filter(|group| group.leader.as_ref() == Some(&node.id));
         NodeRow {
             node: node.clone(),
+            name: names.get(&node.id).cloned(),
             lag: led.map(|group| group.lag).max(),
         }
     };
+    let columns = &NODES.columns[..NODES.columns.len() - usize::from(names.is_empty())];
     let led = status.groups.iter().filter(|group| !group.is_leaderless()).count();
     let problems = (status.problems.iter()).fold(String::new(), |lines, problem| lines + "! " + problem + "\n");
     format!(
@@ -92,7 +97,7 @@ pub(crate) fn nodes_table(status: &ClusterStatus, is_wide: bool) -> String {
         if status.nodes.len() == 1 { "node" } else { "nodes" },
         status.groups.len(),
         if problems.is_empty() { ", no problems" } else { "" },
-        NODES.render(status.nodes.iter().map(row), is_wide)
+        Table { columns, ..NODES }.render(status.nodes.iter().map(row), is_wide)
     )
 }
 
@@ -172,7 +177,7 @@ mod tests {
 
     #[test]
     fn the_summary_counts_nodes_and_leaders() {
-        let text = nodes_table(&status(), true);
+        let text = nodes_table(&status(), &[].into(), true);
         assert!(
             text.contains("2 nodes, 1 of 1 groups have a leader, no problems"),
             "{text}"
@@ -185,7 +190,7 @@ mod tests {
         status.problems.push("No leader for 1 of 1 groups".into());
         (status.nodes[0].alive, status.nodes[0].responds) = (false, false);
         status.nodes[1].replicas = None;
-        let text = nodes_table(&status, true);
+        let text = nodes_table(&status, &[].into(), true);
         assert_eq!(text.lines().nth(1), Some("! No leader for 1 of 1 groups"), "{text}");
         assert!(text.contains("dead") && text.contains("unknown"), "{text}");
     }

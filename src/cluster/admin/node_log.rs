@@ -114,6 +114,8 @@ mod tests {
             version: String::new(),
             commit: None,
             tzdata: None,
+            name: None,
+            halted: false,
             commands: 1,
             replicas: 3,
             cluster: Some(1),

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::gossip::health::Health;
 use xcron_runtime::version;
+use xcron_types::cluster::is_node_name;
 use xcron_types::id::{GroupCount, GroupId, NodeHex, NodeId};
 use xcron_types::limits::{SHARDS, ZONE_BYTES_MAX};
 
@@ -24,10 +25,10 @@ const COMMANDS_FIRST: u16 = 1;
 /// Longest value that is parsed, in bytes. [`LED_MAX`] groups with the largest numbers fit into it.
 const VALUE_BYTES_MAX: usize = 16 << 10;
 
-/// Facts that are constant while the process runs: `{"api":..,"zone":..,"version":..,"commands":..,"replicas":..}`.
+/// Facts that are constant while the process runs: `{"api":..,"zone":..,"version":..,"commands":..,"replicas":..,"name":..}`.
 const ABOUT: &str = "about";
-/// Facts that can change: `{"cluster":..,"groups":..,"draining":..,"ready":..,"left":..}`, and `"health"` and `"unreachable"`
-/// if something is wrong.
+/// Facts that can change: `{"cluster":..,"groups":..,"draining":..,"ready":..,"left":..}`, and `"health"`, `"unreachable"`
+/// and `"halted"` if something is wrong.
 const STATE: &str = "state";
 /// Offset of the wall clock in milliseconds, as a decimal number.
 const CLOCK: &str = "clock";
@@ -39,6 +40,8 @@ const LED: &str = "led";
 pub struct Facts {
     /// The id of the node.
     pub node: NodeId,
+    /// Its name, which is empty if it has none. `None` if its release knows no names.
+    pub name: Option<String>,
     /// The address for peers: TCP for calls, UDP for gossip.
     pub peer: SocketAddr,
     /// The address for clients.
@@ -63,6 +66,8 @@ pub struct Facts {
     pub draining: bool,
     /// Whether it is ready to serve.
     pub ready: bool,
+    /// Whether it would fire nothing in the groups that it leads.
+    pub halted: bool,
     /// How fit it is to lead groups.
     pub health: Health,
     /// The live nodes that it cannot reach over TCP, at most [`UNREACHABLE_MAX`].
@@ -134,6 +139,8 @@ struct About {
     commit: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tzdata: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
 }
 
 fn commands_first() -> u16 {
@@ -142,6 +149,7 @@ fn commands_first() -> u16 {
 
 // New fields need `#[serde(default)]`, because the previous release does not send them. Unknown fields are ignored.
 #[derive(Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a field of the JSON")]
 struct State {
     cluster: Option<String>,
     groups: Option<u16>,
@@ -152,6 +160,8 @@ struct State {
     health: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     unreachable: Vec<NodeId>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    halted: bool,
 }
 
 /// The name of a node in chitchat.
@@ -166,6 +176,11 @@ pub(super) fn node_of(text: &str) -> Result<NodeId, FactsError> {
 }
 
 impl Facts {
+    /// Its name, if it has one.
+    pub(crate) fn given_name(&self) -> Option<&str> {
+        self.name.as_deref().filter(|name| !name.is_empty())
+    }
+
     /// Checks that other nodes will be able to read these facts.
     pub(super) fn check(&self) -> Result<(), FactsError> {
         text("zone", &self.zone, ZONE_BYTES_MAX)?;
@@ -187,6 +202,7 @@ impl Facts {
     pub(super) fn encode(&self, has_left: bool) -> [(&'static str, String); 4] {
         let about = About {
             api: self.api,
+            name: self.name.clone(),
             zone: self.zone.clone(),
             version: self.version.clone(),
             commit: self.commit.clone(),
@@ -199,6 +215,7 @@ impl Facts {
             groups: self.groups.map(GroupCount::get),
             draining: self.draining,
             ready: self.ready,
+            halted: self.halted,
             left: has_left,
             health: (self.health != Health::Healthy).then(|| self.health.label().to_owned()),
             unreachable: self.unreachable.clone(),
@@ -240,6 +257,7 @@ pub fn decode<'a>(
     let facts = Facts {
         node,
         peer,
+        name: about.name.filter(|name| name.is_empty() || is_node_name(name)),
         api: about.api,
         zone: about.zone,
         version: about.version,
@@ -254,6 +272,7 @@ pub fn decode<'a>(
         replicas: about.replicas,
         draining: state.draining,
         ready: state.ready,
+        halted: state.halted,
         health: state.health.as_deref().map_or(Health::Healthy, Health::of_label),
         unreachable: state.unreachable.into_iter().take(UNREACHABLE_MAX).collect(),
         led: led(value(LED)?)?,

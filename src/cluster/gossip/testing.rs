@@ -17,6 +17,8 @@ pub fn member(node: NodeId) -> Member {
         version: String::new(),
         commit: None,
         tzdata: None,
+        name: None,
+        halted: false,
         cluster: Some(1),
         groups: None,
         draining: false,

@@ -89,7 +89,16 @@ fn known(view: &ClusterView, groups: &Groups, now_ms: u64) -> Vec<Known> {
     let shown = view.members.values().filter(|member| member.facts.cluster.is_some());
     // Another node has its address: it does not come back there.
     let is_succeeded = |member: &Member, dead_ms| member.successor.is_some() && dead_ms >= SUCCEEDED_MS;
+    let successions = view.successions();
+    // A successor counts as soon as its namesake does not, or a plan without both would move replicas in vain.
+    let known_ms = |member: &Member| {
+        if successions.values().any(|new| *new == member.facts.node) {
+            return u64::MAX;
+        }
+        now_ms.saturating_sub(member.known_since_ms)
+    };
     let unchanged_ms = |member: &Member| match now_ms.saturating_sub(member.since_ms) {
+        _ if successions.contains_key(&member.facts.node) => u64::MAX,
         dead_ms if !member.is_alive && is_succeeded(member, dead_ms) => u64::MAX,
         since_ms => since_ms,
     };
@@ -99,7 +108,7 @@ fn known(view: &ClusterView, groups: &Groups, now_ms: u64) -> Vec<Known> {
         is_alive: member.is_alive,
         is_leaving: member.facts.draining,
         unchanged_ms: unchanged_ms(member),
-        known_ms: now_ms.saturating_sub(member.known_since_ms),
+        known_ms: known_ms(member),
         is_member: holders.contains(&member.facts.node),
     });
     let hidden = holders.iter().filter(|node| !view.members.contains_key(node));

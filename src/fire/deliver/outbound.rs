@@ -1,4 +1,4 @@
-//! Requests and connections for alert channels. They obey the same rules for targets as callbacks, and use the same names, proxy and
+//! Requests and connections for alert channels and the watchdog. They obey the same rules for targets as callbacks, and use the same names, proxy and
 //! certificates. The credentials file is only for callbacks.
 
 use std::io;
@@ -23,7 +23,7 @@ use xcron_core::reason::NoAnswer;
 use xcron_types::limits::CHANNEL_REPLY_BYTES_MAX;
 
 impl HttpDeliver {
-    /// The time of a callback that has no timeout of its own. Of the methods below, only connecting has a timeout.
+    /// The time of a callback that has no timeout of its own. Of the methods below, only `ping` and connecting have a timeout.
     pub(crate) fn attempt_time(&self) -> Duration {
         self.0.clients.attempt_time()
     }
@@ -57,6 +57,19 @@ impl HttpDeliver {
             retry_after_ms: retry_after_ms(response.headers(), now_ms),
             body,
         })
+    }
+
+    /// Sends a GET on a new connection, and expects a 2xx within the time of a callback. An error has neither the URL's path nor its
+    /// query.
+    pub async fn ping(&self, url: Url) -> Result<(), String> {
+        self.check(&url).map_err(|refusal| refusal.cause)?;
+        let sent = self.0.clients.execute(Request::new(Method::GET, url));
+        match tokio::time::timeout(self.attempt_time(), sent).await {
+            Ok(Ok(response)) if response.status().is_success() => Ok(()),
+            Ok(Ok(response)) => Err(format!("the response was {}", response.status())),
+            Ok(Err(error)) => Err(not_sent(Failure::of(&*error, false)).cause),
+            Err(_) => Err("no response within fire.timeout_ms".to_owned()),
+        }
     }
 
     /// A connection to the host and port of an `http` URL, and the bytes that the server has already sent on it.

@@ -11,7 +11,8 @@ use tracing_subscriber::filter::LevelFilter;
 
 use crate::config::Config;
 use xcron_fire::target_rules::NotAProxy;
-use xcron_types::limits::{REPLICAS_MAX, ZONE_BYTES_MAX};
+use xcron_types::cluster::is_node_name;
+use xcron_types::limits::{NODE_NAME_BYTES_MAX, REPLICAS_MAX, ZONE_BYTES_MAX};
 
 /// Why a value is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,6 +54,13 @@ pub enum InvalidSetting {
     /// The zone is too long, or has characters that a table cannot show.
     #[error("zone = {zone:?}: must be at most {ZONE_BYTES_MAX} characters: letters, digits and . _ -")]
     Zone { zone: String },
+    #[error(
+        "name = {name:?}: must be at most {NODE_NAME_BYTES_MAX} letters, digits and . _ -, begin with a letter or digit, and \
+         not be 16 hex digits like a node id"
+    )]
+    Name { name: String },
+    #[error("watchdog_url: {0}")]
+    Watchdog(&'static str),
     #[error("fire.proxy: {0}")]
     Proxy(NotAProxy),
     /// The filter is invalid.
@@ -91,6 +99,8 @@ impl InvalidSetting {
             Self::PeerAdvertise { .. } => "peer_advertise",
             Self::Join => "join",
             Self::Zone { .. } => "zone",
+            Self::Name { .. } => "name",
+            Self::Watchdog(_) => "watchdog_url",
             Self::Proxy(_) => "fire.proxy",
             Self::Filter { .. } => "log.filter",
         }
@@ -116,6 +126,7 @@ impl Config {
         }
         self.validate_cluster()?;
         self.fire.proxy.server().map_err(InvalidSetting::Proxy)?;
+        self.watchdog_url.url().map_err(InvalidSetting::Watchdog)?;
         let mut numbers = self.numbers();
         // A setting that is the bound of another one is checked first.
         numbers.sort_by_key(|number| number.bounded_by.is_some());
@@ -170,6 +181,11 @@ impl Config {
         }
         if !self.join.0.is_empty() && self.peer_listen.0.is_none() {
             return Err(InvalidSetting::Join);
+        }
+        if !self.name.is_empty() && !is_node_name(&self.name) {
+            return Err(InvalidSetting::Name {
+                name: self.name.clone(),
+            });
         }
         let allowed = |b: u8| b.is_ascii_alphanumeric() || b"._-".contains(&b);
         if self.zone.len() > ZONE_BYTES_MAX || !self.zone.bytes().all(allowed) {

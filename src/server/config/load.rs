@@ -12,6 +12,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 
 use crate::config::values::values;
+use crate::config::watchdog::without_urls;
 use crate::config::{Config, InvalidSetting};
 use xcron_fire::target_rules::without_passwords;
 use xcron_types::limits::CONFIG_BYTES_MAX;
@@ -56,7 +57,7 @@ pub enum LoadError {
     #[error("{} is too large for a configuration file: the limit is {CONFIG_BYTES_MAX} bytes", path.display())]
     TooLarge { path: PathBuf },
     /// The file is not valid TOML, or it has an unknown key or a value of the wrong type.
-    #[error("{}: {}", path.display(), without_passwords(&error.to_string()))]
+    #[error("{}: {}", path.display(), without_urls(&without_passwords(&error.to_string())))]
     Parse {
         path: PathBuf,
         /// Its text shows the line with a caret.

@@ -286,6 +286,30 @@ fn the_credentials_of_a_proxy_are_never_shown() {
 }
 
 #[test]
+fn the_watchdog_url_is_never_shown() {
+    let loaded = load_file("watchdog_url = 'https://monitor.example/s3cret'", &[]).expect("a URL");
+    for (text, part) in [
+        (show(&loaded), "watchdog_url = \"***\""),
+        (format!("{loaded:?}"), "watchdog_url: ***"),
+        (refusal(&show(&loaded)), "*** is a placeholder"),
+        (refusal("watchdog_url = 'monitor.example/s3cret'"), "must be an http"),
+        (refusal("watchdog_url = 'http://a:s3cret@monitor.example'"), "password"),
+        (refusal("watchdog_url = https://monitor.example/s3cret"), "line 1"),
+        (refusal("wachdog = 'https://monitor.example/s3cret'"), "unknown field"),
+    ] {
+        assert!(text.contains(part) && !text.contains("s3cret"), "{text}");
+    }
+}
+
+#[test]
+fn a_name_that_could_be_mistaken_for_something_else_is_refused() {
+    for name in ["a b", "a:drain", "..", "-x", "0123456789abcdef", &"x".repeat(65)] {
+        assert!(refusal(&format!("name = '{name}'")).starts_with("name = "), "{name}");
+    }
+    assert!(load_file("name = 'db1'", &[]).is_ok());
+}
+
+#[test]
 fn a_file_that_cannot_be_used_is_named() {
     let error = flags(&["--config", "/nonexistent/xcron.toml"])
         .load()

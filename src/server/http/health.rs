@@ -43,12 +43,21 @@ static METRICS: Operation = Operation {
 pub(crate) trait Monitored: RouteState {
     fn readiness(&self) -> Readiness;
 
+    /// For `?scope=node`.
+    fn node_readiness(&self) -> Readiness {
+        self.readiness()
+    }
+
     fn metrics_text(&self) -> String;
 }
 
 impl Monitored for ApiState {
     fn readiness(&self) -> Readiness {
         self.readiness.borrow().clone()
+    }
+
+    fn node_readiness(&self) -> Readiness {
+        self.node_readiness.borrow().clone()
     }
 
     fn metrics_text(&self) -> String {
@@ -70,8 +79,24 @@ async fn alive<S>(_: State<Arc<S>>) -> Result<Json<NodeHealth>, ApiError> {
     }))
 }
 
-async fn ready<S: Monitored>(State(node): State<Arc<S>>) -> Result<Readiness, ApiError> {
-    Ok(node.readiness())
+#[derive(Deserialize, JsonSchema)]
+struct ReadyQuery {
+    /// `cluster`, the default, needs a leader for every group. `node` is for load balancers and orchestrators: it ignores groups that
+    /// have no leader for anybody, and fails on a new node until dead voters have been replaced.
+    #[schemars(example = &"node")]
+    scope: Option<String>,
+}
+
+async fn ready<S: Monitored>(
+    State(node): State<Arc<S>>,
+    QueryFirst(query): QueryFirst<ReadyQuery>,
+) -> Result<Readiness, ApiError> {
+    match query.scope.as_deref() {
+        None | Some("cluster") => Ok(node.readiness()),
+        Some("node") => Ok(node.node_readiness()),
+        // A misspelt probe that passed would let an orchestrator stop the next node too early.
+        Some(_) => Err(ApiError::malformed("`scope` must be `node` or `cluster`")),
+    }
 }
 
 impl Output for Readiness {

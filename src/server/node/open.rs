@@ -113,6 +113,7 @@ impl World<TcpListener> {
             clock,
             entropy,
             metrics,
+            watchdog: Some(deliver.clone()),
             deliver: Arc::new(deliver),
             messenger,
             identity,

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::node::metrics::AllMetrics;
+use crate::node::newcomer::Awaited;
 use xcron_cluster::admin::Cluster;
 use xcron_cluster::gossip::{ClusterView, Health};
 use xcron_cluster::raft::{Group, Groups};
@@ -19,7 +20,7 @@ use xcron_core::plan::odd;
 use xcron_fire::windows::Windows;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::failure::Failure;
-use xcron_runtime::readiness::{Judge, Observed, Readiness};
+use xcron_runtime::readiness::{Belonging, Judge, Observed, Readiness};
 use xcron_runtime::trusted_clock::{Hold, TrustedClock};
 use xcron_types::id::{GroupId, NodeId, TaskKey, nodes_text};
 
@@ -29,6 +30,28 @@ const STARTING_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Most entries of the due index that are counted for a group without a leader. The real number may be higher.
 const OVERDUE_COUNTED_MAX: usize = 1_000;
+/// The firing loops hang if they have not all run for this long.
+const ROUND_MAX: Duration = Duration::from_secs(30);
+
+/// The results of the last check.
+pub(super) struct Verdicts {
+    /// For `/readyz`.
+    pub cluster: watch::Sender<Readiness>,
+    /// For `/readyz?scope=node`.
+    pub node: watch::Sender<Readiness>,
+    /// Why some group cannot fire, as far as this node can tell by itself.
+    pub obstacle: Mutex<Option<&'static str>>,
+}
+
+impl Verdicts {
+    pub(super) fn new(first: Readiness) -> Self {
+        Self {
+            cluster: watch::Sender::new(first.clone()),
+            node: watch::Sender::new(first),
+            obstacle: Mutex::new(Some("the node is starting")),
+        }
+    }
+}
 
 /// What is due in groups without a known leader, as far as this node has replicas of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,19 +85,33 @@ pub(super) struct Watched {
 
 impl Watched {
     /// Runs for as long as it is polled. `ready` is called when the node is ready for the first time.
-    pub(super) async fn judge(self, readiness: &watch::Sender<Readiness>, ready: impl FnOnce()) -> Infallible {
+    pub(super) async fn judge(self, verdicts: &Verdicts, awaited: &Awaited, ready: impl FnOnce()) -> Infallible {
         let (mut judge, mut ready) = (Judge::default(), Some(ready));
+        let (mut last_round, mut was_halted) = (self.clock.monotonic(), false);
         loop {
+            let (at, rounds) = (self.clock.monotonic(), self.metrics.fire.rounds.get());
             self.windows.count_round();
+            if self.metrics.fire.rounds.get() > rounds {
+                last_round = at;
+            }
             let seen = self.look();
-            let now = judge.judge(&seen, self.clock.monotonic());
+            let halt = self.halt(&seen, at > last_round + ROUND_MAX);
+            if was_halted != halt.is_some() {
+                was_halted = halt.is_some();
+                self.cluster.publish_halted(was_halted);
+            }
+            *verdicts.obstacle.lock() = halt.or((seen.unled > 0).then_some("a group has no leader"));
+            let now = judge.judge(&seen, at);
+            verdicts
+                .node
+                .send_replace(judge.judge_node(&seen, &self.belonging(awaited), at));
             self.metrics.node.ready.set(now == Readiness::Ready);
             if now == Readiness::Ready
                 && let Some(ready) = ready.take()
             {
                 ready();
             }
-            publish(readiness, now, ready.is_none());
+            publish(&verdicts.cluster, now, ready.is_none());
             tokio::time::sleep(if ready.is_some() {
                 STARTING_POLL_INTERVAL
             } else {
@@ -82,6 +119,29 @@ impl Watched {
             })
             .await;
         }
+    }
+
+    fn belonging(&self, awaited: &Awaited) -> Belonging {
+        let mut belonging = Belonging::default();
+        (belonging.reached, belonging.members) = self.cluster.contact();
+        belonging.awaited.clone_from(&awaited.lock());
+        belonging
+    }
+
+    /// Why this node would fire nothing in a group that it leads.
+    fn halt(&self, seen: &Observed, is_hung: bool) -> Option<&'static str> {
+        let is_held = (self.directory.borrow().as_ref()).is_some_and(|directory| directory.firing_held_ms.is_some());
+        let causes = [
+            (seen.lacks_directory, "this node has not loaded the cluster directory"),
+            (is_held, "runs are on hold"),
+            (
+                self.trusted_clock.distrust().is_some(),
+                "this node does not trust its clock",
+            ),
+            (seen.is_stalled, "this node's store is stalled"),
+            (is_hung, "this node's firing loops hang"),
+        ];
+        causes.into_iter().find_map(|(holds, cause)| holds.then_some(cause))
     }
 
     fn look(&self) -> Observed {

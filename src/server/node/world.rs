@@ -14,7 +14,7 @@ use xcron_cluster::gossip::{ClusterView, Membership};
 use xcron_cluster::net::{Dial, Greeter};
 use xcron_cluster::raft::LogSteps;
 use xcron_fire::channels::Messenger;
-use xcron_fire::deliver::Deliver;
+use xcron_fire::deliver::{Deliver, HttpDeliver};
 use xcron_runtime::blocking::Blocking;
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::disk::Disk;
@@ -62,6 +62,8 @@ pub struct World<P> {
     pub deliver: Arc<dyn Deliver>,
     /// Sends the messages of alert rules.
     pub messenger: Arc<dyn Messenger>,
+    /// Calls `watchdog_url`; `None` in a world without HTTP.
+    pub watchdog: Option<HttpDeliver>,
     pub identity: Identity,
     pub log: LogWorld,
     /// The store of the groups' state.

@@ -2,15 +2,15 @@
 
 use axum::extract::State;
 
-use crate::Shared;
 use crate::http::{Accepted, ApiError, Context, Json, JsonBytes, Operation, Path, PathParameter, QueryFirst, Routes};
 use crate::v1::directory::edit;
+use crate::{ApiState, Shared};
 use xcron_cluster::admin::status::fewer_replicas;
 use xcron_cluster::admin::{DrainError, Removable, RemoveError};
 use xcron_core::directory::Edit;
 use xcron_types::cluster::{
-    Activity, ClockAccepted, ClusterStatus, FiringResumed, NodeDraining, NodeRemoved, Replicas, SetReplicas,
-    StatusQuery, Verification, VerifyQuery,
+    Activity, ClockAccepted, FiringResumed, NamedStatus, NodeDraining, NodeRemoved, Replicas, SetReplicas, StatusQuery,
+    Verification, VerifyQuery,
 };
 use xcron_types::json::{self, must_be};
 use xcron_types::limits::REPLICAS_MAX;
@@ -29,16 +29,29 @@ pub(crate) fn routes() -> Routes {
         .route(&RESUME_FIRING, resume_firing)
 }
 
-/// A node's id in the path, as the client wrote it.
+/// A node's id or name in the path, as the client wrote it.
 struct NodeInPath(String);
 
 impl PathParameter for NodeInPath {
-    const DESCRIPTION: &str = "The node's id, as shown by `GET /v1/cluster`.";
+    const DESCRIPTION: &str = "The node's id or name, as shown by `GET /v1/cluster`.";
     const EXAMPLE: &str = "a";
 
     fn parse(text: String) -> Result<Self, ApiError> {
         Ok(Self(text))
     }
+}
+
+/// The id of the node with the name `text`, or else `text` itself.
+async fn node_id(api: &ApiState, text: &str, prefers_alive: bool) -> Result<String, ApiError> {
+    let names = api.cluster.names();
+    if names.values().all(|name| name != text) {
+        return Ok(text.to_owned());
+    }
+    let named = NamedStatus::new(api.cluster.status().await, names);
+    let id = named
+        .id_of(text, prefers_alive)
+        .map_err(|error| ApiError::malformed(error.to_string()))?;
+    Ok(id.unwrap_or(text).to_owned())
 }
 
 static STATUS: Operation = Operation {
@@ -49,15 +62,13 @@ static STATUS: Operation = Operation {
     ..Operation::get("/v1/cluster")
 };
 
-async fn status(
-    State(api): Shared,
-    QueryFirst(query): QueryFirst<StatusQuery>,
-) -> Result<Json<ClusterStatus>, ApiError> {
-    Ok(Json(if query.cached == Some(true) {
+async fn status(State(api): Shared, QueryFirst(query): QueryFirst<StatusQuery>) -> Result<Json<NamedStatus>, ApiError> {
+    let status = if query.cached == Some(true) {
         api.cluster.observe().await.status.clone()
     } else {
         api.cluster.status().await
-    }))
+    };
+    Ok(Json(NamedStatus::new(status, api.cluster.names())))
 }
 
 static ACTIVITY: Operation = Operation {
@@ -141,7 +152,8 @@ async fn drain(
         let message = format!("unknown node action {segment:?}; expected {{id}}:drain");
         ApiError::new(Code::NotFound, message)
     })?;
-    api.cluster.drain(node.to_owned()).await.map_err(|error| {
+    let node = node_id(&api, node, true).await?;
+    api.cluster.drain(node).await.map_err(|error| {
         let code = match error {
             DrainError::NotFound(_) => Code::NodeNotFound,
             DrainError::Alone => Code::NodeAlone,
@@ -166,6 +178,7 @@ async fn remove(
     context: Context,
     Path(NodeInPath(node)): Path<NodeInPath>,
 ) -> Result<Accepted<NodeRemoved>, ApiError> {
+    let node = node_id(&api, &node, false).await?;
     let Removable { node, warning } = api.cluster.removable(node).await.map_err(|error| {
         let code = match error {
             RemoveError::NotFound(_) => Code::NodeNotFound,

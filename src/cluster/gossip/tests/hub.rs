@@ -201,6 +201,8 @@ pub fn facts(node: u16, cluster: Option<u128>) -> Facts {
         version: "0.1.0".into(),
         commit: None,
         tzdata: None,
+        name: None,
+        halted: false,
         commands: 2,
         cluster,
         groups: cluster.map(|_| groups()),

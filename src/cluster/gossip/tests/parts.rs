@@ -40,6 +40,21 @@ fn health_and_cut_links_are_sent() {
 }
 
 #[test]
+fn a_name_and_a_halt_are_sent() {
+    let facts = Facts {
+        name: Some("xcron-0".into()),
+        halted: true,
+        ..full()
+    };
+    let sent = facts.encode(false);
+    assert!(
+        sent[0].1.ends_with(r#","name":"xcron-0"}"#) && sent[1].1.ends_with(r#","halted":true}"#),
+        "{sent:?}"
+    );
+    assert_eq!(read(&facts, &sent).expect("readable").facts, facts);
+}
+
+#[test]
 fn the_key_values_are_frozen() {
     let expected = [
         (

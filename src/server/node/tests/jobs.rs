@@ -105,7 +105,7 @@ impl Served {
         node.all_led().await;
         node.clock = Arc::new(Frozen::default());
         let secret = node.dispatcher.report_urls().secret.clone();
-        let app = node.api(watch::channel(Readiness::Ready).1, &Basics::of_this_machine(), secret);
+        let app = node.api(&Verdicts::new(Readiness::Ready), &Basics::of_this_machine(), secret);
         node.clock = Arc::new(SystemClock::default());
         Self {
             app: crate::open(app),

@@ -42,6 +42,7 @@ fn api_of(node: &Node) -> crate::ApiState {
         clock: node.clock.clone(),
         entropy: node.entropy.clone(),
         secret: ClusterSecret::generate(node.entropy.as_ref()).1,
+        node_readiness: watch::channel(Readiness::Ready).1,
         readiness: watch::channel(Readiness::Ready).1,
         metrics_text: node.metrics_text(),
         metrics: node.metrics.api.clone(),

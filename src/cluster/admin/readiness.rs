@@ -1,0 +1,146 @@
+//! What `/readyz?scope=node` and the watchdog need to know of the other nodes.
+
+use std::collections::BTreeSet;
+
+use crate::admin::Cluster;
+use crate::admin::status::{ClusterStatus, GroupStatus, node_text};
+use crate::gossip::{ClusterView, Health, Member};
+use xcron_types::id::NodeId;
+use xcron_types::limits::CLOCK_OFFSET_MS_MAX;
+
+/// How far live nodes have taken over the votes of dead ones.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Takeover {
+    /// No group has a dead voter that a live node could replace.
+    Done,
+    /// The same, for the groups that have a leader. Some have none.
+    DoneWhereLed,
+    /// What is still to do, for the operator.
+    Pending(String),
+}
+
+impl Cluster {
+    /// Asks the leaders for their voters.
+    pub async fn takeover(&self) -> Takeover {
+        takeover(&self.reports().await)
+    }
+
+    /// How many members this node is in contact with, including itself, and how many there are.
+    pub fn contact(&self) -> (usize, usize) {
+        let view = self.0.view.borrow().clone();
+        let directory = self.0.directory.borrow().clone().unwrap_or_default();
+        let successions = view.successions();
+        let is_gone = |member: &Member| {
+            let node = &member.facts.node;
+            let is_replaced = member.successor.is_some() || successions.contains_key(node);
+            !member.is_alive && (is_replaced || member.facts.draining || directory.removed_nodes.contains(node))
+        };
+        let shown = view
+            .members
+            .values()
+            .filter(|member| member.facts.cluster.is_some() && !is_gone(member));
+        // Gossip forgets a dead node, but its groups do not.
+        let voters = self.0.groups.iter().flat_map(|group| group.members().voters());
+        let members: BTreeSet<NodeId> = shown.map(|member| member.facts.node).chain(voters).collect();
+        let reachable = &self.reachable() & &members;
+        let reached = view.live().filter(|member| reachable.contains(&member.facts.node));
+        (reached.count(), members.len())
+    }
+
+    /// Tells the others whether this node would fire in the groups that it leads.
+    pub fn publish_halted(&self, is_halted: bool) {
+        self.tell(|facts| facts.halted = is_halted);
+    }
+
+    /// Whether every group has a leader that responds and does not say that it cannot fire.
+    pub async fn can_leaders_fire(&self) -> bool {
+        let status = self.reports().await;
+        can_leaders_fire(&status, &self.0.view.borrow())
+    }
+}
+
+fn takeover(status: &ClusterStatus) -> Takeover {
+    // Not by gossip, which takes a node for alive for some seconds after its death.
+    let running = || status.nodes.iter().filter(|node| node.responds);
+    let has_spare = |group: &&GroupStatus| running().any(|node| !node.draining && !group.voters.contains(&node.id));
+    let voters = status.all_groups().filter(has_spare).flat_map(|group| &group.voters);
+    let silent_leaders = status.all_groups().filter_map(|group| group.gossiped_leader.as_ref());
+    let mut dead = voters
+        .chain(silent_leaders)
+        .filter(|id| running().all(|node| node.id != **id));
+    match dead.next() {
+        Some(id) => Takeover::Pending(format!(
+            "node {id} is not responding and still votes. Restart it, wait until it is replaced, or run 'xcron cluster remove {id}'"
+        )),
+        None if status.all_groups().any(GroupStatus::is_leaderless) => Takeover::DoneWhereLed,
+        None => Takeover::Done,
+    }
+}
+
+fn can_leaders_fire(status: &ClusterStatus, view: &ClusterView) -> bool {
+    // An older release does not send `halted`, so its health and its clock are checked too.
+    let able = view.live().map(|member| &member.facts).filter(|facts| {
+        !facts.halted && facts.health != Health::Stalled && facts.clock_offset_ms.unsigned_abs() <= CLOCK_OFFSET_MS_MAX
+    });
+    let able: BTreeSet<String> = able.map(|facts| node_text(facts.node)).collect();
+    let mut leaders = status.groups.iter().map(|group| group.leader.as_ref());
+    leaders.all(|leader| leader.is_some_and(|id| able.contains(id)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::status::NodeStatus;
+    use crate::gossip::Facts;
+    use crate::gossip::testing::view;
+
+    /// The nodes that respond, and the voters of each group. The first voter leads.
+    fn status(running: &[NodeId], groups: &[&[NodeId]]) -> ClusterStatus {
+        let node = |node: &NodeId| NodeStatus {
+            id: node_text(*node),
+            responds: true,
+            ..NodeStatus::default()
+        };
+        let group = |voters: &&[NodeId]| GroupStatus {
+            leader: voters.first().copied().map(node_text),
+            voters: voters.iter().copied().map(node_text).collect(),
+            ..GroupStatus::default()
+        };
+        ClusterStatus {
+            nodes: running.iter().map(node).collect(),
+            groups: groups.iter().map(group).collect(),
+            ..ClusterStatus::default()
+        }
+    }
+
+    #[test]
+    fn a_takeover_is_pending_while_a_live_node_could_replace_a_dead_voter() {
+        let pending = takeover(&status(&[1, 2, 4], &[&[1, 2, 4], &[], &[1, 2, 3]]));
+        assert!(
+            matches!(&pending, Takeover::Pending(why) if why.contains(&node_text(3))),
+            "{pending:?}"
+        );
+        assert_eq!(takeover(&status(&[1, 2], &[&[1, 2, 3]])), Takeover::Done);
+        assert_eq!(
+            takeover(&status(&[1, 2, 4], &[&[1, 2, 4], &[]])),
+            Takeover::DoneWhereLed
+        );
+    }
+
+    #[test]
+    fn every_group_needs_a_leader_that_can_fire() {
+        assert!(!can_leaders_fire(&status(&[1], &[&[1], &[]]), &view(1, 1..=2)));
+        let faults: [fn(&mut Facts); 3] = [
+            |facts| facts.halted = true,
+            |facts| facts.health = Health::Stalled,
+            |facts| facts.clock_offset_ms = -60_000,
+        ];
+        for fault in faults {
+            let mut view = view(1, 1..=2);
+            fault(&mut view.members.get_mut(&2).expect("shown").facts);
+            assert!(can_leaders_fire(&status(&[1, 2], &[&[1, 2]]), &view), "it only follows");
+            assert!(!can_leaders_fire(&status(&[1, 2], &[&[1, 2], &[2, 1]]), &view));
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Which dead nodes have been succeeded by a new node of their name. Pure. See doc/decisions/062-node-names.md.
+
+use std::collections::BTreeMap;
+
+use crate::gossip::view::{ClusterView, Member};
+use xcron_types::id::NodeId;
+
+/// A successor may appear this long before gossip notices the death, in milliseconds. A namesake that was there earlier ran beside
+/// the dead node, and only shares its name by mistake.
+const OVERLAP_MS_MAX: u64 = 15_000;
+
+impl ClusterView {
+    /// Each dead node that a later one of its name has succeeded, with the newest such node. That one may be down itself.
+    pub(crate) fn successions(&self) -> BTreeMap<NodeId, NodeId> {
+        // A leader that knows no names would plan with the dead node, and move back what the others have moved.
+        if self.live().any(|member| member.facts.name.is_none()) {
+            return BTreeMap::new();
+        }
+        let members = || self.members.values().filter(|member| member.facts.cluster.is_some());
+        let succession = |dead: &Member| {
+            let name = dead.facts.given_name()?;
+            let is_later = |new: &&Member| {
+                new.incarnation > dead.incarnation && new.known_since_ms.saturating_add(OVERLAP_MS_MAX) >= dead.since_ms
+            };
+            let namesakes = members().filter(|member| member.facts.given_name() == Some(name));
+            let newest = namesakes.filter(is_later).max_by_key(|new| new.incarnation)?;
+            Some((dead.facts.node, newest.facts.node))
+        };
+        members()
+            .filter(|member| !member.is_alive)
+            .filter_map(succession)
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gossip::testing::view;
+
+    const DIED_MS: u64 = 100_000;
+
+    /// Node 2 has died, and node 3 has appeared with its name. Then one node is changed.
+    fn successions(node: NodeId, change: fn(&mut Member)) -> Vec<(NodeId, NodeId)> {
+        let mut view = view(1, 1..=3);
+        for (node, member) in &mut view.members {
+            member.facts.name = Some(if *node == 1 { "" } else { "xcron-0" }.to_owned());
+            (member.incarnation, member.is_alive) = (*node, *node != 2);
+            (member.since_ms, member.known_since_ms) = (DIED_MS, DIED_MS);
+        }
+        change(view.members.get_mut(&node).expect("shown"));
+        view.successions().into_iter().collect()
+    }
+
+    #[test]
+    fn a_new_node_succeeds_a_dead_namesake_even_while_it_restarts() {
+        assert_eq!(successions(3, |_| ()), [(2, 3)]);
+        assert_eq!(successions(3, |new| new.is_alive = false), [(2, 3)]);
+    }
+
+    #[test]
+    fn nothing_else_is_a_succession() {
+        assert_eq!(successions(2, |old| old.is_alive = true), []);
+        assert_eq!(successions(3, |new| new.facts.name = Some("xcron-1".into())), []);
+        assert_eq!(successions(3, |new| new.facts.cluster = None), []);
+        assert_eq!(
+            successions(3, |new| new.known_since_ms = 0),
+            [],
+            "they ran side by side"
+        );
+        assert_eq!(successions(1, |other| other.facts.name = None), [], "an older release");
+    }
+}

@@ -1,0 +1,62 @@
+//! The setting `watchdog_url`. Whoever knows it can silence the monitor, so it is never printed.
+
+use std::convert::Infallible;
+use std::fmt;
+use std::str::FromStr;
+
+use url::Url;
+
+const HIDDEN: &str = "***";
+
+/// The text of the setting; empty: no watchdog. Any text is taken, and checked later, because the parsers of flags and files repeat a
+/// value that they refuse.
+#[derive(Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WatchdogUrl(String);
+
+xcron_types::as_text!(WatchdogUrl);
+
+impl WatchdogUrl {
+    /// The URL if one is set, or what is wrong with it.
+    pub(crate) fn url(&self) -> Result<Option<Url>, &'static str> {
+        let is_http = |url: &Url| matches!(url.scheme(), "http" | "https");
+        match Url::parse(&self.0).ok().filter(is_http) {
+            None if self.0.is_empty() => Ok(None),
+            None if self.0 == HIDDEN => Err("*** is a placeholder for the redacted URL: replace it with the real one"),
+            None => Err("must be an http:// or https:// URL"),
+            Some(url) if !url.username().is_empty() || url.password().is_some() => {
+                Err("must not have a user or a password")
+            }
+            url => Ok(url),
+        }
+    }
+}
+
+/// An error of the TOML parser without what may be this URL in the line that it quotes, whose key may be misspelt.
+pub(super) fn without_urls(error: &str) -> String {
+    let hidden = |line: &str| match line.split_once("://") {
+        Some((before, _)) if before.contains(" | ") => format!("{before}://{HIDDEN}\n"),
+        _ => line.to_owned(),
+    };
+    error.split_inclusive('\n').map(hidden).collect()
+}
+
+impl FromStr for WatchdogUrl {
+    type Err = Infallible;
+
+    fn from_str(text: &str) -> Result<Self, Infallible> {
+        Ok(Self(text.trim().to_owned()))
+    }
+}
+
+impl fmt::Display for WatchdogUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.0.is_empty() { "" } else { HIDDEN })
+    }
+}
+
+impl fmt::Debug for WatchdogUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}

@@ -1,0 +1,111 @@
+//! The names of nodes, and which node a name stands for.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::status::{ClusterStatus, NodeStatus};
+use crate::limits::NODE_NAME_BYTES_MAX;
+
+/// Digits of a whole node id.
+const ID_DIGITS: usize = 16;
+
+/// The status of a cluster, as one node sees it.
+// Programs build `ClusterStatus` and `NodeStatus` with literals, so those cannot get a field.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ClusterStatus")]
+#[non_exhaustive]
+pub struct NamedStatus {
+    /// All but the names.
+    #[serde(flatten)]
+    pub status: ClusterStatus,
+    /// The name of each node that has one, by node id. A node that was replaced has the same name as its successor.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub names: BTreeMap<String, String>,
+}
+
+/// A name fits several nodes equally well.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("several nodes are named {name}; use one of their ids: {ids}")]
+#[non_exhaustive]
+pub struct AmbiguousName {
+    name: String,
+    ids: String,
+}
+
+/// Whether a node may have this name. It must not be mistaken for an id, a flag or a part of a path.
+pub fn is_node_name(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    let is_id = text.len() == ID_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let begins_well = text.starts_with(|first: char| first.is_ascii_alphanumeric());
+    begins_well && text.len() <= NODE_NAME_BYTES_MAX && text.bytes().all(is_allowed) && !is_id
+}
+
+impl NamedStatus {
+    /// Adds the names of the nodes that `status` lists.
+    pub fn new(status: ClusterStatus, mut names: BTreeMap<String, String>) -> Self {
+        names.retain(|id, _| status.nodes.iter().any(|node| node.id == *id));
+        Self { status, names }
+    }
+
+    /// The id of the node with this name. Among namesakes it prefers a live one, or a dead one without `prefers_alive`, and then
+    /// one that holds replicas.
+    pub fn id_of(&self, name: &str, prefers_alive: bool) -> Result<Option<&str>, AmbiguousName> {
+        let has_name = |node: &&NodeStatus| self.names.get(&node.id).is_some_and(|own| own == name);
+        let named = self.status.nodes.iter().filter(has_name);
+        // Two live namesakes are ambiguous whatever they hold.
+        let rank = |node: &NodeStatus| (node.alive == prefers_alive, node.alive || node.replicas != Some(0));
+        let best = named.clone().map(rank).max();
+        let ids: Vec<&str> = named
+            .filter(|node| Some(rank(node)) == best)
+            .map(|node| &*node.id)
+            .collect();
+        if ids.len() > 1 {
+            return Err(AmbiguousName {
+                name: name.to_owned(),
+                ids: ids.join(", "),
+            });
+        }
+        Ok(ids.first().copied())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Nodes that are all named `web`: id, whether alive, and replicas.
+    fn namesakes(nodes: &[(&str, bool, usize)]) -> NamedStatus {
+        let mut named = NamedStatus::default();
+        for &(id, alive, replicas) in nodes {
+            named.names.insert(id.into(), "web".into());
+            named.status.nodes.push(NodeStatus {
+                id: id.into(),
+                alive,
+                replicas: Some(replicas),
+                ..NodeStatus::default()
+            });
+        }
+        named
+    }
+
+    #[test]
+    fn a_name_means_the_namesake_that_the_action_applies_to() {
+        let named = namesakes(&[("a", false, 0), ("b", false, 3), ("c", true, 0)]);
+        assert_eq!(named.id_of("web", true), Ok(Some("c")));
+        assert_eq!(named.id_of("web", false), Ok(Some("b")));
+        assert_eq!(named.id_of("we", true), Ok(None));
+    }
+
+    #[test]
+    fn two_live_namesakes_are_ambiguous() {
+        let error = namesakes(&[("a", true, 0), ("b", true, 3)])
+            .id_of("web", true)
+            .expect_err("two fit");
+        assert_eq!(
+            error.to_string(),
+            "several nodes are named web; use one of their ids: a, b"
+        );
+    }
+}
