@@ -53,6 +53,7 @@ step 'doctests' tests --doc
 
 if [ "$mode" = full ]; then
     step 'doc' env RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --exclude xcron-sim --all-features --no-deps
+    XCRON_TEST_MACHINES=5 step 'five machines replaced in turn' tests --test it every_machine_is_replaced
     step 'simulation: 1,000 seeds' "$sim" --seeds 1..1000 --sometimes
     step 'simulation: mutations' scripts/mutations.sh
     source scripts/check.sh

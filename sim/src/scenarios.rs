@@ -67,6 +67,9 @@ scenarios! {
         "a founder gets replicas back, and is cut off before it has their logs";
     two_nodes(|seed| Options::without_faults(seed, 2)): "a voter and a learner: either is lost";
     disk_lost_on_one_node(disk_lost_on_one_node::options): "a node loses its disk and comes back as a new one";
+    machines_replaced_in_turn(|seed| machines_replaced_in_turn::options(seed, 3)):
+        "each of three machines is replaced by an empty one, as fast as readiness allows";
+    five_machines_replaced_in_turn(|seed| machines_replaced_in_turn::options(seed, 5)): "the same with five machines";
     learner_lost_for_good(learner_lost_for_good::options): "a node never comes back, and another one is replaced after it";
     one_hung_target(three): "a hung target delays no other";
     many_hung_targets(many_hung_targets::options):

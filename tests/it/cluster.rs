@@ -7,11 +7,13 @@ mod leaving;
 mod load;
 mod lost_majority;
 mod moves;
+mod names;
 mod non_members;
 mod restored_data;
 mod stops;
 mod verify;
 mod voters;
+mod watchdog;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -234,20 +234,26 @@ impl Stage {
 
     /// The reason why a node is not ready. `None` if it is ready or does not answer.
     pub async fn not_ready(&self, node: usize) -> Option<String> {
-        let answer = self.readiness(node).await?;
+        let answer = self.readiness(node, "/readyz").await?;
         answer["reason"].as_str().map(str::to_owned)
     }
 
     /// Checks that a node reports itself as ready.
     pub async fn demand_ready(&self, node: usize) {
-        let answer = self.readiness(node).await;
+        let answer = self.readiness(node, "/readyz").await;
         let is_ready = answer.as_ref().is_some_and(|answer| answer["status"] == "ready");
         self.demand(is_ready, &format!("node {node} is ready: {answer:?}"));
     }
 
-    async fn readiness(&self, node: usize) -> Option<Value> {
+    /// Whether a node passes the probe of an orchestrator.
+    pub async fn passes_probe(&self, node: usize) -> bool {
+        let answer = self.readiness(node, "/readyz?scope=node").await;
+        answer.is_some_and(|answer| answer["status"] == "ready")
+    }
+
+    async fn readiness(&self, node: usize, path: &str) -> Option<Value> {
         let mut client = self.client(LOOKER, node);
-        let asked = client.send(Method::GET, "/readyz", String::new());
+        let asked = client.send(Method::GET, path, String::new());
         tokio::time::timeout(std::time::Duration::from_secs(4), asked)
             .await
             .ok()?

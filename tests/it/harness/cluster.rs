@@ -238,6 +238,11 @@ impl Cluster {
         self.members[index].peer
     }
 
+    /// Gives a stopped node another peer address, as a new machine has.
+    pub fn move_peer(&mut self, index: usize) {
+        self.members[index].peer = free_address();
+    }
+
     /// Removes the data directory of a stopped node.
     pub fn wipe(&mut self, index: usize) {
         let member = &self.members[index];
