@@ -1,19 +1,26 @@
 //! For receivers: passes each run to a handler once, whatever HTTP server has received its callback.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::SystemTime;
+use std::fmt::Display;
+use std::sync::Mutex;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http::{HeaderMap, Response, StatusCode};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 
-use crate::signature::verify_callback;
+use crate::claim::Claim;
+use crate::reporter::{JobHeaders, Reporter, locked};
+use crate::signature::{is_test_call, verify_callback};
 use xcron_types::json::Timestamp;
 use xcron_types::signature::SigningSecret;
 use xcron_types::webhook::{self, BatchedRun};
 
 /// How many runs, and how many tasks, are remembered.
 const REMEMBERED_MAX: usize = 100_000;
+/// How long the response to a long job waits for its claim.
+const CLAIM_WAIT: Duration = Duration::from_secs(5);
 
 /// One run of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,12 +34,20 @@ pub struct ReceivedRun {
     pub body: Bytes,
 }
 
-/// Checks signatures, drops repeats, refuses the requests of replaced nodes, and unpacks batches.
+impl ReceivedRun {
+    /// Whether this is a test call. Handlers get those only [on request](Receiver::with_test_calls).
+    pub fn is_test(&self) -> bool {
+        self.id.starts_with(webhook::TEST_ID_PREFIX)
+    }
+}
+
+/// Checks signatures, skips test calls, drops repeats, refuses the requests of replaced nodes, and unpacks batches.
 ///
 /// It remembers in memory. To survive a restart, also store [`ReceivedRun::id`] in the transaction that does the work.
 #[derive(Debug)]
 pub struct Receiver {
     secrets: Option<Vec<SigningSecret>>,
+    takes_test_calls: bool,
     memory: Mutex<Memory>,
 }
 
@@ -63,15 +78,15 @@ impl<T: Default> Recent<T> {
 }
 
 /// Frees a run whose handler has failed, panicked or was dropped.
-struct Claim<'r> {
+struct Reservation<'r> {
     receiver: &'r Receiver,
     id: String,
     is_done: bool,
 }
 
-impl Drop for Claim<'_> {
+impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        *self.receiver.memory().runs.of(&self.id) = self.is_done.then_some(true);
+        *locked(&self.receiver.memory).runs.of(&self.id) = self.is_done.then_some(true);
     }
 }
 
@@ -80,6 +95,7 @@ impl Receiver {
     pub fn new(secrets: impl IntoIterator<Item = SigningSecret>) -> Self {
         Self {
             secrets: Some(secrets.into_iter().collect()),
+            takes_test_calls: false,
             memory: Mutex::default(),
         }
     }
@@ -88,12 +104,20 @@ impl Receiver {
     pub fn unsigned() -> Self {
         Self {
             secrets: None,
+            takes_test_calls: false,
             memory: Mutex::default(),
         }
     }
 
+    /// Passes test calls to the handlers too, which must then check [`ReceivedRun::is_test`].
+    #[must_use]
+    pub fn with_test_calls(mut self) -> Self {
+        self.takes_test_calls = true;
+        self
+    }
+
     /// Calls `handle` for each new run of a callback that has arrived at `now`, and returns the response. A run whose handler fails is
-    /// retried by its task's policy.
+    /// retried by its task's policy. One whose handler succeeds is done: for work that goes on, use [`receive_job`](Self::receive_job).
     pub async fn receive<E, F>(
         &self,
         headers: &HeaderMap,
@@ -104,31 +128,24 @@ impl Receiver {
     where
         F: Future<Output = Result<(), E>>,
     {
-        let is_signed = |secrets: &Vec<_>| {
-            secrets
-                .iter()
-                .any(|secret| verify_callback(secret, headers, &body, now).is_ok())
-        };
-        if !self.secrets.as_ref().is_none_or(is_signed) {
-            return response(StatusCode::UNAUTHORIZED, "the signature is missing, wrong or too old");
-        }
-        let Some(runs) = runs(headers, body) else {
-            return response(StatusCode::BAD_REQUEST, "this is not a callback of xcron");
+        let runs = match self.verified_runs(headers, body, now) {
+            Ok(runs) => runs,
+            Err((status, text)) => return response(status, &text),
         };
         let namespace = header(headers, webhook::NAMESPACE).unwrap_or_default();
         let mut failed = Vec::new();
         for run in runs {
             let id = run.id.clone();
-            let status = match self.claim(namespace, &run) {
-                Ok(mut claim) => {
-                    claim.is_done = handle(run).await.is_ok();
-                    if claim.is_done {
-                        StatusCode::OK
-                    } else {
-                        StatusCode::INTERNAL_SERVER_ERROR
+            let status = if run.is_test() {
+                status_of(!self.takes_test_calls || handle(run).await.is_ok())
+            } else {
+                match self.reserve(namespace, &run) {
+                    Ok(mut reservation) => {
+                        reservation.is_done = handle(run).await.is_ok();
+                        status_of(reservation.is_done)
                     }
+                    Err(status) => status,
                 }
-                Err(status) => status,
             };
             if !headers.contains_key(webhook::BATCH) {
                 return response(status, "");
@@ -138,9 +155,73 @@ impl Receiver {
         response(StatusCode::OK, &serde_json::json!({ "failed": failed }).to_string())
     }
 
+    /// Claims a long job, runs `handle` in a new Tokio task if the claim wins, and returns the response without waiting for the work.
+    ///
+    /// xcron decides who runs a job, so any number of receivers can share a URL. See [`Reporter::run_claimed`].
+    pub async fn receive_job<E, F>(
+        &self,
+        headers: &HeaderMap,
+        body: Bytes,
+        now: SystemTime,
+        reporter: &Reporter,
+        handle: impl FnOnce(ReceivedRun, Claim) -> F + Send + 'static,
+    ) -> Response<String>
+    where
+        E: Display + Send + 'static,
+        F: Future<Output = Result<String, E>> + Send + 'static,
+    {
+        let runs = self.verified_runs(headers, body, now).map(<[_; 1]>::try_from);
+        let (run, job) = match (runs, JobHeaders::parse(headers)) {
+            (Ok(Ok([run])), Ok(job)) => (run, job),
+            (Err((status, text)), _) => return response(status, &text),
+            (_, Err(error)) => return response(StatusCode::BAD_REQUEST, &error.to_string()),
+            (Ok(Err(_)), _) => return response(StatusCode::BAD_REQUEST, "a long job cannot be a batch"),
+        };
+        if run.is_test() {
+            let is_done = !self.takes_test_calls || handle(run, Claim::of_test_call()).await.is_ok();
+            return response(status_of(is_done), "");
+        }
+        let (reporter, (won, has_won)) = (reporter.clone(), oneshot::channel());
+        let start = move |claim| {
+            let _ = won.send(());
+            handle(run, claim)
+        };
+        let execution = tokio::spawn(async move { reporter.run_claimed(&job, start).await });
+        let is_decided = async { has_won.await.is_ok() || matches!(execution.await, Ok(Ok(_))) };
+        if timeout(CLAIM_WAIT, is_decided).await == Ok(true) {
+            return response(StatusCode::ACCEPTED, "");
+        }
+        // An open claim goes on, because it may have won. If it has not, xcron can try another receiver.
+        response(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "no node has accepted the claim; check the reporter's origins",
+        )
+    }
+
+    fn verified_runs(
+        &self,
+        headers: &HeaderMap,
+        body: Bytes,
+        now: SystemTime,
+    ) -> Result<Vec<ReceivedRun>, (StatusCode, String)> {
+        let is_signed = |secrets: &Vec<_>| {
+            secrets
+                .iter()
+                .any(|secret| verify_callback(secret, headers, &body, now).is_ok())
+        };
+        if !self.secrets.as_ref().is_none_or(is_signed) {
+            return Err((
+                StatusCode::UNAUTHORIZED,
+                "the signature is missing, wrong or too old".to_owned(),
+            ));
+        }
+        is_test_call(headers).map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
+        runs(headers, body).ok_or_else(|| (StatusCode::BAD_REQUEST, "this is not a callback of xcron".to_owned()))
+    }
+
     /// The error is the status for a run that must not be handled now.
-    fn claim(&self, namespace: &str, run: &ReceivedRun) -> Result<Claim<'_>, StatusCode> {
-        let mut memory = self.memory();
+    fn reserve(&self, namespace: &str, run: &ReceivedRun) -> Result<Reservation<'_>, StatusCode> {
+        let mut memory = locked(&self.memory);
         let highest = memory.generations.of(&format!("{namespace}/{}", run.task));
         *highest = run.generation.max(*highest);
         let is_stale = run.generation < *highest;
@@ -150,17 +231,13 @@ impl Receiver {
             None if is_stale => Err(StatusCode::CONFLICT),
             state => {
                 *state = Some(false);
-                Ok(Claim {
+                Ok(Reservation {
                     receiver: self,
                     id: run.id.clone(),
                     is_done: false,
                 })
             }
         }
-    }
-
-    fn memory(&self) -> MutexGuard<'_, Memory> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -199,6 +276,14 @@ fn runs(headers: &HeaderMap, body: Bytes) -> Option<Vec<ReceivedRun>> {
         generation: header(headers, webhook::GENERATION)?.parse().ok()?,
         body,
     }])
+}
+
+fn status_of(is_done: bool) -> StatusCode {
+    if is_done {
+        StatusCode::OK
+    } else {
+        StatusCode::INTERNAL_SERVER_ERROR
+    }
 }
 
 fn response(status: StatusCode, text: &str) -> Response<String> {
@@ -266,6 +351,26 @@ mod tests {
     fn an_unsigned_callback_reaches_no_handler() {
         let receiver = Receiver::new(SigningSecret::parse("whsec_AAAA"));
         assert_eq!(send(&receiver, "a", "1", async || unreachable!()), Some(401));
+    }
+
+    #[test]
+    fn a_test_call_reaches_a_handler_only_on_request_and_is_not_remembered() {
+        let (id, receiver) = (webhook::TEST_ID_PREFIX, Receiver::unsigned());
+        assert_eq!(send(&receiver, id, "9", async || unreachable!()), Some(200));
+        let receiver = receiver.with_test_calls();
+        assert_eq!(send(&receiver, id, "9", || ready(Ok(()))), Some(200));
+        assert_eq!(send(&receiver, id, "9", || ready(Err(()))), Some(500));
+        assert_eq!(send(&receiver, "a", "1", || ready(Ok(()))), Some(200));
+    }
+
+    #[tokio::test]
+    async fn the_unsigned_test_header_alone_is_refused() {
+        let (receiver, headers) = (
+            Receiver::unsigned(),
+            headers(&[(webhook::BATCH, "0"), (webhook::TEST, "true")]),
+        );
+        let response = receiver.receive(&headers, "[]".into(), SystemTime::UNIX_EPOCH, |_| ready(Err(())));
+        assert_eq!(response.await.status(), 400);
     }
 
     #[tokio::test]

@@ -1,25 +1,23 @@
 //! For receivers of long jobs: reads a callback's report headers, and sends reports to whichever node responds.
 
-use std::fmt::Display;
-use std::pin::pin;
-use std::sync::Arc;
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use futures_util::future::{Either, select};
 use http::{HeaderMap, Method, Uri};
 
 use crate::builder::Builder;
 use crate::client::Client;
 use crate::error::{Error, Result};
-use xcron_types::jobs::{REPORTS_PATH, ReportRequest, ReportResponse, ReportStatus};
+use crate::sender::random;
+use xcron_types::jobs::{ClaimResponse, ClaimedReport, REPORTS_PATH, ReportRequest, ReportResponse, ReportStatus};
 use xcron_types::limits::{REPORT_ORIGINS_MAX, URL_BYTES_MAX};
-use xcron_types::problem::Retry;
+use xcron_types::problem::{Code, Retry};
 use xcron_types::webhook;
 
-/// A job learns of its cancellation from a heartbeat, so it sends some even if none is required.
-const HEARTBEAT_MAX: Duration = Duration::from_secs(30);
-const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// A slower node is passed over, so that a report reaches another one in time.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the callback of a long job says about its reports. The callback's signature covers none of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,12 +73,47 @@ pub struct Reporter {
     clients: Arc<[Client]>,
     /// The one that accepted the last report.
     current: Arc<AtomicUsize>,
+    /// The jobs that it runs, by `webhook-id`.
+    pub(crate) executions: Arc<Mutex<HashMap<String, Weak<Execution>>>>,
+}
+
+/// What a running job shares with later requests for its run.
+#[derive(Debug)]
+pub(crate) struct Execution {
+    claimant: String,
+    /// That of the newest request.
+    pub(crate) path: Mutex<String>,
+    pub(crate) result: Mutex<Option<ClaimedReport>>,
+}
+
+impl Execution {
+    pub(crate) fn new(job: &JobHeaders) -> Self {
+        Self {
+            claimant: Reporter::new_claimant(),
+            path: Mutex::new(job.report_path.clone()),
+            result: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn path(&self) -> String {
+        locked(&self.path).clone()
+    }
+
+    pub(crate) fn report(&self, report: ReportRequest) -> ClaimedReport {
+        let mut report = ClaimedReport::from(report);
+        report.claimant = Some(self.claimant.clone());
+        report
+    }
+
+    pub(crate) fn heartbeat(&self) -> ClaimedReport {
+        self.report(ReportRequest::new(ReportStatus::Running))
+    }
 }
 
 impl Reporter {
     /// A reporter with default settings, for origins such as `http://10.0.0.1:8000`.
     pub fn new(origins: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self> {
-        Self::with_settings(&Client::builder(), origins)
+        Self::with_settings(&Client::builder().timeout(REPORT_TIMEOUT), origins)
     }
 
     /// The same with the timeout, TLS settings and transport of a builder that has no endpoint.
@@ -98,20 +131,32 @@ impl Reporter {
         if clients.is_empty() {
             return Err(Error::Invalid("a reporter needs at least one origin".to_owned()));
         }
-        let current = Arc::default();
-        Ok(Self { clients, current })
+        Ok(Self {
+            clients,
+            current: Arc::default(),
+            executions: Arc::default(),
+        })
+    }
+
+    /// A random `claimant`, for all reports of one execution.
+    pub fn new_claimant() -> String {
+        format!("{:032x}", u128::from_be_bytes(random()))
     }
 
     /// Tries each origin once, until one accepts the report. A report is safe to repeat.
     ///
     /// The error is [permanent](Self::is_permanent) only if that of every origin is.
     pub async fn send(&self, report_path: &str, report: &ReportRequest) -> Result<ReportResponse> {
+        let ClaimResponse { cancel, late, .. } = self.send_claimed(report_path, &report.clone().into()).await?;
+        Ok(ReportResponse { cancel, late })
+    }
+
+    /// The same with `claimant` and `in_doubt`. A node that cannot take them yet gets the report again without both.
+    pub async fn send_claimed(&self, report_path: &str, report: &ClaimedReport) -> Result<ClaimResponse> {
         let (first, count) = (self.current.load(Ordering::Relaxed), self.clients.len());
         let mut failure = None;
         for index in (first..first + count).map(|index| index % count) {
-            // Marked as a read, it fails with its own cause rather than with an unknown outcome.
-            let request = self.clients[index].request(Method::POST, report_path).read_only();
-            match request.body(report).await {
+            match post(&self.clients[index], report_path, report).await {
                 Ok(response) => {
                     self.current.store(index, Ordering::Relaxed);
                     return Ok(response);
@@ -123,48 +168,27 @@ impl Reporter {
         Err(failure.expect("there is an origin"))
     }
 
-    /// Does the work of a long job: sends heartbeats while it runs, and then its output or error until a node accepts that.
-    ///
-    /// Returns `None`, and drops `work`, if the job is cancelled. Fails if its result cannot be reported within the job's timeout.
-    pub async fn run<E: Display>(
-        &self,
-        job: &JobHeaders,
-        work: impl Future<Output = std::result::Result<String, E>>,
-    ) -> Result<Option<ReportResponse>> {
-        let (path, heartbeat) = (&job.report_path, ReportRequest::new(ReportStatus::Running));
-        let interval = job
-            .heartbeat
-            .map_or(HEARTBEAT_MAX, |limit| HEARTBEAT_MAX.min(limit / 3));
-        let cancelled = async {
-            while !self.send(path, &heartbeat).await.is_ok_and(|response| response.cancel) {
-                tokio::time::sleep(interval).await;
-            }
-        };
-        let report = match select(pin!(work), pin!(cancelled)).await {
-            Either::Left((Ok(output), _)) => ReportRequest {
-                output: Some(output),
-                ..ReportRequest::new(ReportStatus::Succeeded)
-            },
-            Either::Left((Err(error), _)) => ReportRequest {
-                message: Some(error.to_string()),
-                ..ReportRequest::new(ReportStatus::Failed)
-            },
-            Either::Right(_) => return Ok(None),
-        };
-        let mut left = job.timeout.unwrap_or(HEARTBEAT_MAX);
-        loop {
-            match self.send(path, &report).await {
-                Err(error) if !Self::is_permanent(&error) && !left.is_zero() => {
-                    tokio::time::sleep(REPEAT_INTERVAL).await;
-                }
-                result => return result.map(Some),
-            }
-            left = left.saturating_sub(REPEAT_INTERVAL);
-        }
-    }
-
     /// Whether repeating the report is useless, as with an expired URL.
     pub fn is_permanent(error: &Error) -> bool {
         matches!(error, Error::Invalid(_)) || error.problem().is_some_and(|problem| problem.retry == Retry::Never)
     }
+}
+
+async fn post(client: &Client, path: &str, report: &ClaimedReport) -> Result<ClaimResponse> {
+    // Marked as a read, it fails with its own cause rather than with an unknown outcome.
+    let request = |report: &ClaimedReport| client.request(Method::POST, path).read_only().body(report);
+    let names_new_field = |detail: &str| detail.contains("claimant") || detail.contains("in_doubt");
+    match request(report).await {
+        Err(Error::Rejected { problem, .. }) if problem.code == Code::Malformed && names_new_field(&problem.detail) => {
+            let mut plain = report.clone();
+            (plain.claimant, plain.in_doubt) = (None, None);
+            request(&plain).await
+        }
+        result => result,
+    }
+}
+
+/// No lock is held while a handler runs, so a panic leaves nothing half changed.
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

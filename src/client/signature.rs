@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use http::HeaderMap;
 
+use crate::error::Error;
 use xcron_types::signature::SigningSecret;
 use xcron_types::webhook;
 
@@ -45,6 +46,19 @@ pub fn verify_callback(
         return Err(SignatureError::Stale);
     }
     Ok(())
+}
+
+/// Whether a verified callback is a test call, which should get 200 and start no work.
+///
+/// Fails if only the unsigned header `xcron-test` says so. That may be a real run, so neither do its work nor respond with a success.
+pub fn is_test_call(headers: &HeaderMap) -> Result<bool, Error> {
+    let prefix = webhook::TEST_ID_PREFIX.as_bytes();
+    let is_marked = (headers.get(webhook::ID)).is_some_and(|id| id.as_bytes().starts_with(prefix));
+    if !is_marked && headers.get(webhook::TEST).is_some_and(|value| value == "true") {
+        let why = "nothing was run: xcron-test is set, but the webhook-id is not that of a test call; the node may need an upgrade";
+        return Err(Error::Invalid(why.to_owned()));
+    }
+    Ok(is_marked)
 }
 
 #[cfg(test)]

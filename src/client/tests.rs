@@ -1,5 +1,6 @@
 //! The client against scripted nodes, in virtual time. `tests/http.rs` uses real sockets.
 
+mod claims;
 mod coverage;
 mod http;
 mod reports;

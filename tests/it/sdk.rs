@@ -1,6 +1,7 @@
 //! The Rust SDK against a real node: its examples, and the responses that they do not decode.
 
 mod kills;
+mod shop;
 
 /// A module with the examples in this folder, and their tests.
 macro_rules! examples {
@@ -10,9 +11,9 @@ macro_rules! examples {
         mod $module {
             mod errors;
             mod nightly_clearing;
-            mod order_timeout;
+            pub mod order_timeout;
             mod paging;
-            mod price_change;
+            pub mod price_change;
             #[path = $tests]
             #[allow(clippy::duplicate_mod, reason = "the same tests for each release")]
             mod tests;

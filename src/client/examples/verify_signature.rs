@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 use xcron_client::types::limits::BODY_BYTES_MAX;
 use xcron_client::types::signature::SigningSecret;
 use xcron_client::types::task::{Callback, NewTask, RetryPreset, Schedule};
-use xcron_client::{BoxError, Client, verify_callback};
+use xcron_client::{BoxError, Client, is_test_call, verify_callback};
 
 #[allow(clippy::disallowed_methods, reason = "a receiver uses its own clock")]
 async fn receive(secret: &SigningSecret, request: Request<Incoming>) -> Result<Response<Empty<Bytes>>, BoxError> {
@@ -25,7 +25,12 @@ async fn receive(secret: &SigningSecret, request: Request<Incoming>) -> Result<R
     // Verify the bytes as they arrived, before parsing them.
     let body = Limited::new(body, BODY_BYTES_MAX).collect().await?.to_bytes();
     let status = match verify_callback(secret, &head.headers, &body, SystemTime::now()) {
-        Ok(()) => StatusCode::NO_CONTENT,
+        Ok(()) => match is_test_call(&head.headers) {
+            // Do the work here, before the response.
+            Ok(false) => StatusCode::NO_CONTENT,
+            Ok(true) => StatusCode::OK,
+            Err(_) => StatusCode::BAD_REQUEST,
+        },
         Err(_) => StatusCode::UNAUTHORIZED,
     };
     println!("callback: {status}");

@@ -1,14 +1,12 @@
 //! Runs the examples of the Rust SDK that the parent module has: today's, or those of a release.
 
-use futures_util::TryStreamExt;
 use serde_json::json;
 use xcron_client::Client;
 use xcron_client::types::explain::ExplainQuery;
 use xcron_client::types::problem::Code;
 use xcron_client::types::task::Verdict;
-use xcron_client::types::tasks::Filter;
 
-use super::{errors, nightly_clearing, order_timeout, paging, price_change, verify_signature};
+use super::{errors, nightly_clearing, paging, price_change, verify_signature};
 use crate::harness::eventually;
 use crate::harness::node::Place;
 use crate::harness::sink::Sink;
@@ -32,28 +30,14 @@ async fn the_price_change_has_the_corrected_body() {
     let place = Place::new();
     let (_node, client) = start(&place).await;
     let task = price_change::run(&client, URL).await.expect("it runs");
-    let body = json!({"sku": 4711, "price": 89}).into();
-    assert_eq!((task.revision, &task.definition.callback.body), (2, &Some(body)));
+    let body = json!(task.definition.callback.body);
+    assert_eq!((task.revision, &body["price"], body.get("sale")), (2, &json!(89), None));
     assert_eq!(task.next_due_at, "2100-01-01T00:00:00Z".parse().ok());
     let stale = client
         .replace_task(&task.id, &tomorrow("", URL).into())
         .if_match(1)
         .await;
     assert_eq!(stale.expect_err("outdated").code(), Some(&Code::Outdated));
-}
-
-#[tokio::test]
-async fn a_payment_deletes_only_its_own_timeout() {
-    let place = Place::new();
-    let (_node, client) = start(&place).await;
-    for order in [1, 1, 2] {
-        order_timeout::on_order(&client, order, URL).await.expect("created");
-    }
-    for order in [1, 1, 3] {
-        order_timeout::on_payment(&client, order).await.expect("deleted");
-    }
-    let tasks = client.list_tasks(&Filter::default()).items().map_ok(|task| task.id);
-    assert_eq!(tasks.try_collect::<Vec<_>>().await.expect("listed"), ["order-2"]);
 }
 
 #[tokio::test]

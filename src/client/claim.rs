@@ -1,0 +1,181 @@
+//! One execution of a long job: its claim, its heartbeats, and its final report.
+
+use std::fmt::Display;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::error::Result;
+use crate::reporter::{Execution, JobHeaders, Reporter, locked};
+use xcron_types::jobs::{ClaimResponse, ClaimedReport, REPORTS_PATH, ReportRequest, ReportResponse, ReportStatus};
+use xcron_types::limits::{JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX};
+use xcron_types::webhook::TEST_ID_PREFIX;
+
+/// A job learns of its cancellation from a heartbeat, and counts as stopped after 30 seconds without one. So some are sent in any case.
+const HEARTBEAT_INTERVAL: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(10));
+const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// However short a job's timeout is, its reports outlast a change of leader.
+const REPEAT_FOR_MIN: Duration = Duration::from_mins(1);
+/// xcron waits no longer for a job that is stopping.
+const STOPPING_MAX: Duration = Duration::from_mins(10);
+
+/// The right to do a job's work.
+///
+/// A cancelled job counts as stopping until every clone is dropped. So give one to each thread or task that the work starts.
+#[derive(Clone, Debug)]
+pub struct Claim {
+    fence: Option<u64>,
+    is_cancelled: watch::Receiver<bool>,
+}
+
+impl Claim {
+    pub(crate) fn of_test_call() -> Self {
+        Self {
+            fence: None,
+            is_cancelled: watch::channel(false).1,
+        }
+    }
+
+    /// A fencing token, which rises with each claim of the task. `None` in a test call, and if the cluster cannot take claims yet.
+    pub fn fence(&self) -> Option<u64> {
+        self.fence
+    }
+
+    /// Whether xcron has told the job to stop.
+    pub fn is_cancelled(&self) -> bool {
+        *self.is_cancelled.borrow()
+    }
+}
+
+impl Reporter {
+    /// [`run_claimed`](Self::run_claimed) for work that needs no [`Claim`]. `work` must do nothing until it is polled.
+    pub async fn run<E: Display>(
+        &self,
+        job: &JobHeaders,
+        work: impl Future<Output = Result<String, E>>,
+    ) -> Result<Option<ReportResponse>> {
+        self.run_claimed(job, |_| work).await
+    }
+
+    /// Claims a long job and does its work: sends heartbeats while it runs, and then its output or error until a node accepts that.
+    ///
+    /// Returns `None` without starting if another execution has the job, or if it is a test call. Returns `None`, and drops the work, if
+    /// the job is cancelled. Fails if the claim or the result cannot be reported within the job's timeout, or a minute if that is longer.
+    pub async fn run_claimed<E: Display, F: Future<Output = Result<String, E>>>(
+        &self,
+        job: &JobHeaders,
+        start: impl FnOnce(Claim) -> F,
+    ) -> Result<Option<ReportResponse>> {
+        let token = job.report_path.trim_start_matches(REPORTS_PATH);
+        let id = token.split('.').next().unwrap_or_default();
+        if id.starts_with(TEST_ID_PREFIX) {
+            return Ok(None);
+        }
+        let running = locked(&self.executions).get(id).and_then(Weak::upgrade);
+        if let Some(execution) = running {
+            return self.claim_again(job, &execution).await.map(|()| None);
+        }
+        let execution = Arc::new(Execution::new(job));
+        let ClaimResponse { cancel, fence, .. } = self.deliver(job, &job.report_path, &execution.heartbeat()).await?;
+        if cancel {
+            return Ok(None);
+        }
+        locked(&self.executions).retain(|_, known| known.strong_count() > 0);
+        locked(&self.executions).insert(id.to_owned(), Arc::downgrade(&execution));
+
+        let (cancelled, is_cancelled) = watch::channel(false);
+        let work = start(Claim { fence, is_cancelled });
+        let finished = tokio::select! {
+            biased;
+            finished = until_cancelled(work, &cancelled) => finished,
+            never = self.send_heartbeats(job, &execution, &cancelled) => match never {},
+        };
+        let was_cancelled = finished.is_none();
+        let report = execution.report(finished.unwrap_or_else(|| failure("stopped at xcron's request")));
+        *locked(&execution.result) = Some(report.clone());
+        let delivered = self.deliver(job, &execution.path(), &report).await;
+        if was_cancelled {
+            // The run has its verdict. This report only lets the next one start sooner.
+            return Ok(None);
+        }
+        delivered.map(|ClaimResponse { cancel, late, .. }| Some(ReportResponse { cancel, late }))
+    }
+
+    /// Moves an execution to the report URL of a later request. If it has lost the claim there, its next heartbeat stops it.
+    async fn claim_again(&self, job: &JobHeaders, execution: &Execution) -> Result<()> {
+        // The URL is not signed, so it is used only once a node has accepted it.
+        self.deliver(job, &job.report_path, &execution.heartbeat()).await?;
+        locked(&execution.path).clone_from(&job.report_path);
+        let result = locked(&execution.result).clone();
+        if let Some(report) = result {
+            self.deliver(job, &job.report_path, &report).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_heartbeats(
+        &self,
+        job: &JobHeaders,
+        execution: &Execution,
+        cancelled: &watch::Sender<bool>,
+    ) -> std::convert::Infallible {
+        let (shortest, longest) = HEARTBEAT_INTERVAL;
+        let interval = (job.heartbeat).map_or(longest, |most| (most / 3).clamp(shortest, longest));
+        let mut pause = sleep(interval);
+        loop {
+            pause.await;
+            let (usual, short) = (sleep(interval), sleep(interval.min(REPEAT_INTERVAL)));
+            let path = execution.path();
+            let result = self.send_claimed(&path, &execution.heartbeat()).await;
+            pause = if result.is_ok() { usual } else { short };
+            if result.is_ok_and(|response| response.cancel) && path == execution.path() {
+                cancelled.send_replace(true);
+            }
+        }
+    }
+
+    /// Repeats a report until a node accepts it, none ever will, or the job's time is over.
+    async fn deliver(&self, job: &JobHeaders, path: &str, report: &ClaimedReport) -> Result<ClaimResponse> {
+        let deadline = sleep(job.timeout.unwrap_or_default().max(REPEAT_FOR_MIN)).deadline();
+        loop {
+            let pause = sleep(REPEAT_INTERVAL);
+            match self.send_claimed(path, report).await {
+                Err(error) if !Self::is_permanent(&error) && pause.deadline() < deadline => pause.await,
+                result => return result,
+            }
+        }
+    }
+}
+
+/// The final report, or `None` once cancelled work has ended.
+async fn until_cancelled<E: Display>(
+    work: impl Future<Output = Result<String, E>>,
+    cancelled: &watch::Sender<bool>,
+) -> Option<ReportRequest> {
+    // Work that has seen the cancellation may return early, which is no success.
+    tokio::select! {
+        biased;
+        () = async { drop(cancelled.subscribe().wait_for(|is_cancelled| *is_cancelled).await) } => {}
+        result = work => return Some(result.map_or_else(|error| failure(&error.to_string()), |output| success(&output))),
+    }
+    drop(timeout(STOPPING_MAX, cancelled.closed()).await);
+    None
+}
+
+/// A node would refuse a longer text, and the result with it.
+fn success(output: &str) -> ReportRequest {
+    let start = output.ceil_char_boundary(output.len().saturating_sub(JOB_OUTPUT_BYTES_MAX));
+    ReportRequest {
+        output: Some(output[start..].to_owned()),
+        ..ReportRequest::new(ReportStatus::Succeeded)
+    }
+}
+
+fn failure(message: &str) -> ReportRequest {
+    ReportRequest {
+        message: Some(message[..message.floor_char_boundary(JOB_MESSAGE_BYTES_MAX)].to_owned()),
+        ..ReportRequest::new(ReportStatus::Failed)
+    }
+}
