@@ -154,6 +154,9 @@ Exit codes:
 /// Runs the command in `arguments`. The first argument is the name of the program.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> anyhow::Result<ExitCode> {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
+    if arguments == [worker::guard::NAME] {
+        return worker::guard::run();
+    }
     let command = match parse(&arguments) {
         Ok(command) => command,
         Err(error) => return usage(error, &arguments),

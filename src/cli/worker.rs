@@ -1,12 +1,16 @@
 //! `xcron worker`: a receiver that runs the commands in its own file as long jobs.
 //!
-//! `request.rs` checks a callback, `ledger.rs` decides whether it starts a run and remembers that, `command.rs` owns the processes,
-//! and `runs.rs` reports. This file has the start, the signals and the stop.
+//! `request.rs` checks a callback, `admission.rs` responds to it, `ledger.rs` remembers its run, `runs.rs` claims and reports it, and
+//! `command.rs` and `guard.rs` own its processes. This file has the start, the signals and the stop.
 
+mod admission;
 mod command;
 pub(super) mod config;
+pub(super) mod guard;
 mod ledger;
+mod logs;
 mod output;
+mod parameters;
 mod request;
 mod runs;
 

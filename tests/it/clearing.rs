@@ -48,7 +48,7 @@ async fn call(cluster: &Cluster, node: usize, method: Method, path: &str, body: 
 async fn task_has(cluster: &Cluster, node: usize, pointer: &str, wanted: &str) -> Value {
     eventually(&format!("{wanted} at {pointer}"), async || {
         let task = call(cluster, node, Method::GET, "/v1/tasks/clearing", &Value::Null).await;
-        (task.pointer(pointer)? == wanted).then_some(task)
+        (task.pointer(pointer)?.as_str()?.split("; log: ").next()? == wanted).then_some(task)
     })
     .await
 }

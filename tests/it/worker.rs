@@ -1,18 +1,20 @@
 //! `xcron worker` as a process, against a stand-in for the nodes. `worker/commands.rs` has it with a real one.
 
+mod claims;
 mod commands;
 pub mod fixture;
+mod processes;
 
 use std::fs;
 
 use rustix::process::Signal;
-use serde_json::json;
 
 use crate::harness::command::ends;
-use fixture::{CONTINUE, Callback, FIRST, SECOND, Setup, has_ended, written};
+use fixture::{CANCEL, CONTINUE, Callback, EXPIRED, FIRST, SECOND, Setup, has_ended, message, written};
 
-/// A command whose child ignores SIGTERM.
-const STUBBORN: &str = "sh -c 'trap \"\" TERM; echo $$ > child; while [ -e jobs.toml ]; do sleep 0.05; done' & wait";
+/// A command with a descendant that has left its parent and its session, and ignores SIGTERM.
+const STUBBORN: &str =
+    "(setsid sh -c 'trap \"\" TERM; echo $$ > child; while [ -e jobs.toml ]; do sleep 0.05; done' &); await go";
 
 #[tokio::test]
 async fn a_command_gets_the_body_and_the_headers_as_data_and_not_the_secret() {
@@ -24,8 +26,9 @@ async fn a_command_gets_the_body_and_the_headers_as_data_and_not_the_secret() {
     };
     assert_eq!(setup.send(callback).await, "202 started");
     let output = "{\"job\":\"a\"} $(echo x) 'y none b\n\u{fffd}";
-    let wanted = json!({"status": "failed", "message": "exit code 3", "output": output});
-    assert_eq!(setup.result(FIRST).await, wanted);
+    let result = setup.result(FIRST).await;
+    assert_eq!([&result["status"], &result["output"]], ["failed", output]);
+    assert_eq!(message(&result), "exit code 3");
     assert!(
         setup.other.requests.lock().is_empty(),
         "the request's origin got a report"
@@ -87,7 +90,7 @@ async fn a_repeat_gets_the_result_and_starts_nothing_even_after_a_restart() {
 async fn a_failed_run_starts_again_for_a_new_request_and_not_for_a_replay() {
     let setup = Setup::start("", "kill -s USR1 $$").await;
     setup.send(FIRST).await;
-    assert_eq!(setup.result(FIRST).await["message"], "killed by signal 10");
+    assert_eq!(message(&setup.result(FIRST).await), "killed by signal 10");
     setup.settled().await;
     assert!(
         setup
@@ -101,19 +104,19 @@ async fn a_failed_run_starts_again_for_a_new_request_and_not_for_a_replay() {
 }
 
 #[tokio::test]
-async fn heartbeats_carry_the_progress_and_a_cancel_ends_the_whole_group() {
+async fn heartbeats_carry_the_progress_and_a_cancel_ends_all_descendants() {
     let script = format!("echo '40% copying' > \"$XCRON_PROGRESS_FILE\"; {STUBBORN}");
     let setup = Setup::start("", &script).await;
     setup.send(FIRST).await;
     let heartbeat = setup.report(FIRST, |report| report["progress"].is_number()).await;
     assert_eq!(
-        heartbeat,
-        json!({"status": "running", "progress": 0.4, "message": "copying"})
+        (heartbeat["progress"].as_f64(), message(&heartbeat)),
+        (Some(0.4), "copying")
     );
     let child = written(&setup.place, "child").await;
-    *setup.node.response.lock() = (200, r#"{"cancel":true}"#);
-    let message = &setup.result(FIRST).await["message"];
-    assert_eq!(message, "terminated at xcron's request; killed by signal 15");
+    *setup.node.response.lock() = (200, CANCEL);
+    let result = setup.result(FIRST).await;
+    assert_eq!(message(&result), "terminated at xcron's request; killed by signal 15");
     assert!(has_ended(&child));
 }
 
@@ -122,8 +125,11 @@ async fn a_command_is_terminated_at_the_timeout_of_its_task_or_job() {
     for (settings, timeout_secs, limit) in [("", 1, "1s"), ("jobs.a.timeout = '200ms'", 60, "200ms")] {
         let setup = Setup::start(settings, "await never").await;
         setup.send(Callback { timeout_secs, ..FIRST }).await;
-        let message = &setup.result(FIRST).await["message"];
-        assert_eq!(*message, format!("timed out after {limit}; killed by signal 15"));
+        let result = setup.result(FIRST).await;
+        assert_eq!(
+            message(&result),
+            format!("timed out after {limit}; killed by signal 15")
+        );
     }
 }
 
@@ -152,10 +158,13 @@ async fn a_command_that_cannot_start_fails_with_the_cause() {
     };
     setup.send(FIRST).await;
     setup.send(other).await;
-    let message = setup.result(FIRST).await["message"].to_string();
-    assert!(message.contains("missing: No such file or directory"), "{message}");
+    let result = setup.result(FIRST).await;
+    assert!(
+        message(&result).contains("missing: No such file or directory"),
+        "{result}"
+    );
     let result = setup.result(other).await;
-    assert_eq!(result["message"], "exit code 127");
+    assert_eq!(message(&result), "exit code 127");
     assert!(result["output"].to_string().contains("no-such-program"), "{result}");
 }
 
@@ -175,9 +184,10 @@ async fn after_a_crash_the_command_is_gone_before_its_failure_is_reported_and_it
 
 #[tokio::test]
 async fn a_result_is_reported_again_after_a_restart_until_a_node_accepts_it() {
-    let mut setup = Setup::start("", "echo done").await;
-    *setup.node.response.lock() = (503, "");
+    let mut setup = Setup::start("", "await go; echo done").await;
     setup.send(FIRST).await;
+    *setup.node.response.lock() = (503, "");
+    setup.touch("go");
     let result = setup.result(FIRST).await;
     setup.crash().await;
     setup.worker.logs("not reported yet").await;
@@ -190,11 +200,10 @@ async fn a_result_is_reported_again_after_a_restart_until_a_node_accepts_it() {
 
 #[tokio::test]
 async fn a_result_that_the_nodes_refuse_for_good_is_given_up_with_an_error() {
-    let setup = Setup::start("", "").await;
-    let expired = r#"{"type":"about:blank","title":"","status":403,"code":"report_url_expired","detail":"too late",
-        "certainty":"not_done","retry":"never","errors":[]}"#;
-    *setup.node.response.lock() = (403, expired);
+    let setup = Setup::start("", "await go").await;
     setup.send(FIRST).await;
+    *setup.node.response.lock() = (403, EXPIRED);
+    setup.touch("go");
     setup.settled().await;
     setup.worker.logs("the result cannot be reported: too late").await;
 }
@@ -222,6 +231,7 @@ async fn a_command_that_outlasts_the_stop_timeout_fails_whatever_its_exit_code()
     setup.worker.signal(Signal::TERM);
     let result = setup.result(FIRST).await;
     assert_eq!(result["status"], "failed");
+    assert_eq!(result["in_doubt"], true);
     assert!(
         result["message"].to_string().contains("because the worker stopped"),
         "{result}"

@@ -16,6 +16,7 @@ use url::Url;
 
 use crate::exit::usage;
 use crate::tls;
+use crate::worker::parameters::{PARAMETERS_MAX, Pattern};
 use xcron_client::{Client, Reporter};
 use xcron_types::id::TaskId;
 use xcron_types::json;
@@ -49,7 +50,7 @@ pub(crate) struct Config {
     user: Option<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Job {
     /// The program and its arguments.
     pub(super) argv: Vec<String>,
@@ -62,6 +63,8 @@ pub(super) struct Job {
     pub(super) timeout: Option<Duration>,
     /// The time between SIGTERM and SIGKILL.
     pub(super) kill_after: Duration,
+    pub(super) parameters: BTreeMap<String, Pattern>,
+    pub(super) takes_test_calls: bool,
 }
 
 type Variables = BTreeMap<Spanned<String>, Spanned<String>>;
@@ -96,6 +99,10 @@ struct JobTable {
     concurrency: Option<NonZeroUsize>,
     timeout: Option<Spanned<json::Duration>>,
     kill_after: Option<json::Duration>,
+    #[serde(default)]
+    parameters: Variables,
+    #[serde(default)]
+    test_calls: bool,
 }
 
 /// The text of a file, and what else its meaning depends on.
@@ -265,17 +272,47 @@ impl Source<'_> {
     fn add_variables(&self, environment: &mut BTreeMap<String, String>, added: &Variables) -> anyhow::Result<()> {
         for (name, value) in added {
             let field = format!("environment.{}", name.get_ref());
-            // The shell that starts every command would drop any other name.
-            if !is_variable_name(name.get_ref()) {
-                let why = "must be a name of letters, digits and _ that does not start with a digit";
-                return Err(self.error(name.span(), &field, why));
-            }
+            self.check_variable_name(name, &field)?;
             if value.get_ref().contains('\0') {
                 return Err(self.error(value.span(), &field, "must not contain a zero byte"));
             }
             environment.insert(name.get_ref().clone(), value.get_ref().clone());
         }
         Ok(())
+    }
+
+    /// The shell that starts every command would drop any other name.
+    fn check_variable_name(&self, name: &Spanned<String>, field: &str) -> anyhow::Result<()> {
+        let why = "must be a name of letters, digits and _ that does not start with a digit";
+        anyhow::ensure!(is_variable_name(name.get_ref()), self.error(name.span(), field, why));
+        Ok(())
+    }
+
+    fn parameters(
+        &self,
+        job: &str,
+        declared: &Variables,
+        environment: &BTreeMap<String, String>,
+    ) -> anyhow::Result<BTreeMap<String, Pattern>> {
+        let mut parameters = BTreeMap::new();
+        for (key, pattern) in declared {
+            let name = key.get_ref();
+            let field = format!("{job}.parameters.{name}");
+            let error = |why: &str| self.error(key.span(), &field, why);
+            self.check_variable_name(key, &field)?;
+            let is_ours =
+                name.starts_with("XCRON_") || name.starts_with("WEBHOOK_") || INHERITED.contains(&name.as_str());
+            if is_ours || environment.contains_key(name) {
+                return Err(error("would replace a variable of the worker or of `environment`"));
+            }
+            if parameters.len() == PARAMETERS_MAX {
+                return Err(error(&format!("exceeds the limit of {PARAMETERS_MAX} parameters")));
+            }
+            let pattern = Pattern::new(pattern.get_ref());
+            let pattern = pattern.map_err(|why| error(&format!("is not a usable regular expression: {why}")))?;
+            parameters.insert(name.clone(), pattern);
+        }
+        Ok(parameters)
     }
 
     fn job(
@@ -313,6 +350,8 @@ impl Source<'_> {
         }
         Ok(Job {
             argv,
+            parameters: self.parameters(&field, &table.parameters, &environment)?,
+            takes_test_calls: table.test_calls,
             directory: self.resolved(table.directory.as_deref().unwrap_or(Path::new(""))),
             environment,
             stdin: table.stdin.clone(),

@@ -13,7 +13,7 @@ use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use xcron_types::jobs::ReportRequest;
+use xcron_types::jobs::ClaimedReport;
 use xcron_types::limits::{WORKER_REMEMBERED_MAX, WORKER_REMEMBERED_MS, WORKER_REPORT_URLS_MAX, WORKER_RUNS_MAX};
 
 /// A signature is fresh for five minutes either side of its timestamp. A run that is forgotten sooner could be replayed.
@@ -31,7 +31,16 @@ pub(super) struct Record {
     pub(super) heartbeat_ms: u64,
     pub(super) ended: Option<Ending>,
     /// The final report, until a node has accepted it or none ever will.
-    pub(super) unreported: Option<ReportRequest>,
+    pub(super) unreported: Option<ClaimedReport>,
+    /// `None` if a release without claims has started the run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) claimant: Option<String>,
+    /// No node has confirmed the claim, so the command has not started.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_unconfirmed: bool,
+    /// The host and the path of the command's log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) log: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +54,8 @@ pub(super) struct Ending {
 pub(super) enum Standing {
     /// The run is unknown, or xcron knows that it failed and has sent it again.
     Startable,
+    /// Its claim has no response yet.
+    Claiming,
     /// The command runs, or xcron has not heard of its failure yet.
     Running,
     Succeeded,
@@ -128,6 +139,7 @@ impl Ledger {
         match self.records.get(id) {
             None => Standing::Startable,
             Some(record) if record.ended.is_some_and(|ended| ended.has_succeeded) => Standing::Succeeded,
+            Some(record) if record.is_unconfirmed && record.ended.is_none() => Standing::Claiming,
             Some(record) if !record.is_settled() => Standing::Running,
             Some(record) if sent_secs > record.sent_secs => Standing::Startable,
             Some(_) => Standing::Replayed,
@@ -150,14 +162,23 @@ impl Ledger {
         Ok(())
     }
 
-    /// Records a run before its command starts. After an error the command must not start.
+    /// Records a run before its claim. After an error it must not be claimed.
     pub(super) fn begin(&mut self, id: &str, record: Record) -> io::Result<()> {
+        // A crash may have left those of an earlier attempt.
+        self.remove_command_files(id);
         self.save(id, &record)?;
         self.records.insert(id.to_owned(), record);
         Ok(())
     }
 
-    /// Notes a repeated request for a run that is [`Standing::Running`]. A replay changes nothing.
+    /// Records that the claim has won. After an error the command must not start.
+    pub(super) fn confirm(&mut self, id: &str) -> io::Result<()> {
+        let mut record = self.records.get(id).cloned().ok_or(io::ErrorKind::NotFound)?;
+        record.is_unconfirmed = false;
+        self.begin(id, record)
+    }
+
+    /// Notes a repeated request for a run that is claiming or running. A replay changes nothing.
     pub(super) fn repeat(&mut self, id: &str, sent_secs: u64, report: &str) {
         if self.records.get(id).is_none_or(|record| sent_secs <= record.sent_secs) {
             return;
@@ -172,10 +193,14 @@ impl Ledger {
         });
     }
 
-    pub(super) fn end(&mut self, id: &str, ending: Ending, report: ReportRequest) {
+    pub(super) fn end(&mut self, id: &str, ending: Ending, report: ClaimedReport) {
         self.update(id, |record| {
             (record.ended, record.unreported) = (Some(ending), Some(report));
         });
+        self.remove_command_files(id);
+    }
+
+    fn remove_command_files(&self, id: &str) {
         for extension in ["guard", "progress"] {
             // Most commands write no progress.
             drop(fs::remove_file(self.path(id, extension)));
@@ -223,7 +248,7 @@ impl Ledger {
         }
     }
 
-    fn forget(&mut self, id: &str) {
+    pub(super) fn forget(&mut self, id: &str) {
         self.records.remove(id);
         if let Err(error) = fs::remove_file(self.path(id, "json")) {
             warn!(id, %error, "cannot delete the file of an old run");
@@ -240,7 +265,7 @@ pub(super) fn private_file(path: &Path) -> io::Result<File> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use xcron_types::jobs::ReportStatus;
+    use xcron_types::jobs::{ReportRequest, ReportStatus};
 
     const SENT: u64 = 100;
 
@@ -252,6 +277,9 @@ mod tests {
             heartbeat_ms: 1_000,
             ended: None,
             unreported: None,
+            claimant: None,
+            is_unconfirmed: false,
+            log: None,
         }
     }
 
@@ -268,7 +296,7 @@ mod tests {
             at_ms: 0,
             has_succeeded,
         };
-        ledger.end("a", ending, ReportRequest::new(ReportStatus::Failed));
+        ledger.end("a", ending, ReportRequest::new(ReportStatus::Failed).into());
     }
 
     #[test]

@@ -43,6 +43,13 @@ pub(super) fn message(text: &str) -> String {
     text[..text.floor_char_boundary(JOB_MESSAGE_BYTES_MAX)].to_owned()
 }
 
+/// A report's message: as much of `text` as fits before the location of the log.
+pub(super) fn message_with_log(text: &str, log: Option<&str>) -> String {
+    let log = log.map(|log| format!("; log: {log}")).unwrap_or_default();
+    let room = JOB_MESSAGE_BYTES_MAX.saturating_sub(log.len());
+    message(&format!("{}{log}", &text[..text.floor_char_boundary(room)]))
+}
+
 /// A heartbeat with the last line of a progress file, if the command has written one.
 pub(super) fn read_progress(path: &Path) -> Option<ReportRequest> {
     // Opening a named pipe would block.

@@ -2,13 +2,14 @@
 //!
 //! The signature covers the id, the timestamp and the body. So the body chooses the job, and the id is the run's only identity.
 
+use std::fmt::Display;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use serde::Deserialize;
 
-use xcron_client::{JobHeaders, SignatureError, verify_callback};
+use xcron_client::{JobHeaders, SignatureError, is_test_call, verify_callback};
 use xcron_types::id::FireId;
 use xcron_types::signature::SigningSecret;
 use xcron_types::webhook;
@@ -31,6 +32,7 @@ pub(super) struct RunRequest {
     /// The `webhook-id`, which is safe as a file name.
     pub(super) id: String,
     pub(super) sent_secs: u64,
+    pub(super) is_test: bool,
     pub(super) job: String,
     pub(super) headers: JobHeaders,
     pub(super) variables: Vec<(String, String)>,
@@ -65,11 +67,17 @@ impl RunRequest {
         Ok(Self {
             id: id.to_owned(),
             sent_secs: sent_secs.unwrap_or_default(),
+            is_test: is_test_call(headers).map_err(|error| invalid(&error.to_string()))?,
             job,
             headers: JobHeaders::parse(headers).map_err(|error| invalid(&error.to_string()))?,
             variables: PASSED.into_iter().filter_map(variable).collect(),
             body,
         })
+    }
+
+    /// Adds a variable for the command.
+    pub(super) fn set(&mut self, name: &str, value: impl Display) {
+        self.variables.push((name.to_owned(), format!("{value}")));
     }
 }
 

@@ -1,49 +1,51 @@
-//! The life of a run in the worker: its admission, its heartbeats, and its final report.
+//! The life of a run in the worker: its claim, its heartbeats, and its final report.
 
 use std::io;
-use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
-use http::{Request, Response, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Incoming;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 use tracing::{debug, error, info, warn};
 
-use crate::worker::command::{Finished, Process, orphan_gone};
+use crate::worker::command::{self, failure};
 use crate::worker::config::{Config, Job};
-use crate::worker::ledger::{Ending, Ledger, Record, Standing};
-use crate::worker::output::{message, read_progress};
-use crate::worker::request::{Refusal, RunRequest};
+use crate::worker::ledger::{Ending, Ledger, Record};
+use crate::worker::logs;
+use crate::worker::output::{message_with_log, read_progress};
+use crate::worker::request::RunRequest;
 use xcron_client::{Error, Reporter};
 use xcron_runtime::clock::Clock;
-use xcron_types::jobs::{REPORTS_PATH, ReportRequest, ReportResponse, ReportStatus};
+use xcron_types::jobs::{ClaimResponse, ClaimedReport, REPORTS_PATH, ReportRequest, ReportStatus};
 use xcron_types::json;
-use xcron_types::limits::{BODY_BYTES_MAX, WORKER_REMEMBERED_MS};
+use xcron_types::limits::WORKER_REMEMBERED_MS;
 
 /// The least and the most time between heartbeats. The response to one is how a cancel arrives, so they are sent in any case.
 const HEARTBEAT_INTERVAL: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(10));
 /// How often the progress file is read, and a heartbeat that failed is repeated.
 const TICK: Duration = Duration::from_secs(1);
-/// The first and the longest pause between tries of a final report.
-const REPORT_BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
+/// The first and the longest time between tries of a claim or a final report. A new leader counts on one in five seconds.
+const REPORT_BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(4));
+/// However short a task's timeout is, its claim outlasts a change of leader.
+const CLAIM_TIMEOUT_MIN: Duration = Duration::from_mins(1);
+const PRUNE_INTERVAL: Duration = Duration::from_mins(1);
 /// Added to the task's timeout, so that the run's reason is xcron's `job_timeout`.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 /// The resolution of `webhook-timestamp`.
 const TIMESTAMP_STEP: Duration = Duration::from_secs(1);
 
+/// The response to a claim, or why every node refuses it.
+pub(super) type Claimed = Result<ClaimResponse, String>;
+
 pub(super) struct Worker {
     config: Mutex<Arc<Config>>,
     ledger: Mutex<Ledger>,
-    clock: Arc<dyn Clock>,
+    pub(super) clock: Arc<dyn Clock>,
     is_stopping: AtomicBool,
     must_terminate: watch::Sender<bool>,
 }
@@ -63,6 +65,7 @@ impl Worker {
             let worker = worker.clone();
             tokio::spawn(async move { Run { worker, id }.resume().await });
         }
+        tokio::spawn(worker.clone().prune_logs());
         worker
     }
 
@@ -79,6 +82,10 @@ impl Worker {
         self.is_stopping.store(true, Ordering::SeqCst);
     }
 
+    pub(super) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::SeqCst)
+    }
+
     pub(super) fn terminate_commands(&self) {
         self.must_terminate.send_replace(true);
     }
@@ -90,103 +97,47 @@ impl Worker {
     }
 
     /// The lock is held while the disk syncs.
-    fn ledger<T>(&self, work: impl FnOnce(&mut Ledger) -> T) -> T {
+    pub(super) fn ledger<T>(&self, work: impl FnOnce(&mut Ledger) -> T) -> T {
         block_in_place(|| work(&mut self.ledger.lock()))
     }
 
-    pub(super) async fn respond(self: &Arc<Self>, request: Request<Incoming>) -> Response<Full<Bytes>> {
-        let (head, body) = request.into_parts();
-        let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
-        let too_large = |_| {
-            Refusal(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                "the body is truncated or too large".to_owned(),
-            )
-        };
-        // Nothing is awaited from here on, so a client that hangs up cannot leave a run half started.
-        let admitted = body.map_err(too_large).and_then(|body| {
-            let (config, now_ms) = (self.config(), self.clock.wall_ms());
-            let request = RunRequest::parse(&config.secrets, now_ms, &head.headers, body.to_bytes())?;
-            self.ledger(|ledger| self.admit(ledger, &config, request))
-        });
-        let (status, text) = match admitted {
-            Ok((status, text)) => (status, text.to_owned()),
-            Err(Refusal(status, text)) => {
-                warn!(status = status.as_u16(), "request refused: {text}");
-                (status, text)
-            }
-        };
-        let response = Response::builder()
-            .status(status)
-            .header("content-type", "text/plain; charset=utf-8");
-        response.body(Full::from(text)).expect("the head is a valid constant")
-    }
-
-    fn admit(
+    /// Records a run, and then claims it and runs it in the background.
+    pub(super) fn begin(
         self: &Arc<Self>,
         ledger: &mut Ledger,
-        config: &Config,
+        job: &Job,
         request: RunRequest,
-    ) -> Result<(StatusCode, &'static str), Refusal> {
-        let (id, name) = (request.id.clone(), &request.job);
-        let refusal = |status, text: &str| Refusal(status, text.to_owned());
-        let standing = ledger.standing(&id, request.sent_secs);
-        if standing != Standing::Startable {
-            info!(job = name, id, "request repeated");
-        }
-        match standing {
-            Standing::Startable => {}
-            Standing::Succeeded => return Ok((StatusCode::OK, "already succeeded")),
-            Standing::Running => {
-                ledger.repeat(&id, request.sent_secs, &request.headers.report_path);
-                return Ok((StatusCode::ACCEPTED, "already started"));
-            }
-            Standing::Replayed => {
-                let text = "this run has failed, and only a request with a later webhook-timestamp starts it again";
-                return Err(refusal(StatusCode::CONFLICT, text));
-            }
-        }
-        let unknown = || {
-            Refusal(
-                StatusCode::NOT_FOUND,
-                message(&format!("the worker's file has no job {name:?}")),
-            )
-        };
-        let job = config.jobs.get(name).ok_or_else(unknown)?;
-        if self.is_stopping.load(Ordering::SeqCst) {
-            return Err(refusal(StatusCode::SERVICE_UNAVAILABLE, "the worker is stopping"));
-        }
-        let busy = |text| Refusal(StatusCode::TOO_MANY_REQUESTS, text);
-        if ledger.running(None) >= config.concurrency {
-            return Err(busy(format!(
-                "the worker has reached its `concurrency` of {}",
-                config.concurrency
-            )));
-        }
-        if let Some(limit) = job.concurrency.filter(|limit| ledger.running(Some(name)) >= *limit) {
-            return Err(busy(format!("the job {name} has reached its `concurrency` of {limit}")));
-        }
-        ledger.make_room(self.clock.wall_ms()).map_err(busy)?;
+    ) -> io::Result<oneshot::Receiver<Claimed>> {
         let (shortest, longest) = HEARTBEAT_INTERVAL;
         let heartbeat = (request.headers.heartbeat).map_or(longest, |most| (most / 3).clamp(shortest, longest));
         let record = Record {
-            job: name.clone(),
+            job: request.job.clone(),
             sent_secs: request.sent_secs,
             reports: vec![request.headers.report_path.clone()],
             heartbeat_ms: json::Duration::from(heartbeat).as_millis(),
             ended: None,
             unreported: None,
+            claimant: Some(Reporter::new_claimant()),
+            is_unconfirmed: true,
+            log: Some(logs::location(&self.log_path(&request))),
         };
-        let unsaved = |cause| {
-            Refusal(
-                StatusCode::SERVICE_UNAVAILABLE,
-                format!("the worker cannot save its state: {cause}"),
-            )
-        };
-        ledger.begin(&id, record).map_err(unsaved)?;
-        let (worker, job) = (self.clone(), job.clone());
-        tokio::spawn(async move { Run { worker, id }.execute(&job, request).await });
-        Ok((StatusCode::ACCEPTED, "started"))
+        ledger.begin(&request.id, record)?;
+        let (worker, id, job) = (self.clone(), request.id.clone(), job.clone());
+        let (claimed, result) = oneshot::channel();
+        tokio::spawn(async move { Run { worker, id }.execute(&job, request, claimed).await });
+        Ok(result)
+    }
+
+    pub(super) fn log_path(&self, request: &RunRequest) -> PathBuf {
+        logs::path(&self.config().state, request.sent_secs, &request.id)
+    }
+
+    async fn prune_logs(self: Arc<Self>) {
+        loop {
+            let open: Vec<_> = self.ledger(|ledger| ledger.unsettled().map(str::to_owned).collect());
+            block_in_place(|| logs::prune(&self.config().state, self.clock.wall_ms(), &open));
+            sleep(PRUNE_INTERVAL).await;
+        }
     }
 }
 
@@ -206,22 +157,24 @@ impl Run {
         self.worker.ledger(|ledger| ledger.path(&self.id, extension))
     }
 
-    async fn execute(&self, job: &Job, request: RunRequest) {
-        info!(job = request.job, id = self.id, "job started");
+    async fn execute(&self, job: &Job, request: RunRequest, respond: oneshot::Sender<Claimed>) {
         // A failure is reported no sooner, so that a retry has a later timestamp, which tells it from a replay.
         let next_second = sleep(TIMESTAMP_STEP);
-        let of_task = request.headers.timeout.map(|limit| (limit + TIMEOUT_MARGIN, limit));
-        let timeout = of_task.into_iter().chain(job.timeout.map(|limit| (limit, limit))).min();
-        let cancelled = Notify::new();
-        let report = match self.spawn(job, request) {
-            Ok(process) => {
-                let finished = process.finish(self.reason_to_stop(timeout, &cancelled));
-                final_report(self.with_heartbeats(finished, &cancelled).await)
+        let (limit, never) = (
+            request.headers.timeout.unwrap_or_default().max(CLAIM_TIMEOUT_MIN),
+            Notify::new(),
+        );
+        let report = tokio::select! {
+            claimed = self.claim() => {
+                // The request may have stopped waiting.
+                drop(respond.send(claimed.clone()));
+                let Ok(ClaimResponse { cancel: false, fence, .. }) = claimed else { return };
+                self.run_command(job, request, fence).await
             }
-            Err(cause) => failure(&format!(
-                "cannot start the command in {}: {cause}",
-                job.directory.display()
-            )),
+            // The claim may have won, and then xcron waits for a result.
+            why = self.reason_to_stop(Some((limit, limit)), &never) => {
+                failure(format!("{why}; the command has not started, because no node confirmed its claim"))
+            }
         };
         let has_failed = report.status == ReportStatus::Failed;
         self.end(report);
@@ -231,23 +184,66 @@ impl Run {
         self.report().await;
     }
 
-    async fn resume(&self) {
-        if self.record().ended.is_none() {
-            self.with_heartbeats(orphan_gone(&self.path("guard")), &Notify::new())
-                .await;
-            self.end(failure(
-                "the worker or its machine crashed during this run; the command may have done all, part or none of its work",
-            ));
+    /// Repeats the claim until it is decided, and forgets the run unless it has won.
+    async fn claim(&self) -> Claimed {
+        let mut claim = ClaimedReport::from(ReportRequest::new(ReportStatus::Running));
+        claim.message = Some("started".to_owned());
+        let mut pause = REPORT_BACKOFF.0;
+        loop {
+            let next_try = sleep(pause);
+            let results = self.send(&self.record(), claim.clone()).await;
+            let claimed = match decisive(&results) {
+                Some(Ok(response)) if !response.cancel => return Ok(*response),
+                Some(Ok(response)) => Ok(*response),
+                None => Err(causes(&results)),
+                Some(Err(_)) => {
+                    if pause == REPORT_BACKOFF.0 {
+                        warn!(
+                            id = self.id,
+                            "the claim is not confirmed yet; retrying: {}",
+                            causes(&results)
+                        );
+                    }
+                    next_try.await;
+                    pause = (pause * 2).min(REPORT_BACKOFF.1);
+                    continue;
+                }
+            };
+            info!(id = self.id, "job not started: its claim has lost or was refused");
+            self.worker.ledger(|ledger| ledger.forget(&self.id));
+            return claimed;
         }
-        self.report().await;
     }
 
-    fn spawn(&self, job: &Job, request: RunRequest) -> io::Result<Process> {
-        let mut variables = request.variables;
-        let progress = self.path("progress").to_string_lossy().into_owned();
-        variables.push(("XCRON_PROGRESS_FILE".to_owned(), progress));
-        let input = job.stdin.clone().map_or(request.body, Bytes::from);
-        Process::spawn(job, &variables, input, &self.path("guard"))
+    async fn run_command(&self, job: &Job, mut request: RunRequest, fence: Option<u64>) -> ClaimedReport {
+        if let Err(cause) = self.worker.ledger(|ledger| ledger.confirm(&self.id)) {
+            return failure(format!(
+                "the command has not started, because the worker cannot save its state: {cause}"
+            ));
+        }
+        info!(job = request.job, id = self.id, "job started");
+        let of_task = request.headers.timeout.map(|limit| (limit + TIMEOUT_MARGIN, limit));
+        let timeout = of_task.into_iter().chain(job.timeout.map(|limit| (limit, limit))).min();
+        request.set("XCRON_PROGRESS_FILE", self.path("progress").display());
+        if let Some(fence) = fence {
+            request.set("XCRON_FENCE", fence);
+        }
+        let (lock, log, cancelled) = (self.path("guard"), self.worker.log_path(&request), Notify::new());
+        let finished = command::run(job, request, &lock, log, self.reason_to_stop(timeout, &cancelled));
+        self.with_heartbeats(Box::pin(finished), &cancelled).await
+    }
+
+    async fn resume(&self) {
+        let record = self.record();
+        if record.ended.is_none() {
+            self.end(if record.is_unconfirmed {
+                failure("the worker or its machine crashed before the command started".to_owned())
+            } else {
+                self.with_heartbeats(command::recover(&self.path("guard")), &Notify::new())
+                    .await
+            });
+        }
+        self.report().await;
     }
 
     /// `timeout` is how long to wait, and the limit to name.
@@ -269,24 +265,30 @@ impl Run {
         }
     }
 
-    /// The first one goes at once: it marks the job as accepted even if the 202 is lost.
+    /// They go on after a cancel: xcron holds back the next run until this one has ended.
     async fn send_heartbeats(&self, progress: &Path, cancelled: &Notify) -> std::convert::Infallible {
         let clock = &self.worker.clock;
         let (mut report, mut next, mut is_failing) = (ReportRequest::new(ReportStatus::Running), Duration::ZERO, false);
-        let interval = Duration::from_millis(self.record().heartbeat_ms);
+        let (interval, mut claimed) = (Duration::from_millis(self.record().heartbeat_ms), Vec::new());
+        // So soon after the claim, a heartbeat would not be stored.
+        sleep(interval.min(TICK)).await;
         loop {
+            let record = self.record();
             if let Some(new) = read_progress(progress).filter(|new| *new != report) {
                 (report, next) = (new, Duration::ZERO);
             }
-            if clock.monotonic() >= next {
-                next = clock.monotonic() + interval;
-                let results = self.send(&self.record().reports, &report).await;
-                if is_cancelled(&results) {
+            // A rerun reopens the claim, at a new URL.
+            if clock.monotonic() >= next || record.reports != claimed {
+                let sent = clock.monotonic();
+                next = sent + interval;
+                let results = self.send(&record, report.clone().into()).await;
+                claimed = record.reports;
+                if is_cancelled(&results) && claimed == self.record().reports {
                     cancelled.notify_one();
                 }
-                let failure = results.iter().all(Result::is_err).then(|| causes(&results));
+                let failure = decisive(&results).is_none_or(Result::is_err).then(|| causes(&results));
                 if let Some(cause) = &failure {
-                    next = next.min(clock.monotonic() + TICK);
+                    next = next.min(sent + TICK);
                     if !is_failing {
                         warn!(
                             id = self.id,
@@ -304,12 +306,23 @@ impl Run {
         }
     }
 
-    async fn send(&self, paths: &[String], report: &ReportRequest) -> Vec<Result<ReportResponse, Error>> {
+    /// Sends a report to each of the run's URLs, with its claimant and the location of its log.
+    async fn send(&self, record: &Record, mut report: ClaimedReport) -> Vec<Result<ClaimResponse, Error>> {
+        let never_started = record.is_unconfirmed && record.ended.is_some();
+        let log = record.log.as_deref().filter(|_| !never_started);
+        report.message = report.message.map(|text| message_with_log(&text, log));
+        report.claimant.clone_from(&record.claimant);
         let config = self.worker.config();
-        join_all(paths.iter().map(|path| config.reporter.send(path, report))).await
+        join_all(
+            record
+                .reports
+                .iter()
+                .map(|path| config.reporter.send_claimed(path, &report)),
+        )
+        .await
     }
 
-    fn end(&self, report: ReportRequest) {
+    fn end(&self, report: ClaimedReport) {
         let (job, result) = (self.record().job, report.message.as_deref().unwrap_or_default());
         let has_succeeded = report.status == ReportStatus::Succeeded;
         if has_succeeded {
@@ -329,11 +342,10 @@ impl Run {
             let (Some(ended), Some(report)) = (record.ended, &record.unreported) else {
                 return;
             };
-            let results = self.send(&record.reports, report).await;
+            let next_try = sleep(pause);
+            let results = self.send(&record, report.clone()).await;
             let is_expired = self.worker.clock.wall_ms() > ended.at_ms.saturating_add(WORKER_REMEMBERED_MS);
-            let is_open = |result: &Result<_, _>| result.as_ref().is_err_and(|error| !Reporter::is_permanent(error));
-            // The newest URL is that of the attempt which xcron is waiting for.
-            if results.last().is_some_and(Result::is_ok) || !results.iter().any(is_open) || is_expired {
+            if decisive(&results).is_none_or(Result::is_ok) || is_expired {
                 if results.iter().all(Result::is_err) {
                     error!(id = self.id, "the result cannot be reported: {}", causes(&results));
                 }
@@ -349,23 +361,25 @@ impl Run {
             } else {
                 debug!(id = self.id, "the result is not reported yet: {}", causes(&results));
             }
-            sleep(pause).await;
+            next_try.await;
             pause = (pause * 2).min(REPORT_BACKOFF.1);
         }
     }
 }
 
-/// The URL of an earlier attempt may say so while that of a later one wants the job.
-fn is_cancelled(results: &[Result<ReportResponse, Error>]) -> bool {
-    let agrees = |result: &Result<ReportResponse, Error>| match result {
-        Ok(response) => response.cancel,
-        Err(error) => Reporter::is_permanent(error),
-    };
-    results.iter().any(Result::is_ok) && results.iter().all(agrees)
+/// The result at the newest valid URL, which is that of the attempt that xcron is waiting for.
+fn decisive(results: &[Result<ClaimResponse, Error>]) -> Option<&Result<ClaimResponse, Error>> {
+    results
+        .iter()
+        .rfind(|result| !result.as_ref().is_err_and(Reporter::is_permanent))
+}
+
+fn is_cancelled(results: &[Result<ClaimResponse, Error>]) -> bool {
+    matches!(decisive(results), Some(Ok(response)) if response.cancel)
 }
 
 /// The errors for the log, without the secret part of their URLs.
-fn causes(results: &[Result<ReportResponse, Error>]) -> String {
+fn causes(results: &[Result<ClaimResponse, Error>]) -> String {
     let errors = results.iter().filter_map(|result| result.as_ref().err());
     let chains =
         errors.flat_map(|error| std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source()));
@@ -376,37 +390,12 @@ fn causes(results: &[Result<ReportResponse, Error>]) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-fn failure(text: &str) -> ReportRequest {
-    ReportRequest {
-        message: Some(message(text)),
-        ..ReportRequest::new(ReportStatus::Failed)
-    }
-}
-
-/// A command that was terminated has failed, whatever its exit code.
-fn final_report(finished: Finished<String>) -> ReportRequest {
-    let exit = match finished.status.as_ref().map(|status| (status.code(), status.signal())) {
-        Ok((Some(code), _)) => format!("exit code {code}"),
-        Ok((None, signal)) => format!("killed by signal {}", signal.unwrap_or_default()),
-        Err(cause) => format!("cannot get the exit code: {cause}"),
-    };
-    let mut report = match finished.terminated {
-        Some(why) => failure(&format!("{why}; {exit}")),
-        None if finished.status.is_ok_and(|status| status.success()) => ReportRequest {
-            status: ReportStatus::Succeeded,
-            ..failure(&exit)
-        },
-        None => failure(&exit),
-    };
-    report.output = Some(finished.output).filter(|output| !output.is_empty());
-    report
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use xcron_types::jobs::ReportResponse;
 
-    fn unreachable() -> Result<ReportResponse, Error> {
+    fn unreachable() -> Result<ClaimResponse, Error> {
         Err(Error::NotSent {
             url: "http://a/v1/reports/ab.secret".to_owned(),
             source: "refused".into(),
@@ -414,10 +403,11 @@ mod tests {
     }
 
     #[test]
-    fn a_job_is_cancelled_only_if_no_report_url_may_still_want_it() {
-        let says = |cancel| Ok(ReportResponse { cancel, late: false });
+    fn a_job_is_cancelled_only_if_its_newest_valid_report_url_says_so() {
+        let says = |cancel| Ok(ClaimResponse::new(ReportResponse { cancel, late: false }, None));
         let invalid = || Err(Error::Invalid(String::new()));
         assert!(is_cancelled(&[says(true), invalid()]));
+        assert!(is_cancelled(&[says(false), says(true)]));
         assert!(!is_cancelled(&[says(true), says(false)]));
         assert!(!is_cancelled(&[says(true), unreachable()]));
         assert!(!is_cancelled(&[invalid()]));

@@ -36,7 +36,7 @@ async fn a_crontab_moves_into_a_worker_and_runs_as_under_cron() {
         (1, "one\ntwo\ngood day \\u001b[2J\n"),
         "{errors}"
     );
-    assert!(errors.contains("failed: job_failed (exit code 4)"), "{errors}");
+    assert!(errors.contains("failed: job_failed (exit code 4; log: "), "{errors}");
 
     fs::write(&crontab, format!("GREETING=hello\n{line}\n")).expect("writable");
     ends(&import, 0, "send SIGHUP");

@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use hyper::{Request, Response};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use xcron::cli::receiver::{Receive, serve};
@@ -130,13 +130,16 @@ impl Receive for Recorder {
 }
 
 pub const CONTINUE: &str = r#"{"cancel":false}"#;
+pub const CANCEL: &str = r#"{"cancel":true}"#;
+pub const EXPIRED: &str = r#"{"type":"about:blank","title":"","status":403,"code":"report_url_expired","detail":"too late",
+    "certainty":"not_done","retry":"never","errors":[]}"#;
 const SECRET: &str = "whsec_c2VjcmV0";
 
 /// A request for the job `a`, as a node would send it.
 #[derive(Clone, Copy)]
 pub struct Callback {
     /// Its `webhook-id`, as a number.
-    pub run: u8,
+    pub run: u128,
     /// Gives it its timestamp and its report URL.
     pub attempt: u64,
     /// Replaces the report URL of the attempt.
@@ -145,6 +148,10 @@ pub struct Callback {
     pub task: &'static str,
     pub job: &'static str,
     pub timeout_secs: u64,
+    /// Further members of the body, each after a comma.
+    pub members: &'static str,
+    /// Further lines of the head.
+    pub headers: &'static str,
 }
 
 pub const FIRST: Callback = Callback {
@@ -155,6 +162,8 @@ pub const FIRST: Callback = Callback {
     task: "clearing",
     job: "a",
     timeout_secs: 3_600,
+    members: "",
+    headers: "",
 };
 pub const SECOND: Callback = Callback { attempt: 2, ..FIRST };
 
@@ -213,7 +222,7 @@ impl Setup {
     pub async fn send(&self, callback: Callback) -> String {
         let (id, body) = (
             format!("{:032x}", callback.run),
-            json!({"job": callback.job}).to_string(),
+            format!(r#"{{"job":"{}"{}}}"#, callback.job, callback.members),
         );
         let timestamp = (self.started_secs + callback.attempt).to_string();
         let secret = SigningSecret::parse(callback.secret).expect("valid");
@@ -222,10 +231,11 @@ impl Setup {
             "POST / HTTP/1.1\r\nhost: worker\r\nwebhook-id: {id}\r\nwebhook-timestamp: {timestamp}\r\n\
              webhook-signature: {signature}\r\nxcron-task-id: {}\r\nxcron-report-url: {other}{}\r\n\
              xcron-report-origins: {other}\r\nxcron-job-timeout: {}\r\nxcron-job-heartbeat: 1\r\n\
-             content-length: {}\r\n\r\n{body}",
+             {}content-length: {}\r\n\r\n{body}",
             callback.task,
             callback.path(),
             callback.timeout_secs,
+            callback.headers,
             body.len()
         );
         let mut stream = TcpStream::connect(self.worker.address).await.expect("it listens");
@@ -261,6 +271,12 @@ impl Setup {
         };
         eventually("the end of the reports", is_settled).await;
     }
+}
+
+/// A report's message, without the location of the log.
+pub fn message(report: &Value) -> &str {
+    let parts = report["message"].as_str().and_then(|text| text.split_once("; log: "));
+    parts.expect("it names the log").0
 }
 
 /// Whether the process with this id can run no more: it is gone, a zombie, or has SIGKILL pending.

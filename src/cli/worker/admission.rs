@@ -1,0 +1,173 @@
+//! The worker's response to a request: a refusal, a repeat, a new run or a test call.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use crate::worker::config::{Config, Job};
+use crate::worker::ledger::{Ledger, Standing};
+use crate::worker::output::message;
+use crate::worker::request::{Refusal, RunRequest};
+use crate::worker::runs::{Claimed, Worker};
+use crate::worker::{command, parameters};
+use xcron_types::jobs::ReportStatus;
+use xcron_types::json;
+use xcron_types::limits::BODY_BYTES_MAX;
+
+/// How long a response waits for a claim, or for the command of a test call.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The claim goes on, because it may have won. If it has not, xcron can try another worker.
+const UNCONFIRMED: &str = "no node has confirmed the claim yet; check the worker's `origins`";
+
+enum Admitted {
+    Repeat(StatusCode, &'static str),
+    New(oneshot::Receiver<Claimed>),
+}
+
+impl Worker {
+    pub(super) async fn respond(self: &Arc<Self>, request: Request<Incoming>) -> Response<Full<Bytes>> {
+        let (status, text) = self.handle(request).await.unwrap_or_else(|Refusal(status, text)| {
+            warn!(status = status.as_u16(), "request refused: {text}");
+            (status, text)
+        });
+        let response = Response::builder()
+            .status(status)
+            .header("content-type", "text/plain; charset=utf-8");
+        response.body(Full::from(text)).expect("the head is a valid constant")
+    }
+
+    async fn handle(self: &Arc<Self>, request: Request<Incoming>) -> Result<(StatusCode, String), Refusal> {
+        let (head, body) = request.into_parts();
+        let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
+        let body = body.map_err(|_| refusal(StatusCode::PAYLOAD_TOO_LARGE, "the body is truncated or too large"))?;
+        let (config, now_ms) = (self.config(), self.clock.wall_ms());
+        let request = RunRequest::parse(&config.secrets, now_ms, &head.headers, body.to_bytes())?;
+        if request.is_test {
+            return self.test(&config, request).await;
+        }
+        // The run has a task of its own, so a client that hangs up cannot leave it half started.
+        let claimed = match self.ledger(|ledger| self.admit(ledger, &config, request))? {
+            Admitted::Repeat(status, text) => return Ok((status, text.to_owned())),
+            Admitted::New(claimed) => timeout(RESPONSE_TIMEOUT, claimed).await.ok().and_then(Result::ok),
+        };
+        let text = match claimed.ok_or_else(|| unavailable(UNCONFIRMED))? {
+            Ok(response) if response.cancel => "not started: another worker has the run, or it has ended",
+            Ok(_) => "started",
+            Err(cause) => {
+                return Err(unavailable(&format!(
+                    "the worker's `origins` refuse the claim: {cause}"
+                )));
+            }
+        };
+        Ok((StatusCode::ACCEPTED, text.to_owned()))
+    }
+
+    fn admit(
+        self: &Arc<Self>,
+        ledger: &mut Ledger,
+        config: &Config,
+        mut request: RunRequest,
+    ) -> Result<Admitted, Refusal> {
+        let standing = ledger.standing(&request.id, request.sent_secs);
+        if standing != Standing::Startable {
+            info!(job = request.job, id = request.id, "request repeated");
+        }
+        if matches!(standing, Standing::Claiming | Standing::Running) {
+            ledger.repeat(&request.id, request.sent_secs, &request.headers.report_path);
+        }
+        match standing {
+            Standing::Startable => {}
+            Standing::Claiming => return Err(unavailable(UNCONFIRMED)),
+            Standing::Running => return Ok(Admitted::Repeat(StatusCode::ACCEPTED, "already started")),
+            Standing::Succeeded => return Ok(Admitted::Repeat(StatusCode::OK, "already succeeded")),
+            Standing::Replayed => {
+                let text = "this run has failed, and only a request with a later webhook-timestamp starts it again";
+                return Err(refusal(StatusCode::CONFLICT, text));
+            }
+        }
+        let job = job_for(config, &mut request)?;
+        self.check_capacity(ledger, config, &request.job)?;
+        ledger.make_room(self.clock.wall_ms()).map_err(busy)?;
+        let begun = self.begin(ledger, job, request).map(Admitted::New);
+        begun.map_err(|cause| unavailable(&format!("the worker cannot save its state: {cause}")))
+    }
+
+    fn check_capacity(&self, ledger: &Ledger, config: &Config, name: &str) -> Result<(), Refusal> {
+        if self.is_stopping() {
+            return Err(unavailable("the worker is stopping"));
+        }
+        let limit = config.concurrency;
+        if ledger.running(None) >= limit {
+            return Err(busy(format!("the worker has reached its `concurrency` of {limit}")));
+        }
+        let limit = config.jobs.get(name).and_then(|job| job.concurrency);
+        if let Some(limit) = limit.filter(|limit| ledger.running(Some(name)) >= *limit) {
+            return Err(busy(format!("the job {name} has reached its `concurrency` of {limit}")));
+        }
+        Ok(())
+    }
+
+    /// A test call is no run, so it is neither claimed, reported nor remembered. Its result is in the response.
+    async fn test(&self, config: &Config, mut request: RunRequest) -> Result<(StatusCode, String), Refusal> {
+        let job = job_for(config, &mut request)?;
+        if !job.takes_test_calls {
+            return Ok((
+                StatusCode::OK,
+                "the test call is valid; the command was not run".to_owned(),
+            ));
+        }
+        self.ledger(|ledger| self.check_capacity(ledger, config, &request.job))?;
+        let (lock, log) = (config.state.join("test.guard"), self.log_path(&request));
+        if command::is_running(&lock) {
+            return Err(busy("the command of another test call is running".to_owned()));
+        }
+        request.set("XCRON_TEST", true);
+        request.set("XCRON_PROGRESS_FILE", "/dev/null");
+        let limit = job.timeout.map_or(RESPONSE_TIMEOUT, |own| own.min(RESPONSE_TIMEOUT));
+        let stop = async {
+            sleep(limit).await;
+            format!("timed out after {}", json::Duration::from(limit))
+        };
+        let report = command::run(job, request, &lock, log, stop).await;
+        let status = if report.status == ReportStatus::Succeeded {
+            StatusCode::OK
+        } else {
+            StatusCode::INTERNAL_SERVER_ERROR
+        };
+        Ok((
+            status,
+            [report.message, report.output]
+                .map(Option::unwrap_or_default)
+                .join("\n"),
+        ))
+    }
+}
+
+/// Finds the request's job, and adds the job's parameters to its variables.
+fn job_for<'c>(config: &'c Config, request: &mut RunRequest) -> Result<&'c Job, Refusal> {
+    let name = &request.job;
+    let unknown = || refusal(StatusCode::NOT_FOUND, &format!("the worker's file has no job {name:?}"));
+    let job = config.jobs.get(name).ok_or_else(unknown)?;
+    let variables = parameters::variables(&job.parameters, &request.body);
+    (request.variables).extend(variables.map_err(|why| refusal(StatusCode::BAD_REQUEST, &why))?);
+    Ok(job)
+}
+
+fn refusal(status: StatusCode, text: &str) -> Refusal {
+    Refusal(status, message(text))
+}
+
+fn unavailable(text: &str) -> Refusal {
+    refusal(StatusCode::SERVICE_UNAVAILABLE, text)
+}
+
+fn busy(text: String) -> Refusal {
+    Refusal(StatusCode::TOO_MANY_REQUESTS, text)
+}
