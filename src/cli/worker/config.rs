@@ -201,11 +201,14 @@ impl Source<'_> {
             return self.lacks(error.message());
         };
         let (path, line) = (self.path.display(), self.line(&span));
-        let assignment = self.text.lines().nth(line - 1).and_then(|text| text.split_once('='));
+        let text = self.text.lines().nth(line - 1).unwrap_or_default();
+        let assignment = text.split_once('=');
         let is_key =
             |key: &&str| key.chars().all(|c| c.is_alphanumeric() || "._-".contains(c)) && !key.contains("whsec_");
         let key = assignment.map(|(key, _)| key.trim()).filter(is_key);
         let hint = match key {
+            _ if text.contains('\u{a0}') => "; the line has a no-break space (U+00A0)",
+            _ if text.starts_with("```") => "; remove the Markdown fence",
             Some("command") => r#"; write command = ["program", "argument"], or shell = "a line for the shell""#,
             _ => "",
         };

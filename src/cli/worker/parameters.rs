@@ -43,7 +43,8 @@ impl Pattern {
         let automaton = built.map_err(|error| {
             let causes = std::iter::successors(Some(&error as &dyn Error), |&error| error.source());
             let cause = causes.last().map(ToString::to_string).unwrap_or_default();
-            cause.lines().next_back().unwrap_or_default().replace("error: ", "")
+            let cause = cause.lines().next_back().unwrap_or_default().replace("error: ", "");
+            cause.replace("Unicode not allowed here", "start it with (?u) to use Unicode classes")
         })?;
         Ok(Self {
             text: text.to_owned(),

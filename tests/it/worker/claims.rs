@@ -180,6 +180,8 @@ fn a_bad_declaration_of_a_parameter_is_named() {
             "line 4: `jobs.a.parameters.day` is not a usable regular expression: unclosed group",
         ),
         ("day = '.*a.{30}'", "limit"),
+        ("day = '[äö]'", "start it with (?u)"),
+        ("day =\u{a0}'a'", "no-break space"),
         ("due-day = 'a'", "must be a name"),
         ("PATH = '.*'", "would replace"),
         ("XCRON_FENCE = '.*'", "would replace"),
