@@ -1,17 +1,18 @@
 // Receives callbacks of xcron: go run receiver.go 9000
 //
-// Drops repeats and requests of replaced nodes, and answers before it works. It remembers in memory: to outlive a
+// Drops repeats and requests of replaced nodes, and responds after the work. It remembers in memory: to outlive a
 // restart, use a database.
 // With a secret of `xcron secret` in WEBHOOK_SECRET it refuses what xcron has not signed.
 package main
 
 import (
 	"bytes"
+	"context"
 	"crypto/hmac"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -24,9 +25,36 @@ import (
 	"time"
 )
 
-const rememberedMax = 100_000
+const (
+	rememberedMax = 100_000
+	runningMax    = 1_000
+	bodyBytesMax  = 4 << 20
+	testIDPrefix  = "7e577e577e577e57"
+	reportTimeout = 4 * time.Second
+	// The pause between heartbeats, and before a report is repeated.
+	reportPause = time.Second
+	// No report URL is valid for longer.
+	reportRetryMax = 14 * 24 * time.Hour
+)
 
-type job struct{ fire, task, body string }
+// run is one execution of a callback, or of an item of a batch.
+type run struct {
+	ID, Task   string
+	Generation int
+	Body       json.RawMessage
+
+	// Only for a long job. The lock guards urls and isOwner.
+	claimant string
+	urls     []string
+	isOwner  bool
+}
+
+// work stands for your code. It returns an error unless all is done, and should stop when ctx is cancelled.
+// The fence is that of a long job's claim, and otherwise 0.
+func work(ctx context.Context, r *run, fence int64) error {
+	_, err := fmt.Println("working on", r.Task, string(r.Body))
+	return err
+}
 
 // memory forgets its oldest keys.
 type memory struct {
@@ -50,11 +78,9 @@ func (m *memory) put(key string, value int) {
 
 var (
 	lock    sync.Mutex
-	handled = newMemory() // by webhook-id
-	newest  = newMemory() // the highest generation of each task
-	jobs    = make(chan job, 1_000)
-	// The report URLs of each running long job, by webhook-id.
-	running = map[string][]string{}
+	handled = newMemory()       // by webhook-id
+	newest  = newMemory()       // the highest generation of each task
+	running = map[string]*run{} // by webhook-id
 )
 
 // isSigned refuses an old request that somebody sends again: its time is signed too.
@@ -94,101 +120,182 @@ func reportURLs(header http.Header) (urls []string) {
 	return urls
 }
 
-// report tries each origin, and says whether xcron wants the job to stop.
-func report(urls []string, fields map[string]any, rounds int) bool {
-	body, _ := json.Marshal(fields)
-	client := http.Client{Timeout: 5 * time.Second}
-	for try := 0; try < rounds*len(urls); try++ {
-		if response, err := client.Post(urls[try%len(urls)], "application/json", bytes.NewReader(body)); err == nil {
-			var reply struct{ Cancel bool }
-			err = json.NewDecoder(response.Body).Decode(&reply)
-			response.Body.Close()
-			if err == nil && response.StatusCode == http.StatusOK {
-				return reply.Cancel
-			}
-		}
-		log.Print("report failed")
-		time.Sleep(time.Second)
-	}
-	return false
+type report struct {
+	Status   string `json:"status"`
+	Claimant string `json:"claimant,omitempty"`
+	Output   string `json:"output,omitempty"`
 }
 
-func work(job job) error {
-	_, err := fmt.Println("working on", job.task, job.body)
-	return err
+type reply struct {
+	Cancel *bool
+	Fence  int64
+	Detail string
 }
 
-// run reports nothing for a plain callback, which has no report URLs.
-func run(job job) {
-	lock.Lock()
-	urls := running[job.fire]
-	lock.Unlock()
-	err := errors.New("cancelled")
-	// A heartbeat. Send one between the steps of real work.
-	if !report(urls, map[string]any{"status": "running", "progress": 0}, 1) {
-		err = work(job)
-	}
-	result := map[string]any{"status": "succeeded", "output": "done"}
-	lock.Lock()
+// post returns the status 0 if no response came.
+func post(url string, content report) (status int, answer reply) {
+	body, _ := json.Marshal(content)
+	client := http.Client{Timeout: reportTimeout}
+	response, err := client.Post(url, "application/json", bytes.NewReader(body))
 	if err != nil {
-		result = map[string]any{"status": "failed", "message": err.Error()}
-		handled.put(job.fire, 0) // so that a retry runs it again
+		return 0, reply{}
 	}
-	urls = running[job.fire]
-	delete(running, job.fire)
-	lock.Unlock()
-	report(urls, result, 20)
+	defer response.Body.Close()
+	json.NewDecoder(io.LimitReader(response.Body, bodyBytesMax)).Decode(&answer)
+	if response.StatusCode == 400 && content.Claimant != "" && strings.Contains(answer.Detail, "claimant") {
+		content.Claimant = "" // this node cannot take claims yet
+		return post(url, content)
+	}
+	return response.StatusCode, answer
 }
 
-func take(fire, task string, generation int, body string, urls []string) (int, string) {
+func (r *run) currentURLs() []string {
 	lock.Lock()
 	defer lock.Unlock()
-	if generation < newest.values[task] {
-		return http.StatusConflict, "outdated"
-	}
-	if running[fire] != nil {
-		running[fire] = urls
-		return http.StatusAccepted, "repeated"
-	}
-	if handled.values[fire] == 1 {
-		return http.StatusOK, "repeated"
-	}
-	select {
-	case jobs <- job{fire, task, body}:
-	default:
-		return http.StatusServiceUnavailable, "busy" // xcron sends it again
-	}
-	newest.put(task, generation)
-	handled.put(fire, 1)
-	if urls != nil {
-		running[fire] = urls
-		return http.StatusAccepted, "accepted"
-	}
-	return http.StatusOK, "accepted"
+	return r.urls
 }
 
-// takeBatch lists the runs that it refuses: xcron sends only those again.
-func takeBatch(response http.ResponseWriter, namespace string, body []byte) {
-	var runs []struct {
-		ID, Task   string
-		Generation int
-		Body       json.RawMessage
+// send repeats a report until an origin accepts it. It returns nil if all refuse it for good.
+func (r *run) send(ctx context.Context, status, output string) *reply {
+	for began := time.Now(); ctx.Err() == nil && time.Since(began) < reportRetryMax; time.Sleep(reportPause) {
+		urls, isRefused := r.currentURLs(), true
+		for _, url := range urls {
+			code, answer := post(url, report{status, r.claimant, output})
+			// The answer for a replaced URL is about an earlier attempt.
+			if code == 200 && answer.Cancel != nil && urls[0] == r.currentURLs()[0] {
+				return &answer
+			}
+			log.Printf("a report of %s failed: %d %s", r.ID, code, answer.Detail)
+			isRefused = isRefused && code/100 == 4 && code != 408 && code != 429
+		}
+		if isRefused {
+			break
+		}
 	}
+	return nil
+}
+
+func (r *run) setOwner(isOwner bool) {
+	lock.Lock()
+	defer lock.Unlock()
+	r.isOwner = isOwner
+}
+
+// longJob claims the run, works with heartbeats, and reports the outcome.
+func (r *run) longJob() {
+	var random [16]byte
+	if _, err := rand.Read(random[:]); err != nil {
+		log.Fatal(err)
+	}
+	r.claimant = fmt.Sprintf("%x", random)
+	claim := r.send(context.Background(), "running", "")
+	if claim == nil || *claim.Cancel {
+		r.finish(false)
+		return
+	}
+	r.setOwner(true)
+	alive, end := context.WithCancel(context.Background())
+	wanted, stop := context.WithCancel(alive)
+	go func() {
+		// Also after a cancel: xcron takes silence for the end of the work.
+		for alive.Err() == nil {
+			time.Sleep(reportPause)
+			if answer := r.send(alive, "running", ""); answer != nil && *answer.Cancel {
+				r.setOwner(false)
+				stop()
+			}
+		}
+	}()
+	status, output := "failed", ""
+	if r.perform(wanted, claim.Fence) {
+		status, output = "succeeded", "done"
+	}
+	end()
+	r.send(context.Background(), status, output)
+}
+
+func (r *run) perform(ctx context.Context, fence int64) (hasSucceeded bool) {
+	defer func() { r.finish(hasSucceeded) }()
+	err := work(ctx, r, fence)
+	if err != nil {
+		log.Printf("run %s failed: %v", r.ID, err)
+	}
+	return err == nil
+}
+
+func (r *run) finish(hasSucceeded bool) {
+	lock.Lock()
+	defer lock.Unlock()
+	delete(running, r.ID)
+	if hasSucceeded {
+		handled.put(r.ID, 1)
+	}
+}
+
+// admit returns the status 0 if the run may start.
+func (r *run) admit() (int, string) {
+	lock.Lock()
+	defer lock.Unlock()
+	switch earlier := running[r.ID]; {
+	case handled.values[r.ID] == 1:
+		return http.StatusOK, "repeated"
+	case r.Generation < newest.values[r.Task]:
+		return http.StatusConflict, "outdated"
+	case earlier != nil && earlier.isOwner && r.urls != nil:
+		earlier.urls = r.urls // its next heartbeat claims again
+		return http.StatusAccepted, "accepted"
+	case earlier != nil:
+		return http.StatusConflict, "in progress" // it may still fail
+	case len(running) >= runningMax:
+		return http.StatusServiceUnavailable, "busy"
+	}
+	newest.put(r.Task, r.Generation)
+	running[r.ID] = r
+	return 0, ""
+}
+
+// take returns the response. Unless that is a success, xcron sends the run again.
+func (r *run) take(header http.Header) (int, string) {
+	if strings.HasPrefix(r.ID, testIDPrefix) {
+		return http.StatusOK, "test call"
+	}
+	// This header is not signed. If someone has added it to a real run, a success would lose that run.
+	if header.Get("xcron-test") == "true" || strings.HasPrefix(header.Get("webhook-id"), testIDPrefix) {
+		return http.StatusConflict, "not a test id"
+	}
+	// Two namespaces may have a task of the same name.
+	r.Task = header.Get("xcron-namespace") + "/" + r.Task
+	if status, text := r.admit(); status != 0 {
+		return status, text
+	}
+	if r.urls != nil {
+		go r.longJob()
+		return http.StatusAccepted, "accepted"
+	}
+	if !r.perform(context.Background(), 0) {
+		return http.StatusInternalServerError, "failed"
+	}
+	return http.StatusOK, "done"
+}
+
+// takeBatch lists the runs that are not done: xcron sends only those again.
+func takeBatch(response http.ResponseWriter, header http.Header, body []byte) {
+	var runs []run
 	if json.Unmarshal(body, &runs) != nil {
 		http.Error(response, "not a batch of xcron", http.StatusBadRequest)
 		return
 	}
 	failed := []string{}
-	for _, run := range runs {
-		if status, _ := take(run.ID, namespace+"/"+run.Task, run.Generation, string(run.Body), nil); status != http.StatusOK {
-			failed = append(failed, run.ID)
+	for at := range runs {
+		if status, _ := runs[at].take(header); status != http.StatusOK {
+			failed = append(failed, runs[at].ID)
 		}
 	}
 	json.NewEncoder(response).Encode(map[string]any{"failed": failed})
 }
 
 func answer(response http.ResponseWriter, request *http.Request) {
-	body, err := io.ReadAll(request.Body)
+	body, err := io.ReadAll(http.MaxBytesReader(response, request.Body, bodyBytesMax))
 	generation, wrong := strconv.Atoi(request.Header.Get("xcron-generation"))
 	isBatch := request.Header.Get("xcron-batch") != ""
 	if err != nil || (wrong != nil && !isBatch) {
@@ -201,12 +308,12 @@ func answer(response http.ResponseWriter, request *http.Request) {
 		return
 	}
 	if isBatch {
-		takeBatch(response, request.Header.Get("xcron-namespace"), body)
+		takeBatch(response, request.Header, body)
 		return
 	}
-	// Two namespaces may have a task of the same name.
-	task := request.Header.Get("xcron-namespace") + "/" + request.Header.Get("xcron-task-id")
-	status, text := take(request.Header.Get("webhook-id"), task, generation, string(body), reportURLs(request.Header))
+	r := run{ID: request.Header.Get("webhook-id"), Task: request.Header.Get("xcron-task-id"), Generation: generation, Body: body}
+	r.urls = reportURLs(request.Header)
+	status, text := r.take(request.Header)
 	response.WriteHeader(status)
 	fmt.Fprint(response, text)
 }
@@ -216,11 +323,6 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	go func() {
-		for job := range jobs {
-			run(job)
-		}
-	}()
 	fmt.Printf("listening on http://%s/\n", listener.Addr())
 	log.Fatal(http.Serve(listener, http.HandlerFunc(answer)))
 }

@@ -1,8 +1,8 @@
 //! The example receivers of doc/receivers/ take a callback of a cluster of three nodes once, refuse what comes from a replaced node,
-//! report a long job, and take batches.
+//! claim and report a long job, take batches, and skip test calls.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Shutdown, TcpStream};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
@@ -103,7 +103,7 @@ async fn receivers_take_a_callback_once() {
         assert_eq!(forged(Some((&signer, 3_600))), "unsigned 401", "{tool}: an old request");
         assert_eq!(post(&fire, generation), "repeated 200", "{tool}");
         assert_eq!(post("another", generation - 1), "outdated 409", "{tool}");
-        assert_eq!(post("another", generation + 1), "accepted 200", "{tool}");
+        assert_eq!(post("another", generation + 1), "done 200", "{tool}");
         assert_eq!(post("a third", generation), "outdated 409", "{tool}");
         assert_eq!(long_job(&cluster, tool, &url), "done\n", "{tool}");
     }
@@ -170,9 +170,9 @@ fn post(url: &str, task: &str, fire: &str, generation: u64, signed: Option<(&Sig
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// One test, since each start compiles three receivers.
+/// One test, since each start compiles two receivers.
 #[test]
-fn receivers_take_batches() {
+fn receivers_take_batches_test_calls_and_claims() {
     let place = Place::new();
     let signer = SigningSecret::new(b"the secret of the batches");
     for (tool, mut receiver) in start_all(&place, &signer.text()) {
@@ -188,7 +188,10 @@ fn receivers_take_batches() {
         drops_a_repeated_run(&sender, &mut receiver);
         lists_an_outdated_run_as_failed(&sender, &mut receiver);
         ignores_an_empty_connection(&sender);
-        // The last, since it leaves work behind.
+        acknowledges_only_finished_work(&sender, &mut receiver);
+        skips_a_test_call(&sender, &mut receiver);
+        starts_a_job_only_after_its_claim(&sender, &mut receiver);
+        // The last, since it leaves lines unread.
         takes_the_largest_batch(&sender);
     }
 }
@@ -265,6 +268,68 @@ fn lists_an_outdated_run_as_failed(sender: &Sender<'_>, receiver: &mut Receiver)
     assert_eq!(receiver.line("working on "), "default/stayed 3", "{}", sender.tool);
 }
 
+fn acknowledges_only_finished_work(sender: &Sender<'_>, receiver: &mut Receiver) {
+    // The work prints more than a pipe holds, so it ends only when its line is read.
+    let runs = [run("slow", "slow", 1, &"1".repeat(2 << 20))];
+    std::thread::scope(|scope| {
+        let first = scope.spawn(|| sender.post(&runs));
+        receiver.lines.fill_buf().expect("the work begins");
+        let (repeat, was_early) = (sender.post(&runs), first.is_finished());
+        receiver.line("working on default/slow");
+        assert!(!was_early, "{}", sender.tool);
+        assert_eq!(repeat, r#"{"failed":["slow"]} 200"#, "{}", sender.tool);
+        assert_eq!(first.join().expect("it ends"), ALL_TAKEN, "{}", sender.tool);
+    });
+}
+
+fn skips_a_test_call(sender: &Sender<'_>, receiver: &mut Receiver) {
+    let (id, tool) = ("7e577e577e577e570000000000000000", sender.tool);
+    assert_eq!(sender.post(&[run(id, "single", 9, "1")]), ALL_TAKEN, "{tool}");
+    assert_eq!(sender.single(id, "2", &[]), "test call 200", "{tool}");
+    let marked = sender.single("real", "3", &["xcron-test: true"]);
+    assert_eq!(marked, "not a test id 409", "{tool}");
+    assert_eq!(sender.single("real", "4", &[]), "done 200", "{tool}");
+    assert_eq!(receiver.line("working on "), "default/single 4", "{tool}");
+}
+
+fn starts_a_job_only_after_its_claim(sender: &Sender<'_>, receiver: &mut Receiver) {
+    let (node, tool) = (TcpListener::bind("127.0.0.1:0").expect("a free port"), sender.tool);
+    let address = node.local_addr().expect("it is bound");
+    let url = format!("xcron-report-url: http://{address}/v1/reports/job.x");
+    let origins = format!("xcron-report-origins: http://{address}");
+    let start = |id: &str| assert_eq!(sender.single(id, id, &[&url, &origins]), "accepted 202", "{tool}");
+
+    start("loser");
+    let unanswered = take_report(&node, 503, "{}");
+    assert!(unanswered["claimant"].is_string(), "{tool}");
+    assert_eq!(take_report(&node, 200, r#"{"cancel":true}"#), unanswered, "{tool}");
+
+    start("on-an-old-node");
+    let refused = take_report(&node, 400, r#"{"detail":"`claimant` is an unknown field"}"#);
+    assert_ne!(refused["claimant"], unanswered["claimant"], "{tool}");
+    let accept = || take_report(&node, 200, r#"{"cancel":false}"#);
+    assert_eq!(accept(), json!({"status": "running"}), "{tool}");
+    assert_eq!(receiver.line("working on "), "default/single on-an-old-node", "{tool}");
+    while accept()["status"] == "running" {}
+}
+
+/// Answers the next report as a node would, and returns it.
+fn take_report(node: &TcpListener, status: u16, body: &str) -> Value {
+    let (mut stream, _) = node.accept().expect("a report comes");
+    let mut request = Vec::new();
+    // Only the end of a report has this byte.
+    BufReader::new(&stream)
+        .read_until(b'}', &mut request)
+        .expect("it is sent");
+    let head = format!(
+        "HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {}",
+        body.len()
+    );
+    write!(stream, "{head}\r\n\r\n{body}").expect("it waits for the answer");
+    let start = request.iter().position(|byte| *byte == b'{').expect("it has a body");
+    serde_json::from_slice(&request[start..]).expect("JSON")
+}
+
 fn ignores_an_empty_connection(sender: &Sender<'_>) {
     let address = sender.url.trim_start_matches("http://").trim_end_matches('/');
     let mut empty = TcpStream::connect(address).expect("it listens");
@@ -292,7 +357,7 @@ fn run(id: &str, task: &str, generation: u64, body: &str) -> String {
     format!(r#"{{"id":"{id}","task":"{task}","due":"{due}","attempt":1,"generation":{generation},"body":{body}}}"#)
 }
 
-/// Sends batches to one receiver as a node would.
+/// Sends requests to one receiver as a node would.
 struct Sender<'a> {
     tool: &'a str,
     url: &'a str,
@@ -300,15 +365,26 @@ struct Sender<'a> {
 }
 
 impl Sender<'_> {
-    /// Returns text and status of the answer.
+    /// Sends a batch.
     fn post(&self, runs: &[String]) -> String {
-        let body = format!("[{}]", runs.join(","));
+        let size = format!("xcron-batch: {}", runs.len());
+        self.send("batch", &format!("[{}]", runs.join(",")), &[&size])
+    }
+
+    /// Sends one run of the task `single`.
+    fn single(&self, id: &str, body: &str, more: &[&str]) -> String {
+        let mut headers = vec!["xcron-task-id: single", "xcron-generation: 1"];
+        headers.extend_from_slice(more);
+        self.send(id, body, &headers)
+    }
+
+    /// Returns text and status of the answer.
+    fn send(&self, id: &str, body: &str, more: &[&str]) -> String {
         let timestamp = (SystemClock::default().wall_ms() / 1_000).to_string();
-        let signature = self.signer.sign("batch", &timestamp, body.as_bytes());
+        let signature = self.signer.sign(id, &timestamp, body.as_bytes());
         let headers = [
-            format!("xcron-batch: {}", runs.len()),
             "xcron-namespace: default".to_owned(),
-            "webhook-id: batch".to_owned(),
+            format!("webhook-id: {id}"),
             format!("webhook-timestamp: {timestamp}"),
             format!("webhook-signature: {signature}"),
             // Or curl asks before it sends a large body.
@@ -317,6 +393,7 @@ impl Sender<'_> {
         let mut curl = Command::new("curl")
             .args(["-s", "-w", " %{http_code}", "--data-binary", "@-", self.url])
             .args(headers.iter().flat_map(|header| ["-H", header]))
+            .args(more.iter().flat_map(|header| ["-H", *header]))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
