@@ -12,6 +12,7 @@ from contextlib import ExitStack, contextmanager
 import httpx
 
 SECRET = "whsec_" + base64.b64encode(b"a secret for the tests").decode()
+TEST_ID = "7e577e577e577e57" + "0" * 16
 # Only a test that fails waits this long.
 PATIENCE = 60
 
@@ -118,8 +119,8 @@ def signed(body=b"{}", *, id="run1", generation=1, task="task", secret=SECRET, a
     return headers | (extra or {}), body
 
 
-def problem(status, code, retry="never", certainty="not_done", headers=None):
-    document = {"status": status, "code": code, "detail": "", "retry": retry, "certainty": certainty}
+def problem(status, code, retry="never", certainty="not_done", headers=None, detail=""):
+    document = {"status": status, "code": code, "detail": detail, "retry": retry, "certainty": certainty}
     return httpx.Response(status, json=document, headers=headers)
 
 

@@ -123,6 +123,36 @@ def test_cancel_run_needs_a_run(client, later):
     assert refusal(client.cancel_run, "a").code == "not_running"
 
 
+@pytest.fixture
+def retrying(client, sink):
+    """The definition of the recurring task `a`, which has a run that waits for its retry."""
+    task = {"schedule": {"cron": "0 0 29 2 *"}, "callback": {"url": f"{sink}/fail"}}
+    task["retry"] = {"initial_delay": "10m"}
+    client.put_task("a", **task)
+    client.touch_task("a", after="1ms")
+    eventually(lambda: client.get_task("a")["health"] == "retrying")
+    return task
+
+
+def test_if_unsent_deletes_only_what_was_not_sent(client, retrying, later):
+    assert refusal(client.delete_task, "a", if_unsent=True).code == "already_sent"
+    assert client.delete_task(client.create_task(**later)["id"], if_unsent=True)["fired"] == "no"
+
+
+@pytest.mark.parametrize("method", ["put_task", "patch_task"])
+@pytest.mark.parametrize(("open_runs", "verdicts"), [("keep", []), ("cancel", ["cancelled"])])
+def test_an_edit_keeps_or_cancels_open_runs(client, retrying, method, open_runs, verdicts):
+    getattr(client, method)("a", open_runs=open_runs, **retrying | {"schedule": {"cron": "0 1 29 2 *"}})
+    assert [run["verdict"] for run in client.task_history("a")] == verdicts
+
+
+def test_an_open_failure_is_resolved(client, sink):
+    client.put_task("a", schedule={"after": "1ms"}, callback={"url": f"{sink}/fail"}, retry="none")
+    (failed,) = eventually(lambda: list(client.list_failed(open=True)))
+    assert client.resolve(fires=[{"task": "a", "fire_id": failed["fire_id"]}], note="by hand")["resolved"] == 1
+    eventually(lambda: not list(client.list_failed(open=True)))
+
+
 def test_a_failed_run_is_redriven(client, sink):
     client.put_task("a", schedule={"after": "1ms"}, callback={"url": f"{sink}/fail"}, retry="none")
     (failed,) = eventually(lambda: list(client.list_failed()))

@@ -33,7 +33,7 @@ def shop(request, node, namespace):
         def ended(task="a"):
             return eventually(lambda: list(client.task_history(task)))[0]
 
-        yield SimpleNamespace(client=client, receiver=receiver, url=url, add=add, ended=ended, adapter=adapter)
+        yield SimpleNamespace(app=app, client=client, receiver=receiver, url=url, add=add, ended=ended, adapter=adapter)
         assert receiver.close(PATIENCE)
 
 
@@ -63,6 +63,34 @@ def test_only_the_failed_run_of_a_batch_is_retried(shop):
         ("delivered", 2),
         ("delivered", 1),
     ]
+
+
+@pytest.mark.parametrize("options", [{}, {"test_calls": True}], ids=["default", "opted in"])
+@pytest.mark.parametrize("kind", [{}, {"batch": {}}, {"completion": {"timeout": "1h"}}], ids=["plain", "batch", "job"])
+def test_a_test_call_reaches_only_a_handler_that_has_opted_in(shop, kind, options):
+    seen = []
+
+    async def handler(run):
+        seen.append(run.is_test)
+
+    decorator = shop.adapter.long_job if "completion" in kind else shop.adapter.callback
+    shop.app.post("/hook")(decorator(shop.receiver, **options)(handler))
+    callback = {"url": f"{shop.url}/hook", "sign_with": "shop", "body": {}, **kind}
+    assert shop.client.request("POST", "/v1/callbacks:test", json={"callback": callback})["delivered"]
+    assert seen == ([True] if options else [])
+
+
+def test_of_two_receivers_with_the_same_request_one_runs_the_job(shop, node):
+    fences = []
+
+    def handler(job):
+        fences.append(job.fence)
+        with xcron.Receiver(shop.client.get_secrets("shop"), origins=node.url) as other:
+            assert other.start_job(fences.append, job.headers, job.body).status == 202
+
+    shop.add("long_job", handler)
+    assert shop.ended()["reason"] == "job_succeeded"
+    assert [type(fence) for fence in fences] == [int]
 
 
 def test_an_oversized_body_is_refused(shop):

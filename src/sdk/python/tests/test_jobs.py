@@ -8,31 +8,39 @@ from datetime import UTC, datetime
 
 import httpx
 import pytest
-from support import PATIENCE, SECRET, eventually, problem, signed
+from support import PATIENCE, SECRET, TEST_ID, eventually, problem, signed
 
 import xcron
 
 
 class Nodes:
-    """Records reports. They are accepted, unless `respond` returns another response."""
+    """Records reports. They are accepted, unless `claim` or, once that has won, `respond` returns another response."""
 
-    def __init__(self, respond=lambda url, report: None, **options):
+    def __init__(self, respond=lambda url, report: None, claim=lambda: None, **options):
         self.respond, self.reports = respond, []
+        self.claim, self.claimants, self.winners = claim, [], set()
         transport = httpx.MockTransport(self.receive)
         self.receiver = xcron.Receiver(SECRET, origins="http://a.test,http://b.test", transport=transport, **options)
 
     def receive(self, request):
         report = json.loads(request.content)
+        claimant = report.pop("claimant", None)
+        if claimant not in self.winners and report["status"] == "running":
+            self.claimants.append(claimant)
+            if response := self.claim():
+                return response
+            self.winners.add(claimant)
+            return httpx.Response(200, json={"cancel": False, "fence": 7})
         self.reports.append((request.url, report))
         return self.respond(request.url, report) or httpx.Response(200, json={"cancel": False})
 
-    def start(self, handler, id="run1", token="first", url=None):
+    def start(self, handler, id="run1", token="first", url=None, **options):
         headers = {
             "xcron-report-url": url or f"http://unlisted.test/v1/reports/{id}.{token}",
             "xcron-report-origins": "http://unlisted.test",
             "xcron-job-heartbeat": "1",
         }
-        return self.receiver.start_job(handler, *signed(id=id, extra=headers)).status
+        return self.receiver.start_job(handler, *signed(id=id, extra=headers), **options).status
 
     def finals(self):
         return [(url, report) for url, report in self.reports if report["status"] != "running"]
@@ -43,12 +51,129 @@ class Nodes:
         return self.finals()[-1][1]
 
 
+@pytest.fixture(autouse=True)
+def patient(monkeypatch):
+    """The response waits for the claim, however slow this machine is."""
+    monkeypatch.setattr("xcron._receiver.CLAIM_WAIT_SECS_MAX", PATIENCE)
+
+
+@pytest.fixture
+def impatient(monkeypatch):
+    monkeypatch.setattr("xcron._receiver.CLAIM_WAIT_SECS_MAX", 0)
+
+
+def cancel(*_):
+    return httpx.Response(200, json={"cancel": True})
+
+
 @pytest.fixture
 def gate():
     """Holds a job until it is set."""
     event = threading.Event()
     yield event
     event.set()
+
+
+def test_the_handler_starts_with_the_fence_of_its_claim():
+    nodes = Nodes()
+    nodes.start(lambda job: str(job.fence))
+    assert nodes.outcome()["output"] == "7"
+
+
+def test_a_loser_starts_reports_and_remembers_nothing():
+    nodes, jobs = Nodes(claim=cancel), []
+    assert [nodes.start(jobs.append), nodes.start(jobs.append)] == [202, 202]
+    assert nodes.receiver.close(PATIENCE)
+    assert (jobs, nodes.reports, len(set(nodes.claimants))) == ([], [], 2)
+
+
+@pytest.mark.usefixtures("impatient")
+def test_a_claim_without_an_answer_is_repeated_after_the_response(gate):
+    nodes, jobs = Nodes(claim=lambda: not gate.is_set() and httpx.Response(504)), []
+    assert nodes.start(jobs.append) == 202
+    eventually(lambda: len(nodes.claimants) > 2)
+    assert not jobs
+    gate.set()
+    assert (nodes.outcome(), len(set(nodes.claimants))) == ({"status": "succeeded"}, 1)
+
+
+@pytest.mark.usefixtures("impatient")
+def test_a_job_that_is_still_claiming_does_not_stand_in_for_its_rerun(gate):
+    nodes = Nodes(claim=lambda: gate.wait() and None)
+    assert [nodes.start(id, token=token) for token in ("first", "second")] == [202, 409]
+
+
+@pytest.mark.usefixtures("impatient")
+def test_closing_fails_a_claim_that_may_have_won():
+    nodes, jobs = Nodes(claim=lambda: httpx.Response(504)), []
+    nodes.start(jobs.append)
+    nodes.receiver.close(0)
+    assert (nodes.outcome()["status"], jobs) == ("failed", [])
+
+
+@pytest.mark.parametrize("refusal", [(403, "bad_report_url"), (400, "malformed")])
+def test_a_refused_claim_fails_the_request(refusal):
+    nodes, jobs = Nodes(claim=lambda: problem(*refusal)), []
+    assert (nodes.start(jobs.append), jobs) == (500, [])
+    assert all(nodes.claimants)
+
+
+def test_a_node_without_claims_gets_each_report_again_without_the_claimant():
+    class OldNodes(Nodes):
+        def receive(self, request):
+            self.reports.append((request.url, json.loads(request.content)))
+            if b"claimant" in request.content:
+                return problem(400, "malformed", detail="`claimant` is an unknown field")
+            return httpx.Response(200, json={"cancel": False})
+
+    nodes = OldNodes()
+    nodes.start(lambda job: str(job.fence))
+    assert nodes.outcome() == {"status": "succeeded", "output": "None"}
+    assert ["claimant" in report for _, report in nodes.reports] == [True, False, True, False]
+
+
+def test_a_running_job_claims_its_rerun():
+    nodes = Nodes(lambda url, _: "second" in url.path and httpx.Response(200, json={"cancel": False, "fence": 8}))
+    nodes.start(lambda job: eventually(lambda: job.fence == 8))
+    nodes.start(id, token="second")
+    assert (nodes.outcome(), len(nodes.claimants)) == ({"status": "succeeded"}, 1)
+
+
+def test_a_cancel_for_a_replaced_url_does_not_stop_the_job():
+    def handler(job):
+        job.progress(0)
+        eventually(lambda: len(nodes.reports) >= 2)
+        job.raise_if_cancelled()
+
+    nodes = Nodes(lambda url, _: "first" in url.path and nodes.start(id, token="second") and cancel())
+    nodes.start(handler)
+    assert nodes.outcome()["status"] == "succeeded"
+
+
+def test_heartbeats_go_on_while_the_job_is_stopping():
+    def handler(job):
+        job.progress(0)
+        eventually(lambda: len(nodes.reports) >= 3)
+        job.raise_if_cancelled()
+
+    nodes = Nodes(cancel)
+    nodes.start(handler)
+    assert nodes.outcome()["message"] == "cancelled"
+
+
+def test_no_pause_between_reports_exceeds_five_seconds(monkeypatch):
+    pauses = []
+    nodes = Nodes(lambda *_: len(pauses) < 10 and httpx.Response(503, headers={"retry-after": "30"}))
+    monkeypatch.setattr(nodes.receiver._give_up, "wait", pauses.append)
+    nodes.start(id)
+    nodes.outcome()
+    assert max(pauses) <= 5
+
+
+def test_a_test_call_is_neither_claimed_nor_reported():
+    nodes = Nodes()
+    assert nodes.start(lambda job: job.progress(1), id=TEST_ID, test_calls=True) == 200
+    assert nodes.claimants == nodes.reports == []
 
 
 def test_a_returned_string_is_the_output():
@@ -98,7 +223,7 @@ def test_a_cancel_stops_the_handler():
         with job.heartbeat():
             job.sleep(PATIENCE)
 
-    nodes = Nodes(lambda *_: httpx.Response(200, json={"cancel": True}))
+    nodes = Nodes(cancel)
     nodes.start(handler)
     assert nodes.outcome() == {"status": "failed", "message": "cancelled"}
 

@@ -5,7 +5,7 @@ import json
 from datetime import UTC, datetime
 
 import pytest
-from support import SECRET, signed
+from support import SECRET, TEST_ID, signed
 
 import xcron
 
@@ -39,6 +39,32 @@ def test_a_forged_or_old_callback_is_not_handled(receiver, options):
 
 def test_unsigned_callbacks_are_a_choice():
     assert xcron.Receiver(xcron.UNSIGNED).handle(id, *signed(extra={"Webhook-Signature": ""})).status == 200
+
+
+def test_a_test_call_needs_a_signature(receiver):
+    assert receiver.handle(id, *signed(id=TEST_ID, secret="whsec_AAAA")).status == 401
+
+
+def test_a_test_call_is_known_by_its_signed_id_alone(receiver):
+    assert receiver.handle(fail, *signed(id=TEST_ID)).status == 200
+
+
+def test_a_test_call_is_not_remembered(receiver):
+    runs = []
+    for request in [signed(id=TEST_ID, generation=9), signed(id=TEST_ID, generation=9), signed()]:
+        receiver.handle(runs.append, *request, test_calls=True)
+    assert [run.is_test for run in runs] == [True, True, False]
+
+
+@pytest.mark.parametrize("make", [signed, lambda: batch({"id": "run1"})], ids=["single", "batch"])
+def test_a_run_with_the_test_header_is_neither_handled_nor_acknowledged(receiver, make):
+    headers, body = make()
+    assert receiver.handle(fail, headers | {"Xcron-Test": "true"}, body, test_calls=True).status == 409
+
+
+def test_the_body_of_a_test_call_cannot_pass_for_a_batch(receiver):
+    _, body = batch({"id": "run1"})
+    assert receiver.handle(fail, *signed(body, id=TEST_ID, extra={"xcron-batch": "1"})).status == 409
 
 
 def test_a_repeat_is_not_handled_again(receiver):

@@ -114,6 +114,7 @@ def test_a_failed_item_of_a_repeated_batch_is_unknown(script):
 
 UNREPEATABLE = {
     "redrive by filter": lambda client: client.redrive(since="2027-01-01T00:00:00Z"),
+    "resolve by filter": lambda client: client.resolve(since="2027-01-01T00:00:00Z", note="by hand"),
     "test_channel": lambda client: client.test_channel("a"),
     "delete_channel": lambda client: client.delete_channel("a"),
     "delete_calendar": lambda client: client.delete_calendar("a"),

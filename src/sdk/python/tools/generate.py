@@ -27,7 +27,8 @@ MODULES = {
     "definitions": "BatchItem Definition DefinitionPatch",
     "tasks": """BackfillRequest BackfillResponse BatchResponse CancelRunRequest ExplainQuery Explanation RunTaskResponse
         TaskDeleted TaskPage TaskQuery TaskRevision TouchRequest""",
-    "runs": "FailedPage FailedQuery FirePage RedriveRequest RedriveResponse RunPage RunQuery",
+    "runs": """FailedPage FailedQuery FirePage RedriveRequest RedriveResponse ResolveRequest ResolveResponse RunPage
+        RunQuery""",
     "callbacks": "BatchedRun ReportRequest ReportResponse ResultNotification",
     "resources": """AlertDefinition AlertList CalendarDefinition CalendarList ChannelDefinition ChannelList ChannelTest
         FlowLimits FlowList PauseFlow Removed""",

@@ -14,10 +14,10 @@ export { MemoryStore } from "./store.js";
 
 export type { Job, JobHandler } from "./job.js";
 export type { Pager } from "./pager.js";
-export type { Endpoint, Handler, ReceiverOptions, Reply } from "./receiver.js";
+export type { Endpoint, Handler, HandlerOptions, ReceiverOptions, Reply } from "./receiver.js";
 export type { Alerts, Calendars, Channels, Flows } from "./resources.js";
 export type { Run } from "./run.js";
 export type { CallOptions, ClientOptions, Method, RequestOptions } from "./sender.js";
 export type { Claim, RunStore } from "./store.js";
-export type { ConditionalOptions, DryRun, PutOptions, Runs, Tasks } from "./tasks.js";
+export type { ConditionalOptions, DeleteOptions, DryRun, EditOptions, PutOptions, Runs, Tasks } from "./tasks.js";
 export type * from "./types.js";

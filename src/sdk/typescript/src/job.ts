@@ -1,4 +1,4 @@
-// Long jobs: heartbeats, progress, cancellation and the final report.
+// Long jobs: the claim, heartbeats, progress, cancellation and the final report.
 import { describe, RejectedError, UnexpectedResponseError, XcronError } from "./errors.js";
 import type { Run } from "./run.js";
 import { type ClientOptions, Sender } from "./sender.js";
@@ -6,10 +6,13 @@ import type { Schemas } from "./types.js";
 import { backoff, baseUrls, clip, sleep } from "./util.js";
 
 type Report = Schemas["ReportRequest"];
+type Answer = Schemas["ReportResponse"];
 
 export interface Job<Body = unknown> extends Run<Body> {
   /** Aborts when the run is cancelled or has timed out, or the receiver closes. The job then counts as failed. */
   readonly signal: AbortSignal;
+  /** A fencing token that rises with each claim of the task. `undefined` if the cluster cannot take claims yet. */
+  readonly fence?: number | undefined;
   /** Sets the progress, from 0 to 1. Call it as often as you like: the latest value is sent once a second. */
   readonly progress: (fraction: number, message?: string) => void;
 }
@@ -30,7 +33,9 @@ const OUTPUT_BYTES_MAX = 16 << 10;
 const PROGRESS_MS = 1_000;
 /** Heartbeats also fetch cancellations, so they are sent even if the task needs none. */
 const HEARTBEAT_MAX_MS = 10_000;
-const REPORT_TIMEOUT_MS = 5_000;
+/** From the start of one try to the next, so that a new leader hears of the job before it gives up on it. */
+const RETRY_INTERVAL_MAX_MS = 5_000;
+const REPORT_TIMEOUT_MS = RETRY_INTERVAL_MAX_MS - PROGRESS_MS;
 const WEEK_MS = 7 * 24 * 3_600_000;
 
 /** Returns `undefined` unless the callback has a report URL of its own run. */
@@ -60,13 +65,19 @@ export class Reporter {
   }
 
   /** Tries each origin once. The error is permanent only if that of every origin is. */
-  async send(path: string, body: Report, timeoutMs: number, signal?: AbortSignal): Promise<Schemas["ReportResponse"]> {
+  async send(path: string, body: Report, timeoutMs: number, signal?: AbortSignal): Promise<Answer> {
     let failure: unknown;
     for (const sender of this.#senders) {
       try {
         // As a read, it fails with its own cause rather than with an unknown outcome.
         const options = { body, timeoutMs, signal, safety: "read" } as const;
-        const response = await sender.send<Schemas["ReportResponse"]>("POST", path, options);
+        const response = await sender.send<Answer | null>("POST", path, options).catch((error: unknown) => {
+          if (!refusesClaims(error)) throw error;
+          // That is not remembered, because an upgrade may end at any time.
+          return sender.send<Answer | null>("POST", path, { ...options, body: { ...body, claimant: undefined } });
+        });
+        // Another server's 200 must not start a job.
+        if (typeof response?.cancel !== "boolean") throw new UnexpectedResponseError(200, "not a report's response");
         this.#senders = [sender, ...this.#senders.filter((other) => other !== sender)];
         return response;
       } catch (error) {
@@ -77,17 +88,24 @@ export class Reporter {
   }
 }
 
+function refusesClaims(error: unknown): boolean {
+  return error instanceof RejectedError && error.code === "malformed" && error.message.includes("claimant");
+}
+
 function isPermanent(error: unknown): boolean {
   if (!(error instanceof RejectedError || error instanceof UnexpectedResponseError)) return false;
   return error.status >= 400 && error.status < 500 && error.status !== 408 && error.status !== 429;
 }
 
-/** One job in this process. */
+/** One execution of a job in this process. */
 export class RunningJob {
   readonly #run: Run;
   readonly #reporter: Reporter;
   readonly #onError: (error: unknown) => void;
   readonly #cancelled = new AbortController();
+  readonly #claimant = crypto.randomUUID();
+  #hasWon = false;
+  #fence: number | undefined;
   #terms: Terms;
   #status: Pick<Report, "progress" | "message"> = {};
 
@@ -98,10 +116,21 @@ export class RunningJob {
     this.#onError = onError;
   }
 
-  /** Reports to the URL of a repeated callback from now on. A job that was told to stop cannot stand in for it. */
+  /** The handler may start only after `won`. A claim that is `unanswered` was refused for good, or given up. */
+  async claim(giveUp: AbortSignal): Promise<"won" | "lost" | "unanswered"> {
+    const answer = await this.report({ status: "running" }, giveUp);
+    if (!answer) return "unanswered";
+    this.#hasWon = !answer.cancel;
+    this.#fence = answer.fence ?? undefined;
+    return this.#hasWon ? "won" : "lost";
+  }
+
+  /** Reports to the URL of a repeated callback from now on, unless the job is stopping or may never start. */
   adopt(terms: Terms): boolean {
-    if (this.#cancelled.signal.aborted) return false;
+    if (!this.#hasWon || this.#cancelled.signal.aborted) return false;
     this.#terms = terms;
+    // A rerun reopens the claim, and a new status is sent with the next tick.
+    this.#status = { ...this.#status };
     return true;
   }
 
@@ -118,7 +147,8 @@ export class RunningJob {
       // The 202 must leave before a handler that blocks the event loop starts.
       await sleep(0);
       signal.throwIfAborted();
-      const output = await handler({ ...this.#run, signal, progress: (...status) => this.#setProgress(...status) });
+      const job: Job = { ...this.#run, signal, progress: (...status) => this.#setProgress(...status) };
+      const output = await handler(Object.defineProperty(job, "fence", { enumerable: true, get: () => this.#fence }));
       // A handler that returns early because of the signal has not done its work.
       signal.throwIfAborted();
       const report: Report = { ...this.#status, status: "succeeded", progress: 1 };
@@ -132,21 +162,26 @@ export class RunningJob {
     }
   }
 
-  /** Repeats the final report until it is accepted or cannot be. After `giveUp`, it makes one last round. */
-  async report(report: Report, giveUp: AbortSignal): Promise<void> {
+  /** Repeats a claim or a final report until it is accepted or cannot be. After `giveUp`, it makes one last round. */
+  async report(report: Report, giveUp: AbortSignal): Promise<Answer | undefined> {
+    const what = report.status === "running" ? "the claim" : "the final report";
     for (let retries = 0; ; retries++) {
+      const latestMs = performance.now() + RETRY_INTERVAL_MAX_MS;
       try {
-        await this.#reporter.send(this.#terms.path, report, REPORT_TIMEOUT_MS);
-        return;
+        return await this.#send(report, REPORT_TIMEOUT_MS);
       } catch (cause) {
         if (isPermanent(cause) || giveUp.aborted || Date.now() > this.#terms.expiresAtMs) {
-          this.#onError(new XcronError(`the final report was not accepted: ${describe(cause)}`, { cause }));
-          return;
+          this.#onError(new XcronError(`${what} was not accepted: ${describe(cause)}`, { cause }));
+          return undefined;
         }
-        if (retries === 0) this.#onError(new XcronError(`repeating the final report: ${describe(cause)}`, { cause }));
-        await sleep(backoff(retries, REPORT_TIMEOUT_MS), giveUp);
+        if (retries === 0) this.#onError(new XcronError(`repeating ${what}: ${describe(cause)}`, { cause }));
+        await sleep(backoff(retries, Math.max(latestMs - performance.now(), 0)), giveUp);
       }
     }
+  }
+
+  #send(report: Report, timeoutMs: number, signal?: AbortSignal): Promise<Answer> {
+    return this.#reporter.send(this.#terms.path, { ...report, claimant: this.#claimant }, timeoutMs, signal);
   }
 
   #setProgress(fraction: number, message?: string): void {
@@ -164,7 +199,8 @@ export class RunningJob {
     for (;;) {
       const { heartbeatMs } = this.#terms;
       await sleep(Math.min(heartbeatMs, PROGRESS_MS), ended);
-      if (ended.aborted || this.#cancelled.signal.aborted) return;
+      // Not before: xcron takes the silence of a cancelled job for its end, and lets the next run start.
+      if (ended.aborted) return;
       const next = { status: this.#status, atMs: performance.now() };
       // The nearest tick is the one to use.
       if (next.status === last.status && next.atMs - last.atMs + PROGRESS_MS / 2 < heartbeatMs) continue;
@@ -186,8 +222,10 @@ export class RunningJob {
     const { path, heartbeatMs } = this.#terms;
     // A node that hangs must leave time to try the next one.
     const timeoutMs = Math.min(Math.max(heartbeatMs, PROGRESS_MS), REPORT_TIMEOUT_MS);
-    const { cancel } = await this.#reporter.send(path, { ...this.#status, status: "running" }, timeoutMs, ended);
+    const { cancel, fence } = await this.#send({ ...this.#status, status: "running" }, timeoutMs, ended);
     // The answer for a replaced URL is about an earlier attempt.
-    if (cancel && path === this.#terms.path) this.cancel("the run was cancelled or has timed out");
+    if (path !== this.#terms.path) return;
+    if (cancel) this.cancel("the run was cancelled or has timed out");
+    else this.#fence = fence ?? this.#fence;
   }
 }

@@ -1,7 +1,7 @@
 // The receiver's side, independent of any framework.
 import { describe } from "./errors.js";
 import { type JobHandler, parseTerms, Reporter, RunningJob, type Terms } from "./job.js";
-import { parseBatch, parseRun, type Run } from "./run.js";
+import { isUnprovenTest, parseBatch, parseRun, type Run } from "./run.js";
 import type { ClientOptions } from "./sender.js";
 import { SignatureError, Verifier } from "./signature.js";
 import { type Claim, MemoryStore, type RunStore } from "./store.js";
@@ -39,6 +39,11 @@ export type ReceiverOptions = Settings &
 /** The run has succeeded when it returns, and is retried if it throws. */
 export type Handler<Body> = (run: Run<Body>) => unknown;
 
+export interface HandlerOptions {
+  /** Passes test calls to the handler, which knows them by `isTest`. The response waits for it, even for a job. */
+  testCalls?: boolean | undefined;
+}
+
 export interface Reply {
   status: number;
   /** JSON. */
@@ -52,10 +57,15 @@ export type Endpoint = (headers: Headers, body: Uint8Array) => Promise<Reply>;
 
 /** The largest callback: a full batch. */
 export const BODY_BYTES_MAX = 4 << 20;
+/** How long a job's response waits for its claim, so that a refusal shows in the run's history. */
+const CLAIM_WAIT_MAX_MS = 1_000;
 export const TOO_LARGE = reply(413, "the body is too large for a callback");
 const MALFORMED = reply(400, "this is not a callback of xcron");
 const CLOSING = reply(503, "the receiver is closing");
 const ACCEPTED = reply(202, "accepted");
+const CLAIM_REFUSED = reply(500, "no node in `reportOrigins` accepted the claim");
+const TEST_SKIPPED = reply(200, "test call: the handler was skipped");
+const TEST_UNPROVEN = reply(409, "nothing was run: a test call must have a test id, which older nodes do not send");
 // 409 is retried like 503, but does not make the node slow down for the whole target.
 const NOT_CLAIMED: Record<Exclude<Claim, "claimed">, Reply> = {
   done: reply(200, "already done"),
@@ -69,7 +79,7 @@ export class Receiver {
   readonly #verifier: Verifier | undefined;
   readonly #store: RunStore;
   readonly #batchConcurrency: number;
-  /** The jobs whose handlers are running, by the id of the run. */
+  /** The jobs that are claiming or running, by the id of the run. */
   readonly #jobs = new Map<string, RunningJob>();
   readonly #unfinished = new Set<Promise<unknown>>();
   readonly #graceOver = new AbortController();
@@ -88,20 +98,26 @@ export class Receiver {
   }
 
   /** An endpoint that responds when `handler` has finished. It calls it for each run of a batch. */
-  handler<Body = unknown>(handler: Handler<Body>): Endpoint {
-    const handle = (run: Run): Promise<Reply> => this.#claim(run, () => this.#handle(run, handler as Handler<unknown>));
+  handler<Body = unknown>(handler: Handler<Body>, { testCalls }: HandlerOptions = {}): Endpoint {
+    const handle = async (run: Run): Promise<Reply> => {
+      const start = (): Promise<Reply> => this.#handle(run, handler as Handler<unknown>);
+      if (run.isTest) return testCalls ? start() : TEST_SKIPPED;
+      return this.#claim(run, start);
+    };
     return this.#endpoint(async (headers, body) => {
       if (headers.has("xcron-batch")) {
         const runs = parseBatch(headers, body);
-        return runs ? this.#handleBatch(runs, handle) : MALFORMED;
+        if (!runs) return MALFORMED;
+        return isUnprovenTest(headers, runs) ? TEST_UNPROVEN : this.#handleBatch(runs, handle);
       }
       const run = parseRun(headers, body);
-      return run ? handle(run) : MALFORMED;
+      if (!run) return MALFORMED;
+      return isUnprovenTest(headers, [run]) ? TEST_UNPROVEN : handle(run);
     });
   }
 
-  /** An endpoint for long jobs. It responds 202, sends heartbeats while `handler` runs, and reports the outcome. */
-  job<Body = unknown>(handler: JobHandler<Body>): Endpoint {
+  /** An endpoint for long jobs. It responds 202, and if its claim wins, runs `handler` with heartbeats and reports. */
+  job<Body = unknown>(handler: JobHandler<Body>, { testCalls }: HandlerOptions = {}): Endpoint {
     const origins = this.#settings.reportOrigins ?? env("XCRON_API");
     if (origins === undefined) throw new TypeError("long jobs need `reportOrigins` or XCRON_API");
     const reporter = new Reporter(origins, this.#settings.fetch);
@@ -110,6 +126,11 @@ export class Receiver {
       if (!run) return MALFORMED;
       const terms = parseTerms(headers, run);
       if (!terms) return reply(400, "there is no report URL for this run: set `callback.completion` in the task");
+      if (isUnprovenTest(headers, [run])) return TEST_UNPROVEN;
+      if (run.isTest) {
+        const job = { ...(run as Run<Body>), signal: this.#graceOver.signal, progress: () => undefined };
+        return testCalls ? this.#handle(run, () => handler(job)) : TEST_SKIPPED;
+      }
       const result = await this.#claim(run, () => this.#start(run, terms, reporter, handler as JobHandler<unknown>));
       // A 202 promises reports, which only the process that has the job can send.
       return result === NOT_CLAIMED.running && this.#jobs.get(run.id)?.adopt(terms) ? ACCEPTED : result;
@@ -154,7 +175,7 @@ export class Receiver {
     }
   }
 
-  async #claim(run: Run, start: () => Reply | Promise<Reply>): Promise<Reply> {
+  async #claim(run: Run, start: () => Promise<Reply>): Promise<Reply> {
     let claim: Claim;
     try {
       claim = await this.#store.claim(run);
@@ -188,22 +209,33 @@ export class Receiver {
     return { status: 200, body: JSON.stringify({ failed }) };
   }
 
-  #start(run: Run, terms: Terms, reporter: Reporter, handler: JobHandler<unknown>): Reply {
+  async #start(run: Run, terms: Terms, reporter: Reporter, handler: JobHandler<unknown>): Promise<Reply> {
     const job = new RunningJob(run, terms, reporter, (error) => this.#log(error, run));
     this.#jobs.set(run.id, job);
-    if (this.#graceOver.signal.aborted) job.cancel("the receiver is closing");
-    const finish = async (): Promise<void> => {
-      const report = await job.work(handler);
+    const giveUp = this.#graceOver.signal;
+    if (giveUp.aborted) job.cancel("the receiver is closing");
+    const decided = new AbortController();
+    let response = ACCEPTED;
+    const execute = async (): Promise<void> => {
+      const claim = await job.claim(giveUp);
+      if (claim === "unanswered") response = CLAIM_REFUSED;
+      decided.abort();
+      // A claim that was given up may have won. The job is cancelled by then, so it fails without starting.
+      const mayHaveWon = claim === "won" || (claim === "unanswered" && giveUp.aborted);
+      const report = mayHaveWon ? await job.work(handler) : undefined;
       this.#jobs.delete(run.id);
       // Before the report, which may bring a rerun at once.
-      await this.#settle(run, report.status === "succeeded");
-      await job.report(report, this.#graceOver.signal);
+      await this.#settle(run, report?.status === "succeeded");
+      if (report) await job.report(report, giveUp);
     };
-    return { ...ACCEPTED, background: this.#track(finish()) };
+    const background = this.#track(execute());
+    await sleep(CLAIM_WAIT_MAX_MS, decided.signal);
+    return { ...response, background };
   }
 
   /** A failure of the store must not hide the outcome: work that is done would be retried. */
   async #settle(run: Run, hasSucceeded: boolean): Promise<void> {
+    if (run.isTest) return;
     try {
       await (hasSucceeded ? this.#store.complete(run) : this.#store.release(run));
     } catch (error) {

@@ -2,6 +2,8 @@
 import type { Schemas } from "./types.js";
 import { encode, isRecord, parseJson } from "./util.js";
 
+const TEST_ID_PREFIX = "7e577e577e577e57";
+
 /** One attempt of one run. The signature covers `id` and the body; in a batch, all but `namespace`. */
 export interface Run<Body = unknown> {
   /** The `webhook-id`, which the API calls `fire_id`. It is the same in every attempt. */
@@ -19,6 +21,8 @@ export interface Run<Body = unknown> {
   readonly body: Body;
   /** The body as received. In a batch it is serialized again, which can round numbers. */
   readonly rawBody: Uint8Array;
+  /** Whether this is a test call, which reaches only a handler with `testCalls`. */
+  readonly isTest?: boolean;
 }
 
 /** Returns `undefined` if the request is not a callback. */
@@ -43,6 +47,12 @@ export function parseBatch(headers: Headers, rawBody: Uint8Array): Run[] | undef
   return runs.every((run) => run !== undefined) ? runs : undefined;
 }
 
+/** The header is not signed. If someone has added it to a real run, a success would lose that run. */
+export function isUnprovenTest(headers: Headers, runs: Run[]): boolean {
+  const isMarked = headers.get("xcron-test") === "true" || (headers.get("webhook-id") ?? "").startsWith(TEST_ID_PREFIX);
+  return isMarked && !runs.every((run) => run.isTest);
+}
+
 function toRun(fields: Record<string, unknown>, headers: Headers, rawBody: Uint8Array): Run | undefined {
   const { id, task, attempt, generation, body } = fields;
   const namespace = headers.get("xcron-namespace");
@@ -51,7 +61,7 @@ function toRun(fields: Record<string, unknown>, headers: Headers, rawBody: Uint8
   if (!isName(id) || !isName(task) || !isName(namespace) || !isCount(attempt) || !isCount(generation)) return undefined;
   return Number.isNaN(due.getTime())
     ? undefined
-    : { id, task, namespace, due, attempt, generation, trigger, body, rawBody };
+    : { id, task, namespace, due, attempt, generation, trigger, body, rawBody, isTest: id.startsWith(TEST_ID_PREFIX) };
 }
 
 /** Names are kept in the store, whose size a long one would defeat. */

@@ -10,7 +10,17 @@ export interface ConditionalOptions extends CallOptions {
   ifMatch?: number | undefined;
 }
 
-export interface PutOptions extends ConditionalOptions {
+export interface DeleteOptions extends ConditionalOptions {
+  /** Fails with `already_sent` unless `fired` would be `no`. The task then goes on. */
+  ifUnsent?: boolean | undefined;
+}
+
+export interface EditOptions extends ConditionalOptions {
+  /** Decides for all runs that have not ended. The response's `notes` name those that were cancelled. */
+  openRuns?: "keep" | "cancel" | undefined;
+}
+
+export interface PutOptions extends EditOptions {
   /** Fails with `exists` instead of replacing a task. */
   ifAbsent?: boolean | undefined;
   /** Takes the id of a deleted task. */
@@ -26,7 +36,7 @@ export interface DryRun {
   dryRun: true;
 }
 
-type WriteOptions = PutOptions & Partial<DryRun>;
+type WriteOptions = PutOptions & DeleteOptions & Partial<DryRun>;
 
 export class Tasks {
   readonly #sender: Sender;
@@ -50,14 +60,14 @@ export class Tasks {
   }
 
   /** Applies a JSON Merge Patch: omitted fields stay, and `null` restores the default. */
-  patch(id: string, patch: DefinitionPatch, options: ConditionalOptions & DryRun): Promise<Schemas["Explanation"]>;
-  patch(id: string, patch: DefinitionPatch, options?: ConditionalOptions): Promise<Written>;
+  patch(id: string, patch: DefinitionPatch, options: EditOptions & DryRun): Promise<Schemas["Explanation"]>;
+  patch(id: string, patch: DefinitionPatch, options?: EditOptions): Promise<Written>;
   async patch(id: string, patch: DefinitionPatch, options?: WriteOptions): Promise<unknown> {
     return this.#write("PATCH", path(id), patch, options);
   }
 
   /** Deletes a task. No attempt starts after the response, and `fired` says whether one was sent before. */
-  async delete(id: string, options?: ConditionalOptions): Promise<Schemas["TaskDeleted"]> {
+  async delete(id: string, options?: DeleteOptions): Promise<Schemas["TaskDeleted"]> {
     return this.#write("DELETE", path(id), undefined, options);
   }
 
@@ -139,11 +149,19 @@ export class Tasks {
 
   /** A task remembers the keys of its writes, so all of them can be repeated. */
   #write<T>(method: Method, target: string, body: unknown, options: WriteOptions = {}): Promise<T> {
-    const { ifMatch, ifAbsent, revive, restart, maxWait, dryRun, ...call } = options;
+    const { ifMatch, ifAbsent, ifUnsent, openRuns, revive, restart, maxWait, dryRun, ...call } = options;
     return this.#sender.send(method, target, {
       ...call,
       body,
-      query: { dry_run: dryRun, revive, restart, max_wait: maxWait },
+      query: {
+        dry_run: dryRun,
+        revive,
+        restart,
+        max_wait: maxWait,
+        // An older node refuses the parameter, even if it is false.
+        if_unsent: ifUnsent || undefined,
+        open_runs: openRuns,
+      },
       headers: {
         ...(ifMatch !== undefined && { "if-match": `"${ifMatch}"` }),
         ...(ifAbsent && { "if-none-match": "*" }),
@@ -166,16 +184,25 @@ export class Runs {
     return pager(this.#sender, "/v1/runs", filter, options, (page) => page.runs);
   }
 
-  /** The failed runs that can be redriven. */
+  /** The failed runs that can be redriven. With `open: true`, the open failures. */
   failed(filter?: QueryOf<"listFailed">, options?: CallOptions): Pager<Schemas["FailedFire"], Schemas["FailedPage"]> {
     return pager(this.#sender, "/v1/fires", filter, options, (page) => page.fires);
   }
 
   /** Sends failed runs again, chosen by id or by filter. */
   async redrive(body: Schemas["RedriveRequest"], options?: CallOptions): Promise<Schemas["RedriveResponse"]> {
+    return this.#act("redrive", body, options);
+  }
+
+  /** Closes open failures with a `note`, without running them. It selects them as `redrive` does. */
+  async resolve(body: Schemas["ResolveRequest"], options?: CallOptions): Promise<Schemas["ResolveResponse"]> {
+    return this.#act("resolve", body, options);
+  }
+
+  #act<T>(action: string, body: Schemas["RedriveRequest"], options?: CallOptions): Promise<T> {
     // A filter would select other runs the second time.
     const safety = body.dry_run ? "read" : body.fires ? "idempotent" : "unsafe";
-    return this.#sender.send("POST", "/v1/fires:redrive", { ...options, body, safety });
+    return this.#sender.send("POST", `/v1/fires:${action}`, { ...options, body, safety });
   }
 }
 

@@ -106,5 +106,5 @@ test("waitUntil gets a promise that covers the final report", async () => {
   const [headers, body] = callback({ "xcron-report-url": "http://a.test/v1/reports/run1.x" });
   await fetchHandler(endpoint, { waitUntil })(new Request("http://app.test", { method: "POST", headers, body }));
   await waitUntil.mock.calls[0][0];
-  expect(fetch).toHaveBeenCalledOnce();
+  expect(fetch).toHaveBeenCalledTimes(2); // the claim and the outcome
 });

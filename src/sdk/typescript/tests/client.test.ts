@@ -111,6 +111,40 @@ test("a backfill's runs are listed", async () => {
   await eventually(async () => expect(await xcron.runs.list({ page_size: 1 }).toArray()).toHaveLength(2));
 });
 
+/** Gives the recurring task `t` a run that waits for its retry. */
+async function retrying() {
+  status = 500;
+  await xcron.tasks.put("t", { ...later, schedule: { cron: "0 0 29 2 *" }, retry: { initial_delay: "10m" } });
+  await xcron.tasks.touch("t", { after: "1ms" });
+  await eventually(async () => expect((await xcron.tasks.get("t")).health).toBe("retrying"));
+}
+
+test("ifUnsent deletes only what was not sent", async () => {
+  await retrying();
+  await expect(xcron.tasks.delete("t", { ifUnsent: true })).rejects.toMatchObject(code("already_sent"));
+  const { id } = await xcron.tasks.create(later);
+  expect(await xcron.tasks.delete(id, { ifUnsent: true })).toMatchObject({ fired: "no" });
+});
+
+test.each([
+  ["keep", []],
+  ["cancel", [{ verdict: "cancelled" }]],
+] as const)("an edit can %s open runs", async (openRuns, ended) => {
+  await retrying();
+  await xcron.tasks.patch("t", { schedule: { cron: "0 1 29 2 *" } }, { openRuns });
+  expect(await xcron.tasks.history("t").toArray()).toMatchObject(ended);
+});
+
+test("an open failure is resolved", async () => {
+  status = 500;
+  await xcron.tasks.put("t", { ...later, schedule: { after: "1ms" }, retry: "none" });
+  const open = () => xcron.runs.failed({ open: true }).toArray();
+  await eventually(async () => expect(await open()).toHaveLength(1));
+  const fires = (await open()).map(({ task, fire_id }) => ({ task, fire_id: fire_id ?? "" }));
+  expect(await xcron.runs.resolve({ fires, note: "by hand" })).toMatchObject({ resolved: 1 });
+  await eventually(async () => expect(await open()).toEqual([]));
+});
+
 test("a failed run is listed and redriven", async () => {
   status = 500;
   await xcron.tasks.put("t", { ...later, schedule: { after: "1ms" }, retry: "none" });

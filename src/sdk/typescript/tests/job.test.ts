@@ -1,6 +1,6 @@
 import { once } from "node:events";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { type JobHandler, MemoryStore, Receiver, type RunStore, type Schemas } from "xcron";
+import { type Endpoint, type JobHandler, MemoryStore, Receiver, type RunStore, type Schemas } from "xcron";
 import { expressHandler } from "xcron/express";
 import { callback, eventually, gate, problem, refused, SECRET, secretOf, serve, sharedNode } from "./support.js";
 
@@ -11,7 +11,11 @@ describe("with a real node", () => {
 
   async function start(handler: JobHandler<unknown>, rerun = false) {
     const receiver = new Receiver({ secret: await secretOf(node.xcron), reportOrigins: node.url, onError() {} });
-    const url = await serve(expressHandler(receiver.job(handler)));
+    return schedule(receiver.job(handler), rerun);
+  }
+
+  async function schedule(endpoint: Endpoint, rerun = false) {
+    const url = await serve(expressHandler(endpoint));
     const { id } = await node.xcron.tasks.create({
       schedule: { after: "1ms" },
       callback: { url, sign_with: "shop", capture: "always", completion: { timeout: "1h", rerun } },
@@ -25,6 +29,15 @@ describe("with a real node", () => {
       eventually(async () => expect((await node.xcron.tasks.get(id)).running).toMatchObject([fields]));
     return { id, outcome, running };
   }
+
+  test("of three receivers with the same request, one runs the job", async () => {
+    const [secret, handler] = [await secretOf(node.xcron), vi.fn()];
+    const pool = [1, 2, 3].map(() => new Receiver({ secret, reportOrigins: node.url }));
+    const { outcome } = await schedule((...request) => Promise.race(pool.map((one) => one.job(handler)(...request))));
+    expect(await outcome()).toMatchObject({ reason: "job_succeeded" });
+    await Promise.all(pool.map((one) => one.close()));
+    expect(handler.mock.calls).toMatchObject([[{ fence: expect.any(Number) }]]);
+  });
 
   test("progress and output arrive", async () => {
     const { open, opened } = gate();
@@ -78,11 +91,20 @@ describe("with scripted nodes and fake timers", () => {
 
   function receiving(work: JobHandler<unknown>, store?: RunStore) {
     const reports: (Schemas["ReportRequest"] & { url: string })[] = [];
-    const respond = vi.fn<(url: string) => Response>(goOn);
+    // `claim` responds until a claimant has won, and `respond` to its later reports.
+    const claim = vi.fn<(claimant?: string) => Response | undefined>();
+    const respond = vi.fn<(url: string, init: RequestInit) => Response | Promise<Response>>(goOn);
+    const winners = new Set<string>();
     const [handler, onError] = [vi.fn(work), vi.fn()];
-    const fetch = async (url: string, { body }: RequestInit) => {
-      reports.push({ url, ...JSON.parse(String(body)) });
-      return respond(url);
+    const fetch = async (url: string, init: RequestInit) => {
+      const { claimant, ...report } = JSON.parse(String(init.body));
+      if (report.status === "running" && !winners.has(claimant)) {
+        const response = claim(claimant);
+        if (!response) winners.add(claimant);
+        return response ?? Response.json({ cancel: false, fence: claimant && 7 });
+      }
+      reports.push({ url, ...report });
+      return respond(url, init);
     };
     const receiver = new Receiver({
       secret: SECRET,
@@ -101,13 +123,104 @@ describe("with scripted nodes and fake timers", () => {
       return (await endpoint(...callback({ ...terms, "xcron-report-url": `http://other.test/v1/reports/${token}` })))
         .status;
     };
-    return { receiver, reports, respond, handler, onError, send };
+    return { receiver, claim, reports, respond, handler, onError, send };
   }
   const pass = (seconds: number) => vi.advanceTimersByTimeAsync(seconds * 1_000);
   const taking = (seconds: number) => () => new Promise((resolve) => setTimeout(resolve, seconds * 1_000));
   const down = () => {
     throw refused();
   };
+
+  /** A job whose request was answered, but whose claim was not. */
+  async function claiming(response: () => Response = down) {
+    const job = receiving(() => {});
+    job.claim.mockImplementation(response);
+    const status = job.send();
+    await eventually(() => expect(job.claim).toHaveBeenCalled());
+    await pass(60);
+    expect(await status).toBe(202);
+    return job;
+  }
+
+  test("a loser starts, reports and remembers nothing", async () => {
+    const { send, claim, reports, handler } = receiving(() => {});
+    claim.mockImplementation(() => Response.json({ cancel: true }));
+    expect([await send(), await send()]).toEqual([202, 202]);
+    await pass(60);
+    expect([handler.mock.calls, reports, new Set(claim.mock.calls.flat()).size]).toEqual([[], [], 2]);
+  });
+
+  test.each([down, () => Response.json({})])("a claim without an answer is repeated (%#)", async (response) => {
+    const { claim, handler } = await claiming(response);
+    expect(handler).not.toHaveBeenCalled();
+    claim.mockReturnValue(undefined);
+    await pass(6);
+    expect(handler.mock.calls).toMatchObject([[{ fence: 7 }]]);
+    expect(new Set(claim.mock.calls.flat()).size).toBe(1);
+  });
+
+  test("a job that is still claiming does not stand in for its rerun", async () => {
+    expect(await (await claiming()).send("run1.second")).toBe(409);
+  });
+
+  test("closing fails a claim that may have won", async () => {
+    const { receiver, reports, handler } = await claiming();
+    await Promise.all([receiver.close(0), pass(1)]);
+    expect([handler.mock.calls, reports]).toMatchObject([[], [{ status: "failed" }]]);
+  });
+
+  test.each([400, 403])("a claim that is refused with %i fails the request", async (status) => {
+    const { send, claim, handler } = receiving(() => {});
+    claim.mockImplementation((claimant) => (claimant ? problem(status, "not_done", "never") : undefined));
+    expect(await send()).toBe(500);
+    await pass(1);
+    expect(handler).not.toHaveBeenCalled();
+  });
+
+  test("a node without claims gets each report again without the claimant", async () => {
+    const { send, claim, respond } = receiving(({ fence }) => String(fence));
+    const unknown = { status: 400, code: "malformed", certainty: "not_done", retry: "never" };
+    const refuse = () => Response.json({ ...unknown, detail: "`claimant` is an unknown field" }, { status: 400 });
+    claim.mockImplementationOnce(refuse);
+    respond.mockImplementationOnce(refuse);
+    await send();
+    await pass(1);
+    const final = { status: "succeeded", progress: 1, output: "undefined" };
+    const bodies = respond.mock.calls.map(([, { body }]) => JSON.parse(String(body)));
+    expect(bodies).toEqual([{ ...final, claimant: expect.any(String) }, final]);
+  });
+
+  test("a running job claims its rerun", async () => {
+    const { send, respond, reports, handler } = receiving(untilAborted);
+    respond.mockImplementation(() => Response.json({ cancel: false, fence: 8 }));
+    await send();
+    await send("run1.second");
+    await pass(1.5);
+    expect(reports).toMatchObject([{ url: expect.stringMatching(/second$/) }]);
+    expect(handler.mock.calls).toMatchObject([[{ fence: 8 }]]);
+  });
+
+  test("heartbeats go on while the job is stopping", async () => {
+    const { send, reports, respond } = receiving(taking(10));
+    respond.mockImplementation(() => Response.json({ cancel: true }));
+    await send();
+    await pass(60);
+    expect(reports.map(({ status }) => status)).toEqual(["running", "running", "running", "failed"]);
+  });
+
+  test.each([0, 600])("a job of %i seconds tries nodes that hang every 5 seconds", async (seconds) => {
+    const { send, respond } = receiving(taking(seconds));
+    const times: number[] = [];
+    respond.mockImplementation((_, { signal }) => {
+      times.push(Date.now());
+      return new Promise((_, reject) => signal?.addEventListener("abort", reject));
+    });
+    await send(undefined, "60");
+    await pass(120);
+    const gaps = times.map((time, index) => (times[index + 1] ?? Date.now()) - time);
+    expect(gaps.length).toBeGreaterThan(20);
+    expect(Math.max(...gaps)).toBeLessThanOrEqual(5_000);
+  });
 
   test("a job needs listed origins", () => {
     vi.stubEnv("XCRON_API", undefined);

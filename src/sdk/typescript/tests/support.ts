@@ -12,6 +12,7 @@ import { Xcron } from "xcron";
 
 export const BIN = process.env.XCRON_BIN ?? "xcron";
 export const SECRET = `whsec_${Buffer.alloc(32, 1).toString("base64")}`;
+export const TEST_ID = "7e577e577e577e57".padEnd(32, "0");
 
 export const eventually = <T>(check: () => T | Promise<T>) => vi.waitFor(check, { timeout: 60_000, interval: 50 });
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
-from typing import Any, Generic, NotRequired, TypeVar, Unpack
+from typing import Any, Generic, Literal, NotRequired, TypeVar, Unpack
 from urllib.parse import quote
 
 from . import types as t
@@ -101,6 +101,7 @@ def put_task(
     revive: bool = False,
     restart: bool = False,
     max_wait: str | timedelta | None = None,
+    open_runs: Literal["keep", "cancel"] | None = None,
     idempotency_key: str | None = None,
     **definition: Unpack[t.Definition],
 ) -> Call[TaskWritten]:
@@ -108,8 +109,9 @@ def put_task(
 
     `if_match` is the revision that it must have. `revive` takes the id of a deleted task.
     `restart` counts `schedule.after` from now, up to `max_wait` from the first restart.
+    `open_runs` decides for all runs that have not ended; the result's `notes` name those that were cancelled.
     """
-    params = {"revive": revive or None, "restart": restart or None, "max_wait": max_wait}
+    params = {"revive": revive or None, "restart": restart or None, "max_wait": max_wait, "open_runs": open_runs}
     headers = {**_if_match(if_match), "if-none-match": "*" if if_absent else None}
     return Call("PUT", _path("tasks", task_id), IDEMPOTENT, definition, params, headers, idempotency_key)
 
@@ -119,11 +121,13 @@ def patch_task(
     /,
     *,
     if_match: int | None = None,
+    open_runs: Literal["keep", "cancel"] | None = None,
     idempotency_key: str | None = None,
     **patch: Unpack[t.DefinitionPatch],
 ) -> Call[TaskWritten]:
     """Changes the given fields, as a JSON Merge Patch: `None` restores a field's default."""
-    return Call("PATCH", _path("tasks", task_id), IDEMPOTENT, patch, {}, _if_match(if_match), idempotency_key)
+    params = {"open_runs": open_runs}
+    return Call("PATCH", _path("tasks", task_id), IDEMPOTENT, patch, params, _if_match(if_match), idempotency_key)
 
 
 def get_task(task_id: str, /, *, stale: bool = False) -> Call[t.Task]:
@@ -132,10 +136,14 @@ def get_task(task_id: str, /, *, stale: bool = False) -> Call[t.Task]:
 
 
 def delete_task(
-    task_id: str, /, *, if_match: int | None = None, idempotency_key: str | None = None
+    task_id: str, /, *, if_match: int | None = None, if_unsent: bool = False, idempotency_key: str | None = None
 ) -> Call[t.TaskDeleted]:
-    """Deletes a task. No attempt starts after the response, whose `fired` says whether one was sent before."""
-    return Call("DELETE", _path("tasks", task_id), IDEMPOTENT, None, {}, _if_match(if_match), idempotency_key)
+    """Deletes a task. No attempt starts after the response, whose `fired` says whether one was sent before.
+
+    With `if_unsent`, it fails with `already_sent` unless `fired` would be `no`, and the task goes on.
+    """
+    params = {"if_unsent": if_unsent or None}
+    return Call("DELETE", _path("tasks", task_id), IDEMPOTENT, None, params, _if_match(if_match), idempotency_key)
 
 
 def pause_task(
@@ -197,14 +205,18 @@ def preview_task(**task: Unpack[t.NewTask]) -> Call[t.Explanation]:
     return Call("POST", "/v1/tasks", READ, task, {"dry_run": True})
 
 
-def preview_put(task_id: str, /, **definition: Unpack[t.Definition]) -> Call[t.Explanation]:
+def preview_put(
+    task_id: str, /, *, open_runs: Literal["keep", "cancel"] | None = None, **definition: Unpack[t.Definition]
+) -> Call[t.Explanation]:
     """Validates and explains a `put_task` without applying it. If the task exists, `diff` says what would change."""
-    return Call("PUT", _path("tasks", task_id), READ, definition, {"dry_run": True})
+    return Call("PUT", _path("tasks", task_id), READ, definition, {"dry_run": True, "open_runs": open_runs})
 
 
-def preview_patch(task_id: str, /, **patch: Unpack[t.DefinitionPatch]) -> Call[t.Explanation]:
+def preview_patch(
+    task_id: str, /, *, open_runs: Literal["keep", "cancel"] | None = None, **patch: Unpack[t.DefinitionPatch]
+) -> Call[t.Explanation]:
     """Validates and explains a `patch_task` without applying it. `diff` says what would change."""
-    return Call("PATCH", _path("tasks", task_id), READ, patch, {"dry_run": True})
+    return Call("PATCH", _path("tasks", task_id), READ, patch, {"dry_run": True, "open_runs": open_runs})
 
 
 def preview_schedule(**preview: Unpack[t.PreviewRequest]) -> Call[t.Preview]:
@@ -246,15 +258,24 @@ def list_runs(**query: Unpack[t.RunQuery]) -> Pages[t.Run]:
 
 
 def list_failed(**query: Unpack[t.FailedQuery]) -> Pages[t.FailedFire]:
-    """Iterates over the failed runs that can be redriven."""
+    """Iterates over the failed runs that can be redriven. With `open=True`, over the open failures."""
     return Pages(Call("GET", "/v1/fires", READ, params=query), "fires")
+
+
+def _on_failures(action: str, which: Mapping[str, object], key: str | None) -> Call[Any]:
+    # A filter would select other runs the second time.
+    effect = READ if which.get("dry_run") else IDEMPOTENT if which.get("fires") else UNREPEATABLE
+    return Call("POST", f"/v1/fires:{action}", effect, which, idempotency_key=key)
 
 
 def redrive(*, idempotency_key: str | None = None, **which: Unpack[t.RedriveRequest]) -> Call[t.RedriveResponse]:
     """Sends failed runs again: those in `fires`, or one page of those that match a filter."""
-    # A filter would select other runs the second time.
-    effect = READ if which.get("dry_run") else IDEMPOTENT if which.get("fires") else UNREPEATABLE
-    return Call("POST", "/v1/fires:redrive", effect, which, idempotency_key=idempotency_key)
+    return _on_failures("redrive", which, idempotency_key)
+
+
+def resolve(*, idempotency_key: str | None = None, **which: Unpack[t.ResolveRequest]) -> Call[t.ResolveResponse]:
+    """Closes open failures with a `note`, without running them. It selects them as `redrive` does."""
+    return _on_failures("resolve", which, idempotency_key)
 
 
 def get_secrets(name: str, /) -> Call[list[str]]:

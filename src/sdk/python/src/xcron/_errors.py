@@ -74,4 +74,4 @@ class SignatureError(XcronError):
 
 
 class JobCancelledError(XcronError):
-    """xcron has told the job to stop: it was cancelled, or has timed out."""
+    """xcron has told the job to stop: it was cancelled, has timed out, or another receiver has taken over."""

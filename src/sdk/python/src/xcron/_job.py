@@ -32,6 +32,8 @@ class Pulse:
         """`limit` is the header with the longest time between two reports."""
         self.reporter = reporter
         self.cancelled = threading.Event()
+        self.has_won = False
+        self.fence: int | None = None
         self.latest: ReportRequest = {"status": "running"}
         self._interval = min(int(limit) / 3, INTERVAL_MAX) if re.fullmatch(r"[1-9][0-9]{0,8}", limit) else INTERVAL_MAX
         self._changed = threading.Condition()
@@ -51,24 +53,27 @@ class Pulse:
             self._changed.notify()
 
     def beat(self) -> None:
-        """Runs until the job ends or is cancelled."""
+        """Runs from the claim until the job ends."""
         assert self.reporter
         shortest = min(PROGRESS_INTERVAL, self._interval)
         while True:
             with self._changed:
-                self._changed.wait_for(lambda: self._has_ended or self._has_news or self._blocks)
+                self._changed.wait_for(lambda: self._has_ended, shortest)
+                self._changed.wait_for(lambda: self._has_ended or self._has_news, self._interval - shortest)
+                # xcron takes the silence of a cancelled job for its end, and lets the next run start.
+                if not self.cancelled.is_set():
+                    self._changed.wait_for(lambda: self._has_ended or self._has_news or self._blocks)
                 if self._has_ended:
                     return
                 report, self._has_news = self.latest, False
             response = self.reporter.heartbeat(report, self._interval)
-            if response and response["cancel"]:
+            if response is None:
+                # It is repeated early.
+                self.update({"status": "running"})
+            elif response["cancel"]:
                 self.cancelled.set()
-                return
-            with self._changed:
-                # A heartbeat that has failed is repeated early.
-                self._has_news |= response is None
-                self._changed.wait_for(lambda: self._has_ended, shortest)
-                self._changed.wait_for(lambda: self._has_ended or self._has_news, self._interval - shortest)
+            else:
+                self.fence = response.get("fence", self.fence)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -98,6 +103,11 @@ class Job(Run):
             news["message"] = clip(message, MESSAGE_BYTES_MAX)
         self.raise_if_cancelled()
         self._pulse.update(news)
+
+    @property
+    def fence(self) -> int | None:
+        """A fencing token that rises with each claim of the task. `None` if the cluster cannot take claims yet."""
+        return self._pulse.fence
 
     @property
     def cancelled(self) -> bool:

@@ -22,7 +22,7 @@ from ._errors import JobCancelledError, SignatureError
 from ._exchange import parse_endpoints
 from ._job import MESSAGE_BYTES_MAX, OUTPUT_BYTES_MAX, Job, Pulse, clip
 from ._reports import Origins, Reporter, report_path
-from ._run import Run, read_runs
+from ._run import TEST_ID_PREFIX, Run, read_runs
 from ._signature import TOLERANCE, check, parse_secrets
 from ._store import MemoryStore, Store
 from .types import ReportRequest
@@ -31,6 +31,8 @@ log = logging.getLogger("xcron")
 
 # The largest batch that xcron sends.
 BODY_BYTES_MAX = 4 << 20
+# How long a job's response waits for its claim, so that a refusal shows in the run's history.
+CLAIM_WAIT_SECS_MAX = 1.0
 
 Handler: TypeAlias = Callable[[Run], object]
 JobHandler: TypeAlias = Callable[[Job], object]
@@ -57,7 +59,7 @@ def _respond(status: int, detail: str) -> Response:
     return Response(status, json.dumps({"detail": detail}).encode())
 
 
-_ACCEPTED = _respond(202, "the job is running")
+_ACCEPTED = _respond(202, "accepted")
 # 409 makes xcron retry. So would 429 and 503, but they also slow down the receiver's other tasks.
 _KNOWN = {
     "done": _respond(200, "already done"),
@@ -88,6 +90,21 @@ def _resolve(result: object, loop: _Loop, cancelled: threading.Event | None = No
         if loop.is_closed():
             raise RuntimeError("the event loop was closed")
     return future.result()
+
+
+def _work(handler: JobHandler, job: Job, loop: _Loop) -> ReportRequest:
+    """Runs the handler with heartbeats, and returns the final report."""
+    try:
+        job.raise_if_cancelled()
+        threading.Thread(target=job._pulse.beat, name="xcron-heartbeat", daemon=True).start()
+        if isinstance(output := _resolve(handler(job), loop, job._pulse.cancelled), str):
+            return {"status": "succeeded", "output": clip(output, OUTPUT_BYTES_MAX, keep_end=True)}
+    except (JobCancelledError, asyncio.CancelledError, futures.CancelledError):
+        return {"status": "failed", "message": "cancelled"}
+    except BaseException as error:  # Even `sys.exit()` must be reported.
+        log.exception("run %s of task %s failed", job.id, job.task)
+        return {"status": "failed", "message": clip(f"{type(error).__name__}: {error}", MESSAGE_BYTES_MAX)}
+    return {"status": "succeeded"}
 
 
 class Receiver:
@@ -122,29 +139,44 @@ class Receiver:
         # Its own pool: in the loop's, threads that wait for handlers could starve those that the handlers wait for.
         self._pool = futures.ThreadPoolExecutor(max_threads, "xcron-callback")
         self._changed = threading.Condition()
-        # The jobs whose handlers are running, and the number of those that have not been reported yet.
+        # The jobs that are claiming or running, and the number of those that have not been reported yet.
         self._running: dict[str, Pulse] = {}
         self._unreported = 0
         self._is_closing = False
         self._give_up = threading.Event()
 
-    def handle(self, handler: Handler, headers: Mapping[str, str], body: bytes) -> Response:
-        """Calls `handler` for the callback, or for each run of a batch. If it raises, xcron retries that run."""
-        return self._handle(handler, headers, body, None)
+    def handle(
+        self, handler: Handler, headers: Mapping[str, str], body: bytes, *, test_calls: bool = False
+    ) -> Response:
+        """Calls `handler` for the callback, or for each run of a batch. If it raises, xcron retries that run.
 
-    async def handle_async(self, handler: Handler, headers: Mapping[str, str], body: bytes) -> Response:
+        A test call reaches it only with `test_calls`.
+        """
+        return self._handle(handler, headers, body, None, test_calls)
+
+    async def handle_async(
+        self, handler: Handler, headers: Mapping[str, str], body: bytes, *, test_calls: bool = False
+    ) -> Response:
         """Like `handle`. An `async` handler runs on this event loop, and any other in a thread."""
         loop = asyncio.get_running_loop()
-        return await self._in_thread(lambda: self._handle(handler, headers, body, loop))
+        return await self._in_thread(lambda: self._handle(handler, headers, body, loop, test_calls))
 
-    def start_job(self, handler: JobHandler, headers: Mapping[str, str], body: bytes) -> Response:
-        """Starts `handler` in a thread, and returns 202. Its result or its exception becomes the final report."""
-        return self._start_job(handler, headers, body, None)
+    def start_job(
+        self, handler: JobHandler, headers: Mapping[str, str], body: bytes, *, test_calls: bool = False
+    ) -> Response:
+        """Claims the run, starts `handler` in a thread if the claim wins, and returns 202.
 
-    async def start_job_async(self, handler: JobHandler, headers: Mapping[str, str], body: bytes) -> Response:
+        Its result or its exception becomes the final report. A test call reaches it only with `test_calls`; then the
+        response waits for it, and nothing is reported.
+        """
+        return self._start_job(handler, headers, body, None, test_calls)
+
+    async def start_job_async(
+        self, handler: JobHandler, headers: Mapping[str, str], body: bytes, *, test_calls: bool = False
+    ) -> Response:
         """Like `start_job`. An `async` handler runs on this event loop, and is cancelled with its run."""
         loop = asyncio.get_running_loop()
-        return await self._in_thread(lambda: self._start_job(handler, headers, body, loop))
+        return await self._in_thread(lambda: self._start_job(handler, headers, body, loop, test_calls))
 
     def close(self, timeout: float | None = 30) -> bool:
         """Refuses new jobs, and waits for the others to be reported. Returns whether all were.
@@ -183,23 +215,35 @@ class Receiver:
         try:
             if self._keys is not None:
                 check(self._keys, headers, body, self._tolerance, time.time())
-            return read_runs(headers, body)
+            runs = read_runs(headers, body)
         except SignatureError as error:
             return _respond(401, str(error))
         except ValueError as error:
             return _respond(400, f"not a callback of xcron: {error}")
+        is_marked = headers.get("xcron-test") == "true" or headers.get("webhook-id", "").startswith(TEST_ID_PREFIX)
+        if is_marked and not all(run.is_test for run in runs):
+            # The header is not signed. If someone has added it to a real run, a success would lose that run.
+            return _respond(409, "nothing was run: a test call must have a test id, which older nodes do not send")
+        return runs
 
-    def _handle(self, handler: Handler, headers: Mapping[str, str], body: bytes, loop: _Loop) -> Response:
+    def _handle(
+        self, handler: Handler, headers: Mapping[str, str], body: bytes, loop: _Loop, test_calls: bool
+    ) -> Response:
         runs = self._read(headers, body)
         if isinstance(runs, Response):
             return runs
         if len(runs) == 1 and "xcron-batch" not in runs[0].headers:
-            return self._run(handler, runs[0], loop)
-        failed = [run.id for run in runs if self._run(handler, run, loop).status != 200]
+            return self._run(handler, runs[0], loop, test_calls)
+        failed = [run.id for run in runs if self._run(handler, run, loop, test_calls).status != 200]
         return Response(200, json.dumps({"failed": failed}).encode())
 
-    def _run(self, handler: Handler, run: Run, loop: _Loop) -> Response:
+    def _run(self, handler: Handler, run: Run, loop: _Loop, test_calls: bool) -> Response:
         try:
+            if run.is_test:
+                if not test_calls:
+                    return _respond(200, "test call: the handler was skipped")
+                _resolve(handler(run), loop)
+                return _respond(200, "test call: done")
             if (claim := self._store.claim(run)) != "new":
                 return _KNOWN[claim]
             succeeded = False
@@ -221,7 +265,9 @@ class Receiver:
             # The outcome stands. Calling work that is done a failure would have it done twice.
             log.exception("the store did not record the end of run %s", run.id)
 
-    def _start_job(self, handler: JobHandler, headers: Mapping[str, str], body: bytes, loop: _Loop) -> Response:
+    def _start_job(
+        self, handler: JobHandler, headers: Mapping[str, str], body: bytes, loop: _Loop, test_calls: bool
+    ) -> Response:
         origins = self._require_origins()
         runs = self._read(headers, body)
         if isinstance(runs, Response):
@@ -233,6 +279,21 @@ class Receiver:
             path = report_path(run)
         except ValueError as error:
             return _respond(400, str(error))
+        if run.is_test:
+            return self._run(lambda run: handler(Job(**vars(run))), run, loop, test_calls)
+        pulse = Pulse(Reporter(origins, run.id, path), run.headers.get("xcron-job-heartbeat", ""))
+        job = Job(**vars(run), _pulse=pulse)
+        response: futures.Future[Response] = futures.Future()
+        if known := self._admit(run, path, pulse, lambda: self._execute(handler, job, loop, response)):
+            return known
+        try:
+            return response.result(CLAIM_WAIT_SECS_MAX)
+        except TimeoutError:
+            # A claim without a response may have won, so it goes on.
+            return _ACCEPTED
+
+    def _admit(self, run: Run, path: str, pulse: Pulse, execute: Callable[[], None]) -> Response | None:
+        """Starts `execute` in a thread, or returns the response that says why not."""
         try:
             claim = self._store.claim(run)
         except Exception as error:
@@ -240,51 +301,55 @@ class Receiver:
             return _respond(500, type(error).__name__)
 
         with self._changed:
-            pulse = self._running.get(run.id)
-            if pulse and claim in ("new", "running"):
-                if pulse.cancelled.is_set():
-                    # It is about to fail, which must not be the result of the new attempt.
+            running = self._running.get(run.id)
+            if running and claim in ("new", "running"):
+                if running.cancelled.is_set() or not running.has_won:
+                    # It is about to fail, or may never start: neither must be the result of the new attempt.
                     return _KNOWN["running"]
-                assert pulse.reporter
-                pulse.reporter.redirect(path)
+                assert running.reporter
+                running.reporter.redirect(path)
+                # A rerun reopens the claim.
+                running.update({"status": "running"})
                 return _ACCEPTED
             if claim != "new":
                 return _KNOWN[claim]
             if not self._is_closing and self._unreported < self._max_jobs:
-                pulse = Pulse(Reporter(origins, run.id, path), run.headers.get("xcron-job-heartbeat", ""))
-                work = (self._work, handler, Job(**vars(run), _pulse=pulse), loop)
                 try:
                     # A daemon, so that a job of hours does not keep a stopped server alive. `close` waits for it.
-                    threading.Thread(target=contextvars.copy_context().run, args=work, daemon=True).start()
+                    threading.Thread(target=contextvars.copy_context().run, args=[execute], daemon=True).start()
                 except RuntimeError:
                     log.exception("no thread could be started for run %s", run.id)
                 else:
                     self._running[run.id] = pulse
                     self._unreported += 1
-                    return _ACCEPTED
+                    return None
         self._finish(run, False)
         return _respond(429, "the receiver is stopping, or runs too many jobs")
 
-    def _work(self, handler: JobHandler, job: Job, loop: _Loop) -> None:
+    def _execute(self, handler: JobHandler, job: Job, loop: _Loop, response: futures.Future[Response]) -> None:
         pulse = job._pulse
         assert pulse.reporter
-        outcome: ReportRequest = {"status": "succeeded"}
+        outcome: ReportRequest | None = None
         try:
-            threading.Thread(target=pulse.beat, name="xcron-heartbeat", daemon=True).start()
-            if isinstance(output := _resolve(handler(job), loop, pulse.cancelled), str):
-                outcome["output"] = clip(output, OUTPUT_BYTES_MAX, keep_end=True)
-        except (JobCancelledError, asyncio.CancelledError, futures.CancelledError):
-            outcome = {"status": "failed", "message": "cancelled"}
-        except BaseException as error:  # Even `sys.exit()` must be reported.
-            log.exception("run %s of task %s failed", job.id, job.task)
-            outcome = {"status": "failed", "message": clip(f"{type(error).__name__}: {error}", MESSAGE_BYTES_MAX)}
-        try:
-            # Before the report, which may cause a rerun at once.
-            with self._changed:
-                del self._running[job.id]
-            self._finish(job, outcome["status"] == "succeeded")
-            pulse.end()
-            pulse.reporter.finish(pulse.latest | outcome, self._give_up)
+            try:
+                claim = pulse.reporter.deliver({"status": "running"}, self._give_up)
+                if claim and not claim["cancel"]:
+                    pulse.has_won, pulse.fence = True, claim.get("fence")
+                    response.set_result(_ACCEPTED)
+                    outcome = _work(handler, job, loop)
+                elif not claim and self._give_up.is_set():
+                    # The claim may have won, and xcron would wait for the job until its timeout.
+                    outcome = {"status": "failed", "message": "the receiver closed before the job started"}
+            finally:
+                # Before the report, which may cause a rerun at once.
+                with self._changed:
+                    del self._running[job.id]
+                self._finish(job, outcome is not None and outcome["status"] == "succeeded")
+                pulse.end()
+            if not pulse.has_won:
+                response.set_result(_ACCEPTED if claim else _respond(500, "no node in `origins` accepted the claim"))
+            if outcome:
+                pulse.reporter.deliver(pulse.latest | outcome, self._give_up)
         finally:
             with self._changed:
                 self._unreported -= 1

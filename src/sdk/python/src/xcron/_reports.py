@@ -4,7 +4,9 @@ import logging
 import re
 import threading
 import time
+import uuid
 from collections.abc import Sequence
+from dataclasses import replace
 
 import httpx
 
@@ -16,11 +18,13 @@ from .types import ReportRequest, ReportResponse
 
 log = logging.getLogger("xcron")
 
-TIMEOUT = 5.0
-PAUSE_MAX = 10.0
+# From the start of one try to the next, so that a new leader hears of the job before it gives up on it.
+RETRY_INTERVAL_MAX = 5.0
+# It leaves a second of that for the pause after a heartbeat.
+TIMEOUT = 4.0
 PATHS_MAX = 4
 # A report URL lasts for the job's timeout, at most a week, and a week more.
-FINAL_REPORT_SECS_MAX = 14 * 24 * 3600
+RETRY_SECS_MAX = 14 * 24 * 3600
 
 
 def report_path(run: Run) -> str:
@@ -51,14 +55,12 @@ class Origins:
 
     def send(self, path: str, report: ReportRequest, timeout: float) -> ReportResponse:
         """Tries each origin once. The error is permanent only if that of every origin is."""
-        # As a read, it fails with its own cause rather than with an unknown outcome.
-        call: Call[ReportResponse] = Call("POST", path, Effect.READ, report)
         first, errors = self._current, []
         for step in range(len(self._urls)):
             index = (first + step) % len(self._urls)
             settings = Settings([self._urls[index]], timeout=timeout, retries=0, max_response_bytes=64 << 10)
             try:
-                response = send(self._transport, settings, call)
+                response = self._post(settings, path, report)
                 if "cancel" not in response:
                     raise UnexpectedResponseError(200, b"not the response to a report")
             except XcronError as error:
@@ -68,16 +70,29 @@ class Origins:
                 return response
         raise min(errors, key=_is_permanent)
 
+    def _post(self, settings: Settings, path: str, report: ReportRequest) -> ReportResponse:
+        # As a read, it fails with its own cause rather than with an unknown outcome.
+        call: Call[ReportResponse] = Call("POST", path, Effect.READ, report)
+        try:
+            return send(self._transport, settings, call)
+        except RejectedError as error:
+            if error.code != "malformed" or "claimant" not in error.problem["detail"]:
+                raise
+        # This node cannot take claims yet. That is not remembered, because an upgrade may end at any time.
+        body = {name: value for name, value in report.items() if name != "claimant"}
+        return send(self._transport, settings, replace(call, body=body))
+
     def close(self) -> None:
         self._transport.close()
 
 
 class Reporter:
-    """Reports one job, to the newest of its report URLs that xcron accepts."""
+    """Reports one execution of a job, to the newest of its report URLs that xcron accepts."""
 
     def __init__(self, origins: Origins, run_id: str, path: str) -> None:
         self._origins, self._run_id = origins, run_id
         self._paths = [path]
+        self._claimant = uuid.uuid4().hex
 
     def redirect(self, path: str) -> None:
         """A repeated request has brought a new URL. The first is always kept, in case the later ones are forged."""
@@ -86,6 +101,7 @@ class Reporter:
             self._paths = [first, *[*others, path][1 - PATHS_MAX :]]
 
     def _send(self, report: ReportRequest, timeout: float) -> ReportResponse:
+        report = {**report, "claimant": self._claimant}
         first, *others = self._paths
         for path in reversed(others):
             try:
@@ -96,27 +112,34 @@ class Reporter:
         return self._origins.send(first, report, timeout)
 
     def heartbeat(self, report: ReportRequest, interval: float) -> ReportResponse | None:
-        """Returns `None` if no node has accepted it."""
+        """Returns `None` if it must be repeated."""
+        paths = self._paths
         try:
             # A node that hangs must leave time for the next one.
-            return self._send(report, min(TIMEOUT, max(interval, 1)))
+            response = self._send(report, min(TIMEOUT, max(interval, 1)))
         except XcronError as error:
             log.warning("a heartbeat of run %s failed: %s", self._run_id, error)
             return None
+        # The response for a replaced URL is about an earlier attempt.
+        return response if paths is self._paths else None
 
-    def finish(self, report: ReportRequest, give_up: threading.Event) -> None:
-        """Repeats the final report until it is accepted, or refused for good."""
-        deadline, retries = time.monotonic() + FINAL_REPORT_SECS_MAX, 0
+    def deliver(self, report: ReportRequest, give_up: threading.Event) -> ReportResponse | None:
+        """Repeats a claim or a final report until it is accepted. Returns `None` if it is refused or given up."""
+        what = "claim" if report["status"] == "running" else "result"
+        deadline, retries = time.monotonic() + RETRY_SECS_MAX, 0
         while True:
+            latest = time.monotonic() + RETRY_INTERVAL_MAX
             try:
-                if self._send(report, TIMEOUT).get("late"):
-                    log.warning("run %s had already ended when its result arrived", self._run_id)
-                return
+                response = self._send(report, TIMEOUT)
             except XcronError as error:
                 if _is_permanent(error) or time.monotonic() > deadline or give_up.is_set():
-                    log.error("the result of run %s could not be reported: %s", self._run_id, error)
-                    return
-                log.warning("the result of run %s is not reported yet: %s", self._run_id, error)
-                asked = min(getattr(error, "retry_after", None) or 0, PAUSE_MAX)
-            give_up.wait(max(asked, backoff(retries, PAUSE_MAX)))
+                    log.error("the %s of run %s could not be reported: %s", what, self._run_id, error)
+                    return None
+                log.warning("the %s of run %s is not reported yet: %s", what, self._run_id, error)
+                pause = max(getattr(error, "retry_after", None) or 0, backoff(retries, RETRY_INTERVAL_MAX))
+            else:
+                if response.get("late"):
+                    log.warning("run %s had already ended when its %s arrived", self._run_id, what)
+                return response
+            give_up.wait(min(pause, latest - time.monotonic()))
             retries += 1

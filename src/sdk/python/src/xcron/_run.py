@@ -9,6 +9,8 @@ from typing import Any
 
 from .types import BatchedRun
 
+TEST_ID_PREFIX = "7e577e577e577e57"
+
 
 @dataclass(frozen=True, kw_only=True)
 class Run:
@@ -25,6 +27,11 @@ class Run:
     body: bytes = field(repr=False)
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)
     """The request's headers, with lower-case names. The runs of a batch share them."""
+
+    @property
+    def is_test(self) -> bool:
+        """Whether this is a test call, which reaches only a handler with `test_calls=True`."""
+        return self.id.startswith(TEST_ID_PREFIX)
 
     def json(self) -> Any:
         """The parsed body."""

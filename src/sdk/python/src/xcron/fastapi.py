@@ -1,6 +1,7 @@
 """Turns handlers into FastAPI or Starlette endpoints. Put the decorator below that of the route."""
 
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from typing import TypeAlias, TypeVar
 
 from starlette.requests import Request
@@ -15,15 +16,15 @@ H = TypeVar("H", bound=Callable[..., object])
 Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
 
 
-def callback(receiver: Receiver) -> Callable[[Handler], Endpoint]:
-    """The handler gets a `Run`, and the response waits for it."""
-    return lambda handler: _endpoint(receiver.handle_async, handler)
+def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handler], Endpoint]:
+    """The handler gets a `Run`, and the response waits for it. A test call reaches it only with `test_calls`."""
+    return lambda handler: _endpoint(partial(receiver.handle_async, test_calls=test_calls), handler)
 
 
-def long_job(receiver: Receiver) -> Callable[[JobHandler], Endpoint]:
+def long_job(receiver: Receiver, *, test_calls: bool = False) -> Callable[[JobHandler], Endpoint]:
     """The handler gets a `Job`, and goes on after the response."""
     receiver._require_origins()
-    return lambda handler: _endpoint(receiver.start_job_async, handler)
+    return lambda handler: _endpoint(partial(receiver.start_job_async, test_calls=test_calls), handler)
 
 
 def _endpoint(handle: Callable[[H, Mapping[str, str], bytes], Awaitable[_receiver.Response]], handler: H) -> Endpoint:

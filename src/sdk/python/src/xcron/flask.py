@@ -1,6 +1,7 @@
 """Turns handlers into Flask views. Put the decorator below that of the route."""
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import TypeAlias
 
 from flask import Response, current_app, request
@@ -14,12 +15,12 @@ __all__ = ["callback", "long_job"]
 View: TypeAlias = Callable[..., Response]
 
 
-def callback(receiver: Receiver) -> Callable[[Handler], View]:
-    """The handler gets a `Run`, and the response waits for it."""
-    return lambda handler: _view(handler, lambda headers, body: receiver.handle(handler, headers, body))
+def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handler], View]:
+    """The handler gets a `Run`, and the response waits for it. A test call reaches it only with `test_calls`."""
+    return lambda handler: _view(handler, partial(receiver.handle, handler, test_calls=test_calls))
 
 
-def long_job(receiver: Receiver) -> Callable[[JobHandler], View]:
+def long_job(receiver: Receiver, *, test_calls: bool = False) -> Callable[[JobHandler], View]:
     """The handler gets a `Job`, and goes on after the response, in an application context of its own."""
     receiver._require_origins()
 
@@ -32,7 +33,7 @@ def long_job(receiver: Receiver) -> Callable[[JobHandler], View]:
                 with context:
                     return _receiver._resolve(handler(job), None, job._pulse.cancelled)
 
-            return receiver.start_job(work, headers, body)
+            return receiver.start_job(work, headers, body, test_calls=test_calls)
 
         return _view(handler, start)
 
