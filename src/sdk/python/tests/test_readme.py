@@ -4,9 +4,10 @@ import re
 from datetime import datetime
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import AsyncMock, Mock, call
+from unittest.mock import Mock, call
 
 import pytest
+from order_faults import OrderFaults, failing
 from support import eventually, signed
 
 README = (Path(__file__).parent.parent / "README.md").read_text(encoding="utf-8")
@@ -20,11 +21,13 @@ pytestmark = pytest.mark.xcron(clock="2100-01-01T00:00:00Z")
 
 
 @pytest.fixture
-def shop(xcron_node, monkeypatch):
+def shop(xcron_node, monkeypatch, tmp_path):
     """The names of the stories' application, which is being served."""
     monkeypatch.setenv("XCRON_API", xcron_node.url)
     monkeypatch.setenv("WEBHOOK_SECRET", *xcron_node.client.get_secrets("shop"))
-    names = {"ledger": Mock(), "stock": Mock(), "catalog": Mock(set_price=AsyncMock())}
+    monkeypatch.chdir(tmp_path)
+    names = {"ledger": Mock(), "catalog": Mock()}
+    exec(EXAMPLES["Store"], names)
     exec(EXAMPLES["Receive"], names)
     names["SHOP"] = xcron_node.serve(names["app"])
     exec(EXAMPLES["Schedule"], names)
@@ -55,9 +58,22 @@ def test_payments_are_cleared_on_business_days(xcron_node, shop):
 
 def test_the_price_changes_at_eight_sharp(xcron_node, shop):
     xcron_node.advance(to="2100-01-04T07:59:59.999+01:00", wait="60s")
-    shop["catalog"].set_price.assert_not_awaited()
+    assert shop["sql"]("SELECT cents FROM prices") == []
     xcron_node.advance("1ms")
-    shop["catalog"].set_price.assert_awaited_once_with(sku=4711, cents=999)
+    assert shop["sql"]("SELECT cents FROM prices") == [(999,)]
+
+
+def test_a_retried_price_does_not_overwrite_a_newer_one(xcron_node, shop):
+    with failing(shop["sql"], "INSERT ON prices"):
+        xcron_node.advance(to="2100-01-04T08:04:59+01:00", wait="60s")
+    assert [attempt["task"] for attempt in xcron_node.advance("1h")] == ["price-4711-2", "price-4711-1"]
+    assert shop["sql"]("SELECT cents FROM prices") == [(1299,)]
+
+
+class TestOrders(OrderFaults):
+    @pytest.fixture
+    def orders(self, shop):
+        return SimpleNamespace(**shop, place=lambda: shop["on_order"](1), pay=lambda: shop["on_payment"](1))
 
 
 def test_only_the_unpaid_order_is_released(xcron_node, shop):
@@ -66,7 +82,7 @@ def test_only_the_unpaid_order_is_released(xcron_node, shop):
     xcron_node.advance("29m")
     assert shop["on_payment"](1)
     xcron_node.advance("1m")
-    shop["stock"].release_if_unpaid.assert_called_once_with(2)
+    assert shop["sql"]("SELECT * FROM orders") == [(1, "paid"), (2, "released")]
     assert not shop["on_payment"](2)
 
 
@@ -83,7 +99,7 @@ def test_the_example_for_other_frameworks(shop):
     exec(EXAMPLES["Other frameworks"], shop)
     headers, body = signed(b'{"order":7}', secret=shop["client"].get_secrets("shop")[0])
     assert shop["release_view"](SimpleNamespace(headers=headers, body=body)) == 200
-    shop["stock"].release_if_unpaid.assert_called_once_with(7)
+    assert shop["sql"]("SELECT * FROM orders") == [(7, "released")]
 
 
 def test_the_long_job_example(xcron_node, shop):

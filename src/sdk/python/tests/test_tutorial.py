@@ -1,24 +1,28 @@
-"""Runs the test of doc/tutorial.md on the files that the tutorial gives."""
+"""Runs the test of doc/tutorial.md on the files that the tutorial gives, and its shop through faults."""
 
 import os
 import re
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
+import pytest
+from order_faults import OrderFaults
 from support import program
+
+import xcron
+
+HERE = Path(__file__).parent
+TUTORIAL = next(
+    path for path in [HERE.parent / "tutorial.md", *(up / "doc/tutorial.md" for up in HERE.parents)] if path.exists()
+)
+FILES = dict(re.findall(r"```\w+\n# (\S+)\n(.*?)```", TUTORIAL.read_text(), re.DOTALL))
 
 
 def test_the_tutorial_passes_its_own_test(tmp_path):
-    here = Path(__file__).parent
-    tutorial = next(
-        path
-        for path in [here.parent / "tutorial.md", *(up / "doc/tutorial.md" for up in here.parents)]
-        if path.exists()
-    )
-    files = re.findall(r"```\w+\n# (\S+)\n(.*?)```", tutorial.read_text(), re.DOTALL)
-    assert [name for name, _ in files] == ["shop.py", "xcron.yaml", "test_shop.py"]
-    for name, text in files:
+    assert list(FILES) == ["shop.py", "xcron.yaml", "test_shop.py"]
+    for name, text in FILES.items():
         (tmp_path / name).write_text(text)
     (tmp_path / "bin").mkdir()
     (tmp_path / "bin/xcron").symlink_to(program())
@@ -33,4 +37,20 @@ def test_the_tutorial_passes_its_own_test(tmp_path):
         check=False,
     )
 
-    assert "3 passed" in result.stdout, result.stdout + result.stderr
+    assert "4 passed" in result.stdout, result.stdout + result.stderr
+
+
+class TestOrders(OrderFaults):
+    @pytest.fixture
+    def orders(self, xcron_node, monkeypatch):
+        names, client = {}, xcron_node.client
+        exec(FILES["shop.py"], names)
+        app = names["create_app"](client, xcron.Receiver(client.get_secrets("shop"), origins=xcron_node.url))
+        app.testing = True
+        monkeypatch.setenv("SHOP", xcron_node.serve(app))
+        return SimpleNamespace(
+            client=client,
+            sql=app.config["SQL"],
+            place=lambda: app.test_client().put("/orders/1"),
+            pay=lambda: app.test_client().post("/orders/1/payment").status_code == 200,
+        )

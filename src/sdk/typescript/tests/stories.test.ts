@@ -2,17 +2,29 @@
 import { getRequestListener } from "@hono/node-server";
 import { expect, vi } from "vitest";
 import { test, type TestNode } from "xcron/vitest";
+import { problem } from "./support.js";
 
 async function openShop(xcron: TestNode, framework: "express" | "fetch" = "express") {
   vi.resetModules();
   vi.stubEnv("XCRON_API", xcron.url).stubEnv("XCRON_TOKEN", "").stubEnv("XCRON_NAMESPACE", "");
-  vi.stubEnv("WEBHOOK_SECRET", await xcron.secret("shop"));
+  vi.stubEnv("WEBHOOK_SECRET", await xcron.secret("shop")).stubEnv("SHOP_DB", ":memory:");
   const app =
     framework === "express"
       ? (await import("./readme/app.js")).app
       : getRequestListener((await import("./readme/route.js")).POST, { overrideGlobalObjects: false });
   vi.stubEnv("SHOP_URL", await xcron.serve(app));
-  return { ...(await import("./readme/schedule.js")), events: (await import("./readme/shop.js")).shop.events };
+  const { db, stateOf } = await import("./readme/store.js");
+  const { events } = (await import("./readme/shop.js")).shop;
+  const prices = () => db.prepare("SELECT cents FROM prices").pluck().all();
+  const whileReadOnly = async (work: () => Promise<unknown>) => {
+    db.exec("PRAGMA query_only = true");
+    await work().finally(() => db.exec("PRAGMA query_only = false"));
+  };
+  return { ...(await import("./readme/schedule.js")), events, stateOf, prices, whileReadOnly };
+}
+
+function refuseNextRequest() {
+  vi.spyOn(globalThis, "fetch").mockResolvedValueOnce(problem(403, "not_done", "never"));
 }
 
 test("payments are cleared at 01:00 on business days", async ({ xcron }) => {
@@ -29,23 +41,67 @@ test("payments are cleared at 01:00 on business days", async ({ xcron }) => {
 });
 
 test("a price changes at 08:00:00 sharp", async ({ xcron }) => {
-  const { schedulePrice, events } = await openShop(xcron);
-  await schedulePrice("tea", 499, "2027-01-02");
+  const { schedulePrice, prices } = await openShop(xcron);
+  await schedulePrice("tea", 499, new Date("2027-01-02T08:00:00+08:00"));
 
   await xcron.advanceTo("2027-01-02T07:59:59.999+08:00");
-  expect(events).toEqual([]);
+  expect(prices()).toEqual([]);
   await xcron.advance("1ms");
-  expect(events).toEqual(["tea costs 499"]);
+  expect(prices()).toEqual([499]);
+});
+
+test("a retried price does not overwrite a newer one", async ({ xcron }) => {
+  const { schedulePrice, prices, whileReadOnly } = await openShop(xcron);
+  await schedulePrice("tea", 499, new Date("2027-01-02T08:00:00Z"));
+  await schedulePrice("tea", 599, new Date("2027-01-02T08:05:00Z"));
+
+  await whileReadOnly(() => xcron.advanceTo("2027-01-02T08:04:59Z"));
+
+  expect(await xcron.advance("1h")).toMatchObject([{ attempt: 1 }, { attempt: 6, status: 200 }]);
+  expect(prices()).toEqual([599]);
 });
 
 test.for(["express", "fetch"] as const)("only the unpaid order is released (%s)", async (framework, { xcron }) => {
-  const { orderPlaced, orderPaid, events } = await openShop(xcron, framework);
-  await Promise.all([orderPlaced("paid"), orderPlaced("unpaid")]);
+  const { placeOrder, payOrder, stateOf } = await openShop(xcron, framework);
+  await Promise.all([placeOrder("paid"), placeOrder("unpaid")]);
 
   expect(await xcron.advance("29m")).toEqual([]);
-  expect(await orderPaid("paid")).toBe(true);
+  expect(await payOrder("paid")).toBe(true);
   await xcron.advance("1m");
 
-  expect(events).toEqual(["released unpaid"]);
-  expect(await orderPaid("unpaid")).toBe(false);
+  expect(["paid", "unpaid"].map(stateOf)).toEqual(["paid", "released"]);
+  expect(await payOrder("unpaid")).toBe(false);
+});
+
+test.for(["paid", "released"])("an order ends as %s although its first release fails", async (state, { xcron }) => {
+  const { placeOrder, payOrder, stateOf, whileReadOnly } = await openShop(xcron);
+  await placeOrder("1");
+  await whileReadOnly(() => expect(xcron.advance("30m")).resolves.toMatchObject([{ status: 500 }]));
+  if (state === "paid") expect(await payOrder("1")).toBe(true);
+  await xcron.advance("6h");
+  expect(stateOf("1")).toBe(state);
+});
+
+test("no order commits without its timer", async ({ xcron }) => {
+  const { placeOrder, stateOf } = await openShop(xcron);
+  refuseNextRequest();
+  await expect(placeOrder("1")).rejects.toThrow("code_403");
+  expect(stateOf("1")).toBeUndefined();
+});
+
+test("an order cannot commit after its timer has fired", async ({ xcron }) => {
+  const { placeOrder, stateOf, whileReadOnly } = await openShop(xcron);
+  await expect(whileReadOnly(() => placeOrder("1"))).rejects.toThrow("readonly");
+  await xcron.advance("1h");
+  await placeOrder("1");
+  expect(stateOf("1")).toBe("released");
+});
+
+test("a paid order survives its timer", async ({ xcron }) => {
+  const { placeOrder, payOrder, stateOf } = await openShop(xcron);
+  await placeOrder("1");
+  refuseNextRequest();
+  expect(await payOrder("1")).toBe(true);
+  expect(await xcron.advance("1h")).toMatchObject([{ status: 200 }]);
+  expect(stateOf("1")).toBe("paid");
 });

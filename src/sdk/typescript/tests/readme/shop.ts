@@ -6,10 +6,4 @@ export const shop = {
     signal.throwIfAborted();
     this.events.push(`cleared ${bank} ${due.toISOString()}`);
   },
-  setPrice(sku: string, cents: number) {
-    this.events.push(`${sku} costs ${cents}`);
-  },
-  releaseIfUnpaid(order: string) {
-    this.events.push(`released ${order}`);
-  },
 };
