@@ -273,7 +273,7 @@ def redrive(*, idempotency_key: str | None = None, **which: Unpack[t.RedriveRequ
     return _on_failures("redrive", which, idempotency_key)
 
 
-def resolve(*, idempotency_key: str | None = None, **which: Unpack[t.ResolveRequest]) -> Call[t.ResolveResponse]:
+def resolve(*, idempotency_key: str | None = None, **which: Unpack["t.ResolveRequest"]) -> Call["t.ResolveResponse"]:
     """Closes open failures with a `note`, without running them. It selects them as `redrive` does."""
     return _on_failures("resolve", which, idempotency_key)
 
