@@ -35,6 +35,7 @@ mod harness;
 mod header_keys;
 mod input;
 mod jobs;
+mod judge;
 mod kill;
 mod linear;
 mod lists;
