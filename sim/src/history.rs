@@ -4,6 +4,7 @@
 //! start of the run, whatever the clocks of the nodes show. Wall times are in milliseconds since the Unix epoch.
 
 pub mod calendars;
+pub mod ledger;
 pub mod reached;
 pub mod runs;
 
@@ -430,6 +431,10 @@ pub struct History {
     pub attempts: Vec<Attempt>,
     /// What was seen of their runs.
     pub runs: Runs,
+    /// What was seen of the ledger.
+    pub ledger: ledger::Ledger,
+    /// The times at which all data was lost, and a new cluster began.
+    pub clusters_us: Vec<u64>,
     /// The writes of the calendar, one after the other.
     pub calendar: Vec<calendars::Write>,
     /// Task and time of the attempts that were withdrawn after they had connected.
@@ -450,6 +455,12 @@ pub struct History {
 }
 
 impl History {
+    /// A new cluster begins, whose logs have nothing to do with the earlier ones.
+    pub fn begin_cluster(&mut self) {
+        self.clusters_us.push(self.roster.now_us);
+        self.memberships.clear();
+    }
+
     /// Records that a node has committed these voters of a group.
     pub fn vote_in(&mut self, group: u16, voters: Voters) {
         let mut known = self.memberships.iter().rev();

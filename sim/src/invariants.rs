@@ -9,6 +9,7 @@ mod bounded_repeats;
 mod calendar_runs;
 mod commits;
 mod delete_is_final;
+mod done_once;
 mod due_index_matches_tasks;
 mod durable_creates;
 mod exact_schedule;
@@ -95,6 +96,7 @@ pub const ALL: &[(&str, Check)] = &[
     (listed_runs::NAME, listed_runs::check),
     (calendar_runs::NAME, calendar_runs::check),
     (placeholders::NAME, placeholders::check),
+    (done_once::NAME, done_once::check),
 ];
 
 /// All violations of a run. `nodes` has the final states; if it is empty, only the history is checked.

@@ -53,6 +53,8 @@ pub const SOMETIMES: &[&str] = &[
     "a report before its 202",
     "a report after a lost 202",
     "a late report",
+    "a claim that lost",
+    "an edit that named the runs it cancelled",
     "a job that was told to stop",
     "a job that outlived its leader",
     "a job that was run again",

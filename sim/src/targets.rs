@@ -24,6 +24,7 @@ use xcron_types::id::GroupCount;
 use crate::clock::NodeClock;
 use crate::dice::Dice;
 use crate::history::{self, Answered, Recorder};
+pub use jobs::JobKey;
 use jobs::Jobs;
 use plan::{Plan, TIMEOUT, none, status};
 
@@ -188,19 +189,19 @@ impl Targets {
         std::mem::take(&mut self.inner.lock().crashed)
     }
 
-    /// The indexes of the attempts that have started a long job since the last call.
-    pub(crate) fn take_started(&self) -> Vec<usize> {
+    /// The long jobs that have started since the last call, each after the index of its attempt.
+    pub(crate) fn take_started(&self) -> Vec<(usize, JobKey)> {
         std::mem::take(&mut self.inner.lock().jobs.started)
     }
 
     /// The report URLs of a running job, each with the index of its attempt.
-    pub fn report_urls(&self, fire_id: &str) -> Vec<(usize, String)> {
-        self.inner.lock().jobs.urls(fire_id)
+    pub fn report_urls(&self, job: &JobKey) -> Vec<(usize, String)> {
+        self.inner.lock().jobs.urls(job)
     }
 
     /// A job has ended. Unless it has succeeded, the next request with its id starts it again.
-    pub fn end_job(&self, fire_id: &str, has_succeeded: bool) {
-        self.inner.lock().jobs.end(fire_id, has_succeeded);
+    pub fn end_job(&self, job: &JobKey, has_succeeded: bool) {
+        self.inner.lock().jobs.end(job, has_succeeded);
     }
 
     /// The targets as the process `run` of node `node` reaches them.
@@ -394,8 +395,12 @@ impl Inner {
     /// The attempt must be recorded next.
     fn plan_job(&mut self, attempt: &Attempt, report_url: &str) -> Plan {
         let index = self.recorder.lock().attempts.len();
-        self.jobs
-            .plan(index, attempt.fire_id.to_string(), report_url.to_owned())
+        self.jobs.plan(
+            index,
+            &attempt.fire_id.to_string(),
+            report_url,
+            host(&attempt.url) == "pool.test",
+        )
     }
 
     fn plan(&mut self, attempt: &Attempt, kept: Option<Kept>, now_us: u64) -> Plan {

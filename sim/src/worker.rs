@@ -1,12 +1,15 @@
 //! Runs one long job of the receiver (`targets/jobs.rs`). It sends heartbeats, and succeeds, fails, goes silent or takes too long.
 //! Some jobs report their end twice. Each report goes to any node, with any of the job's URLs.
+//! A worker of the pool claims first, and keeps to the newest URL.
 
 use hyper::Method;
 use serde_json::{Value, json};
 
 use crate::dice::Dice;
+use crate::history::ledger::Execution;
 use crate::history::runs::{Receipt, Report, Status};
 use crate::stage::{Client, Stage};
+use crate::targets::JobKey;
 
 /// Number of the client whose machine the jobs run on.
 pub const CLIENT: usize = 60;
@@ -21,21 +24,30 @@ struct Job {
     stage: Stage,
     client: Client,
     dice: Dice,
-    fire_id: String,
+    key: JobKey,
+    claimant: Option<String>,
     /// The index and the report URL of each attempt that has asked for the job.
     urls: Vec<(usize, String)>,
 }
 
 /// Runs the job that the attempt with this index has started.
-pub async fn run(stage: Stage, client: Client, attempt: usize) {
-    let fire_id = stage.recorder.lock().attempts[attempt].fire_id.clone();
+pub async fn run(stage: Stage, client: Client, (attempt, key): (usize, JobKey)) {
+    let claimant = key.worker.map(|worker| format!("job-{attempt}-{worker}"));
     let mut job = Job {
-        dice: stage.dice(&format!("job {attempt}")),
+        dice: stage.dice(claimant.as_ref().unwrap_or(&format!("job {attempt}"))),
         stage,
         client,
-        fire_id,
+        key,
+        claimant,
         urls: Vec::new(),
     };
+    let mut execution = None;
+    if job.claimant.is_some() {
+        execution = job.claim().await;
+        if execution.is_none() {
+            return job.stage.targets.end_job(&job.key, false);
+        }
+    }
     let lasts_ms = match job.dice.within(0..10) {
         0..2 => 0,
         2 => TOO_LONG_MS,
@@ -49,22 +61,50 @@ pub async fn run(stage: Stage, client: Client, attempt: usize) {
         1..4 => Some(Status::Failed),
         _ => Some(Status::Succeeded),
     };
-    job.urls = job.stage.targets.report_urls(&job.fire_id);
-    job.stage
-        .targets
-        .end_job(&job.fire_id, status == Some(Status::Succeeded));
-    if let Some(status) = status {
-        job.finish(status).await;
+    job.urls = job.stage.targets.report_urls(&job.key);
+    job.stage.targets.end_job(&job.key, status == Some(Status::Succeeded));
+    let Some(status) = status else { return };
+    let done = execution.filter(|_| status == Status::Succeeded);
+    if let Some(place) = done {
+        job.stage.recorder.lock().ledger.executions[place].is_done = true;
+    }
+    if let (Some(at_us), Some(place)) = (job.finish(status).await, done) {
+        job.stage.recorder.lock().ledger.executions[place].confirmed_us = Some(at_us);
     }
 }
 
 impl Job {
+    /// Repeats the claim until it has an answer. If it wins, returns its place among the executions.
+    async fn claim(&mut self) -> Option<usize> {
+        let claimed_us = self.stage.now_us();
+        loop {
+            self.urls = self.stage.targets.report_urls(&self.key);
+            match self.report(Status::Running).await {
+                Receipt::Taken | Receipt::Late => break,
+                Receipt::Unknown => self.stage.sleep_ms(1_000).await,
+                Receipt::Refused => return None,
+                Receipt::Cancel => {
+                    self.stage.reach("a claim that lost");
+                    return None;
+                }
+            }
+        }
+        let (attempt, _) = self.any_path();
+        let executions = &mut self.stage.recorder.lock().ledger.executions;
+        executions.push(Execution {
+            attempt,
+            claimed_us,
+            ..Execution::default()
+        });
+        Some(executions.len() - 1)
+    }
+
     /// Returns whether it was told to stop.
     async fn work(&mut self, lasts_ms: u64) -> bool {
         let until_us = self.stage.now_us() + lasts_ms * 1_000;
         let is_quiet = self.dice.chance(150);
         while self.stage.now_us() < until_us {
-            self.urls = self.stage.targets.report_urls(&self.fire_id);
+            self.urls = self.stage.targets.report_urls(&self.key);
             if self.dice.chance(30) {
                 self.forge().await;
             }
@@ -78,19 +118,23 @@ impl Job {
         false
     }
 
-    async fn finish(&mut self, status: Status) {
+    /// Returns the time at which the report was acknowledged.
+    async fn finish(&mut self, status: Status) -> Option<u64> {
+        let mut confirmed_us = None;
         for _ in 0..TRIES_MAX {
             if !matches!(self.report(status).await, Receipt::Unknown | Receipt::Refused) {
+                confirmed_us = Some(self.stage.now_us());
                 break;
             }
             self.stage.sleep_ms(1_000).await;
         }
-        if self.dice.chance(350) {
+        if self.claimant.is_none() && self.dice.chance(350) {
             self.stage.sleep_ms(self.dice.within(0..3_000)).await;
             self.stage.reach("a job that reported its end twice");
             let second = self.dice.pick(&[Status::Succeeded, Status::Failed]);
             self.report(second).await;
         }
+        confirmed_us
     }
 
     async fn report(&mut self, status: Status) -> Receipt {
@@ -110,10 +154,13 @@ impl Job {
             reports.push(report);
             reports.len() - 1
         };
-        let body = match status {
+        let mut body = match status {
             Status::Running => json!({ "status": status.name(), "progress": 0.5 }),
-            Status::Succeeded | Status::Failed => json!({ "status": status.name(), "output": self.fire_id }),
+            Status::Succeeded | Status::Failed => json!({ "status": status.name(), "output": self.key.fire_id }),
         };
+        if let Some(claimant) = &self.claimant {
+            body["claimant"] = json!(claimant);
+        }
         self.client.turn_to(node);
         let response = self.client.ask_for(Method::POST, &path, body.to_string()).await;
         let receipt = response.as_ref().map_or(Receipt::Unknown, receipt);
@@ -140,7 +187,7 @@ impl Job {
 
     /// Mostly the path of the newest URL.
     fn any_path(&mut self) -> (usize, String) {
-        let older = if self.dice.chance(300) {
+        let older = if self.claimant.is_none() && self.dice.chance(300) {
             self.dice.index(self.urls.len())
         } else {
             0

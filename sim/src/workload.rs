@@ -5,6 +5,7 @@
 
 pub mod alerts;
 pub mod calendars;
+pub mod ledger;
 pub mod runs;
 
 use futures_util::future::join_all;
@@ -330,7 +331,8 @@ impl Worker {
             return self.bulk().await;
         }
         if self.replays.chance(400) {
-            let failed = self.client.failed_fires().await;
+            let mut failed = self.client.failed_fires().await;
+            failed.retain(|(id, _)| !id.starts_with(crate::history::ledger::PREFIX));
             if failed.is_empty() {
                 return;
             }

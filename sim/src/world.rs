@@ -206,12 +206,12 @@ impl World {
         for node in self.stage.targets.take_crashed() {
             self.act(Act::Kill(node));
         }
-        for attempt in self.stage.targets.take_started() {
+        for job in self.stage.targets.take_started() {
             let reporter = self
                 .reporter
                 .get_or_insert_with(|| self.stage.client(worker::CLIENT, 0));
             self.outside
-                .spawn(worker::run(self.stage.clone(), reporter.sibling(), attempt));
+                .spawn(worker::run(self.stage.clone(), reporter.sibling(), job));
         }
         let until = self.began + Duration::from_micros(until_us);
         self.outside.block_on(async move { sleep_until(until).await });
@@ -394,6 +394,7 @@ fn commit_check(commits: Arc<Mutex<(Commits, Vec<Violation>)>>, recorder: Record
             }
             let mut commits = commits.lock();
             let (checker, found) = &mut *commits;
+            checker.turn_to(recorder.lock().clusters_us.len());
             let state = &meta.state;
             let digest = state.digest;
             found.extend(checker.committed(node, group, &meta.applied, state.generation, state.leader, digest));

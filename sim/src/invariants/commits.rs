@@ -26,9 +26,21 @@ pub struct Commits {
     seen: BTreeMap<(u16, u64), After>,
     /// Key: group and generation. Value: the leader, and the node that showed it.
     leaders: BTreeMap<(u16, u64), (u64, usize)>,
+    /// How many clusters there were before this one.
+    cluster: usize,
 }
 
 impl Commits {
+    /// Forgets the commits of earlier clusters.
+    pub fn turn_to(&mut self, cluster: usize) {
+        if cluster != self.cluster {
+            *self = Self {
+                cluster,
+                ..Self::default()
+            };
+        }
+    }
+
     /// A node has committed the state of a group up to a log position.
     pub fn committed(
         &mut self,

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::calendars::PREFIX;
 use xcron_core::task::{Outcome, Task as StoredTask, TaskState, Trigger};
 
 use crate::history::runs::{Completion, Report, ShownRun, Status};
 use crate::history::{
-    Answered, Attempt, Call, CallResult, Fault, History, Op, START_WALL_MS, Task, Violation, task_id, true_us,
+    Answered, Attempt, Call, CallResult, Fault, History, Op, START_WALL_MS, Task, Violation, calendars, ledger,
+    task_id, true_us,
 };
 use crate::invariants::view::{GroupView, NodeState};
 use crate::targets::LAST_STATUS;
@@ -227,10 +227,10 @@ pub struct Run<'a> {
     pub history: &'a History,
     /// The nodes that run at the end.
     pub nodes: &'a [NodeState],
-    /// Every task that a client named, except those of the calendar.
+    /// Every task that a client named, except those that are judged apart.
     pub tasks: BTreeMap<&'a str, Facts<'a>>,
-    /// The tasks of the calendar that have had an attempt.
-    pub calendar_tasks: Vec<Facts<'a>>,
+    /// The tasks of the calendar and the ledger that have had an attempt.
+    pub apart: Vec<Facts<'a>>,
     /// The stored state of each key, from the most advanced replica of its group.
     pub stored: BTreeMap<[u8; 16], Stored<'a>>,
 }
@@ -250,7 +250,7 @@ impl<'a> Run<'a> {
             history,
             nodes,
             tasks: BTreeMap::new(),
-            calendar_tasks: Vec::new(),
+            apart: Vec::new(),
             stored: rows.map(|(key, stored)| (*key, stored)).collect(),
         };
         for op in &history.ops {
@@ -280,9 +280,9 @@ impl<'a> Run<'a> {
                 .chain(&state.outcomes)
                 .collect();
         }
-        run.calendar_tasks = run
+        run.apart = run
             .tasks
-            .extract_if(.., |id, _| id.starts_with(PREFIX))
+            .extract_if(.., |id, _| is_apart(id))
             .map(|(_, facts)| facts)
             .collect();
         run
@@ -329,6 +329,11 @@ impl<'a> Run<'a> {
     pub fn end_of(&self, attempt: &Attempt) -> u64 {
         attempt.ended_us.unwrap_or(self.history.ended_us)
     }
+}
+
+/// Whether a task has invariants of its own, and its calls are not recorded.
+pub fn is_apart(id: &str) -> bool {
+    id.starts_with(calendars::PREFIX) || id.starts_with(ledger::PREFIX)
 }
 
 /// A violation that concerns a task.

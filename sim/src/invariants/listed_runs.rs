@@ -63,7 +63,7 @@ fn differs(facts: &Facts<'_>, listing: &Listing, is_earlier: impl Fn(&Outcome) -
 
 fn miscounted(run: &Run<'_>, verdict: Verdict, counted: u64, is_earlier: impl Fn(&Outcome) -> bool) -> Option<String> {
     let (mut least, mut most) = (0, 0);
-    for facts in run.tasks.values().chain(&run.calendar_tasks) {
+    for facts in run.tasks.values().chain(&run.apart) {
         for outcome in facts.outcomes.iter().filter(|outcome| outcome.verdict == verdict) {
             least += u64::from(is_earlier(outcome));
             most += 1;

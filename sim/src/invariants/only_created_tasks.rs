@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::calendars::PREFIX;
 use crate::history::{Violation, task_id};
-use crate::invariants::facts::{Facts, Run, broken, describe_attempt, ms};
+use crate::invariants::facts::{Facts, Run, broken, describe_attempt, is_apart, ms};
 
 /// The invariant.
 pub const NAME: &str = "only created tasks";
@@ -22,8 +21,8 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
         .collect();
     let stored = run.stored.iter().filter_map(|(key, stored)| {
         let facts = keys.get(key);
-        let is_of_calendar = stored.0.as_ref().is_some_and(|spec| spec.id.id().starts_with(PREFIX));
-        if is_of_calendar || facts.is_some_and(|facts| facts.births().next().is_some()) {
+        let is_unrecorded = stored.0.as_ref().is_some_and(|spec| is_apart(spec.id.id()));
+        if is_unrecorded || facts.is_some_and(|facts| facts.births().next().is_some()) {
             return None;
         }
         Some(Violation {

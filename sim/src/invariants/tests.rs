@@ -19,6 +19,7 @@ use crate::history::{
 };
 use crate::position::Voters;
 
+mod ledger;
 mod outside;
 mod runs;
 mod state;

@@ -1,8 +1,11 @@
 //! A node's data directory is replaced by an older backup, which lacks votes and entries that the node has confirmed. The
 //! other nodes report this to it. It must refuse to run at each start, until its directory is removed and it joins as a new
 //! node.
+//!
+//! Before that, the ledger moves to new clusters in the two right ways: by an import, and by a restore of the whole cluster.
 
 use crate::stage::{Act, Stage, once};
+use crate::workload::ledger::Accountant;
 
 /// Tasks that are created after the backup.
 const TASKS: usize = 12;
@@ -11,6 +14,13 @@ const ENDS_MS: u64 = 8_000;
 
 pub(super) async fn play(stage: Stage) {
     stage.found_at_rest(3).await;
+    let mut accountant = Accountant::set_up(&stage).await;
+    accountant.work(40_000).await;
+    accountant.export_and_import().await.expect("the import succeeds");
+    accountant.work(30_000).await;
+    accountant.back_up_and_restore().await.expect("the restore succeeds");
+    accountant.work(20_000).await;
+    stage.until_planned(0, 3, 3).await;
     let mut dice = stage.dice("copies");
     let node = dice.index(3);
     stage.stop(node).await;
@@ -37,4 +47,5 @@ pub(super) async fn play(stage: Stage) {
     stage.restart_as_new(node).await;
     stage.ready(node).await;
     stage.recover(50_000).await;
+    accountant.read().await;
 }

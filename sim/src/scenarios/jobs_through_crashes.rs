@@ -1,9 +1,10 @@
 //! Long jobs run, and failures are reported, while each node is killed once and then all lose their power.
 
-use futures_util::future::join;
+use futures_util::future::join3;
 
 use crate::history::runs::Receipt;
 use crate::stage::{Act, Stage};
+use crate::workload::ledger::Accountant;
 use crate::workload::runs::RunsLoad;
 use crate::workload::{alerts, runs};
 
@@ -14,9 +15,11 @@ pub(super) async fn play(stage: Stage) {
         job_calls: 90,
         ..RunsLoad::default()
     };
-    join(runs::run(&stage, load), crashes(&stage)).await;
+    let mut accountant = Accountant::set_up(&stage).await;
+    join3(runs::run(&stage, load), accountant.work(55_000), crashes(&stage)).await;
     stage.recover(55_000).await;
     stage.read_runs().await;
+    accountant.read().await;
     let history = stage.recorder.lock().clone();
     let has_outlived = history.runs.reports.iter().any(|report| {
         let sent_us = history.attempts[report.attempt].at_us;

@@ -2,7 +2,7 @@
 //!
 //! First there are faults under load (safety). Then all faults end, and the cluster must become stable and serve (liveness).
 
-use futures_util::future::{OptionFuture, join, join3, join5};
+use futures_util::future::{OptionFuture, join3, join5};
 
 use crate::workload::calendars::Keeper;
 use xcron_cluster::raft::LogSteps;
@@ -13,6 +13,7 @@ use crate::nemesis::{self, Plan};
 use crate::net::LinkConditions;
 use crate::operator::Operator;
 use crate::stage::Stage;
+use crate::workload::ledger::Accountant;
 use crate::workload::runs::RunsLoad;
 use crate::workload::{self, Load};
 use crate::options::{Options, STEP_US};
@@ -33,6 +34,9 @@ const RUNS_SETTLE_MS: u64 = 20_000;
 /// Part of the runs in which a calendar changes, in thousandths, and how often it does.
 const CALENDAR_PERMILLE: u64 = 350;
 const CALENDAR_CHANGES: usize = 8;
+/// Part of the runs with the ledger, in thousandths, and for how long its operator acts, in milliseconds.
+const LEDGER_PERMILLE: u64 = 400;
+const LEDGER_MS: u64 = 50_000;
 /// Most changes of the directory.
 const CHANGES_MAX: u64 = 12;
 
@@ -115,6 +119,8 @@ pub(super) async fn play(stage: Stage) {
     }
     let has_calendar = stage.dice("calendars").chance(CALENDAR_PERMILLE);
     let mut keeper = OptionFuture::from(has_calendar.then(|| Keeper::set_up(&stage))).await;
+    let has_ledger = stage.dice("with the ledger").chance(LEDGER_PERMILLE);
+    let mut accountant = OptionFuture::from(has_ledger.then(|| Accountant::set_up(&stage))).await;
     // Sometimes during the first moves.
     stage.sleep_ms(dice.pick(&[0, 500, 10_000])).await;
     if first < nodes {
@@ -131,7 +137,8 @@ pub(super) async fn play(stage: Stage) {
     let mut operator = Operator::new(&stage, CHANGES_MAX);
     let faults = join3(nemesis::run(&stage, &plan), nemesis::store::stall(&stage), nemesis::store::lose_row(&stage, &plan));
     let calendar = OptionFuture::from(keeper.as_mut().map(|keeper| keeper.change(CALENDAR_CHANGES)));
-    let further = join(workload::runs::run(&stage, runs.unwrap_or_default()), calendar);
+    let ledger = OptionFuture::from(accountant.as_mut().map(|accountant| accountant.work(LEDGER_MS)));
+    let further = join3(workload::runs::run(&stage, runs.unwrap_or_default()), calendar, ledger);
     join5(workload::run(&stage, load, "w", 0), faults, grow, operator.work(), further).await;
     stage.heal().await;
     for node in 0..stage.options.nodes {
@@ -149,6 +156,7 @@ pub(super) async fn play(stage: Stage) {
     stage.sleep_ms(load.delay_secs_max * 1_000 + SETTLE_MS + runs.map_or(0, |_| RUNS_SETTLE_MS)).await;
     stage.demand_intact().await;
     stage.look_at_all().await;
+    OptionFuture::from(accountant.as_mut().map(Accountant::read)).await;
     if runs.is_some() {
         stage.read_runs().await;
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::http::response::Parts;
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
@@ -198,7 +199,36 @@ impl Client {
         self.exchange(method, path, body, None).await
     }
 
+    /// The bodies of a response and of those that its `Link` leads to. The cluster must have no faults.
+    pub async fn download(&mut self, path: &str) -> Vec<Bytes> {
+        let (mut pages, mut next) = (Vec::new(), Some(path.to_owned()));
+        while let Some(path) = next {
+            let (head, page) = self
+                .fetch(Method::GET, &path, String::new(), None)
+                .await
+                .expect("a response");
+            self.stage.demand(
+                head.status.is_success(),
+                &format!("{path} can be read: {}", head.status),
+            );
+            let link = head.headers.get("link").and_then(|link| link.to_str().ok());
+            next = link.and_then(|link| link.split(['<', '>']).nth(1)).map(str::to_owned);
+            pages.push(page);
+        }
+        pages
+    }
+
     async fn exchange(&mut self, method: Method, path: &str, body: String, replaces: Option<u32>) -> Option<Value> {
+        serde_json::from_slice(&self.fetch(method, path, body, replaces).await?.1).ok()
+    }
+
+    async fn fetch(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: String,
+        replaces: Option<u32>,
+    ) -> Option<(Parts, Bytes)> {
         let (address, key) = (net::address(self.node, API_PORT), self.idempotency_key.take());
         let mut sender = match self.connection.take() {
             Some(sender) if !sender.is_closed() => sender,
@@ -218,10 +248,10 @@ impl Client {
             request = request.header("authorization", format!("Bearer {token}"));
         }
         let request = request.body(Full::from(body)).expect("a request of known parts");
-        let response = sender.send_request(request).await.ok()?;
-        let bytes = response.into_body().collect().await.ok()?.to_bytes();
+        let (head, body) = sender.send_request(request).await.ok()?.into_parts();
+        let bytes = body.collect().await.ok()?.to_bytes();
         self.connection = Some(sender);
-        serde_json::from_slice(&bytes).ok()
+        Some((head, bytes))
     }
 
     async fn connect(&self, address: SocketAddr) -> Option<SendRequest<Full<Bytes>>> {

@@ -38,11 +38,11 @@ pub async fn set_up(stage: &Stage) {
     stage.sleep_ms(KNOWN_MS).await;
 }
 
-async fn put(stage: &Stage, client: &mut Client, path: &str, body: &Value) {
+pub(super) async fn put(stage: &Stage, client: &mut Client, path: &str, body: &Value) {
     let mut response = None;
     for _ in 0..TRIES_MAX {
         response = client.ask_for(Method::PUT, path, body.to_string()).await;
-        if response.as_ref().is_some_and(|response| response["name"].is_string()) {
+        if response.as_ref().is_some_and(|response| response["code"].is_null()) {
             return;
         }
         stage.sleep_ms(500).await;

@@ -106,7 +106,7 @@ type Spoiler<'a> = (&'a str, &'a dyn Fn(&mut Sample));
 
 /// The invariant holds after `prepare`, and fails after each of `faults` on top of it.
 #[track_caller]
-fn finds(invariant: &str, prepare: impl Fn(&mut Sample), faults: &[Spoiler<'_>]) {
+pub(super) fn finds(invariant: &str, prepare: impl Fn(&mut Sample), faults: &[Spoiler<'_>]) {
     let mut sample = super::good();
     prepare(&mut sample);
     assert!(!sample.breaks().contains(&invariant), "without a fault");
@@ -241,7 +241,7 @@ fn a_delete_must_tell_the_truth() {
     );
 }
 
-fn posted(number: u8) -> Posted {
+pub(super) fn posted(number: u8) -> Posted {
     let event = AlertEvent {
         kind: EventKind::Failed,
         at_ms: wall(DUE_MS + 3_005),
