@@ -35,8 +35,9 @@ pub fn in_ticks(time: Timestamp) -> String {
     }
 }
 
+/// In whole seconds: a run that is touched to a due time that was used before is due a millisecond later.
 pub fn time(value: &Value) -> Option<Timestamp> {
-    value.as_str()?.parse().ok()
+    Timestamp::from_second(value.as_str()?.parse::<Timestamp>().ok()?.as_second()).ok()
 }
 
 pub fn text(value: &Value) -> &str {

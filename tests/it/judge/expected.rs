@@ -132,8 +132,8 @@ pub struct Expected {
     pub is_deleted: bool,
     /// When the operator has allowed runs to end, and with which `reason`.
     pub endings: Vec<(Timestamp, &'static str)>,
-    /// The ids of the failures that the operator has resolved.
-    pub resolved: BTreeSet<String>,
+    /// The failures that the operator has resolved, as they were listed.
+    pub resolved: Vec<Value>,
 }
 
 impl Expected {

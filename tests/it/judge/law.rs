@@ -74,7 +74,7 @@ impl Play {
             }));
         }
         // A due time that was given up in advance accounts for no run that came due later.
-        outcomes.retain(|outcome| outcome.due.as_second() <= outcome.at.as_second());
+        outcomes.retain(|outcome| outcome.due <= outcome.at);
         for outcome in outcomes.iter().filter(|outcome| outcome.verdict != "delivered") {
             self.reach(&outcome.reason);
             self.log(format_args!("listed: {}", outcome.describe()));
@@ -148,7 +148,10 @@ impl Law<'_> {
                 .flat_map(|outcome| &outcome.id)
                 .chain(self.done(*due))
                 .collect();
-            let known = ids.len() + listed.filter(|outcome| outcome.id.is_none()).count();
+            let known = ids.len()
+                + listed
+                    .filter(|outcome| outcome.id.is_none() && outcome.trigger != "redrive")
+                    .count();
             (known < runs.owed)
                 .then(|| format!("{known} of {} runs of {} are done or listed", runs.owed, in_ticks(*due)))
         })
@@ -200,12 +203,10 @@ impl Law<'_> {
             Some(id) => open["fire_id"] == *id,
             None => time(&open["due_at"]) == Some(outcome.due),
         };
-        let is_resolved = outcome
-            .id
-            .as_ref()
-            .is_some_and(|id| self.play.expected.resolved.contains(id));
+        let is_resolved = self.play.expected.resolved.iter().any(is_its);
         if self.listing.open.iter().any(is_its) {
-            return (is_resolved || self.is_known_as_done(outcome)).then_some(Fault::StillOpen);
+            let is_settled = outcome.id.is_some() && (is_resolved || self.is_known_as_done(outcome));
+            return is_settled.then_some(Fault::StillOpen);
         }
         let covers = |seen: &Seen| {
             seen.due == outcome.due

@@ -77,14 +77,8 @@ impl Play {
                     .await
             }
             Action::Resolve => {
-                let response = self
-                    .settle_oldest("/v1/fires:resolve", json!({"note": "done by hand"}))
-                    .await?;
-                let ids = items(&response["fires"])
-                    .iter()
-                    .map(|fire| text(&fire["fire_id"]).to_owned());
-                self.expected.resolved.extend(ids);
-                Ok(response)
+                self.settle_oldest("/v1/fires:resolve", json!({"note": "done by hand"}))
+                    .await
             }
             Action::Backfill(ticks) => self.backfill(tick - ticks).await,
             Action::TestCall => self.test_call().await,
@@ -115,6 +109,14 @@ impl Play {
             .next_tick()
             .await
             .ok_or(json!({"detail": "there is no next run"}))?;
+        // A paused task still shows the first due time that has passed in its pause.
+        let is_ahead = |tick: &i64| self.definition.has(*tick) && !self.expected.is_holiday(*tick);
+        let has_passed = next <= self.tick() && self.report.script.story != Story::Order;
+        let next = if has_passed {
+            (self.tick() + 1..i64::MAX).find(is_ahead).expect("it recurs")
+        } else {
+            next
+        };
         self.log(format_args!("the next run is t{next}"));
         let response = match to {
             Some(to) => self.act("touch", json!({"at": time_of(to).to_string()})).await?,
@@ -239,7 +241,11 @@ impl Play {
         let open = self.api.open_failures().await;
         let oldest = open.first().ok_or(json!({"detail": "no failure is open"}))?;
         body["fires"] = json!([{"task": "story", "fire_id": oldest["fire_id"]}]);
-        self.api.post(path, &body).await
+        let response = self.api.post(path, &body).await?;
+        if response["resolved"] == 1 {
+            self.expected.resolved.push(oldest.clone());
+        }
+        Ok(response)
     }
 
     async fn backfill(&mut self, from: i64) -> Response {

@@ -29,7 +29,7 @@ impl Callback {
         let field = |member: &str, name: &str| body[0][member].as_str().or(header(name)).expect(name);
         Self {
             id: field("id", "webhook-id").to_owned(),
-            due: field("due", "xcron-due").parse().expect("a timestamp"),
+            due: time(&field("due", "xcron-due").into()).expect("a timestamp"),
             trigger: header("xcron-trigger").unwrap_or("batch").to_owned(),
             is_first: header("xcron-attempt") == Some("1"),
             from: time(&body["from"]),
