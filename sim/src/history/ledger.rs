@@ -31,7 +31,7 @@ pub struct Execution {
 
 /// An entry of a task's history.
 #[derive(Clone, Debug, Default)]
-pub struct Entry {
+pub struct LedgerEntry {
     /// The task.
     pub task: String,
     /// Its first due time.
@@ -62,5 +62,5 @@ pub struct Ledger {
     /// In the order of their starts.
     pub executions: Vec<Execution>,
     /// The histories at the end, and before each import.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<LedgerEntry>,
 }

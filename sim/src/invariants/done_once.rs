@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xcron_core::alert::message::EventKind;
 
-use crate::history::ledger::{Entry, Execution, PERIOD_MS, PRICES, RERUN, RULE, TASKS};
+use crate::history::ledger::{Execution, LedgerEntry, PERIOD_MS, PRICES, RERUN, RULE, TASKS};
 use crate::history::{Answered, Attempt, History, Violation};
 use crate::invariants::facts::{Run, broken, describe_attempt, due};
 
@@ -110,11 +110,11 @@ impl DueTime<'_> {
         if self.is_done() || !self.is_owed() {
             return None;
         }
-        let covers = |entry: &&Entry| {
+        let covers = |entry: &&LedgerEntry| {
             entry.task == self.task
                 && (entry.due_ms..=entry.due_ms + (entry.dues - 1) * PERIOD_MS).contains(&self.due_ms)
         };
-        let entries: Vec<&Entry> = self.history.ledger.entries.iter().filter(covers).collect();
+        let entries: Vec<&LedgerEntry> = self.history.ledger.entries.iter().filter(covers).collect();
         if entries.iter().all(|entry| entry.verdict == "delivered") {
             return Some(format!("it is neither done nor listed as not done: {entries:?}"));
         }
@@ -131,7 +131,7 @@ impl DueTime<'_> {
     }
 }
 
-fn is_failure(entry: &Entry) -> bool {
+fn is_failure(entry: &LedgerEntry) -> bool {
     entry.verdict == "failed" || entry.reason == "updated"
 }
 
@@ -145,7 +145,7 @@ fn untold(history: &History) -> Option<String> {
     let messages: BTreeMap<_, _> = arrived
         .map(|posted| (posted.message.id.to_string(), &posted.message.events))
         .collect();
-    let mut losses = BTreeMap::<&str, Vec<&Entry>>::new();
+    let mut losses = BTreeMap::<&str, Vec<&LedgerEntry>>::new();
     for entry in &history.ledger.entries {
         if entry.is_old && (is_failure(entry) || entry.verdict == "skipped") {
             losses.entry(&entry.reason).or_default().push(entry);

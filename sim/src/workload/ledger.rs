@@ -9,7 +9,7 @@ use xcron_types::instant::{instant_ms, rfc3339_ms};
 
 use crate::dice::Dice;
 use crate::history::START_WALL_MS;
-use crate::history::ledger::{Entry, PRICES, RERUN, RULE, TASKS};
+use crate::history::ledger::{LedgerEntry, PRICES, RERUN, RULE, TASKS};
 use crate::stage::{Client, Stage};
 use crate::workload::alerts::put;
 
@@ -183,7 +183,7 @@ impl Accountant {
                 let is_open = open
                     .iter()
                     .any(|open| open["task"] == task && open["due_at"] == fire["due_at"]);
-                ledger.entries.push(Entry {
+                ledger.entries.push(LedgerEntry {
                     task: task.to_owned(),
                     due_ms,
                     dues: fire["dues"].as_u64().unwrap_or(1),

@@ -2,7 +2,7 @@
 
 use super::runs::{finds, posted};
 use super::{Sample, attempt, once, wall};
-use crate::history::ledger::{Entry, Execution, PRICES, RERUN, RULE, TASKS};
+use crate::history::ledger::{Execution, LedgerEntry, PRICES, RERUN, RULE, TASKS};
 use crate::history::runs::Posted;
 use crate::history::{Answered, Attempt};
 use crate::invariants::done_once::NAME;
@@ -33,7 +33,7 @@ fn prepare(sample: &mut Sample) {
     let history = &mut sample.history;
     history.attempts.push(request(PRICES, 1));
     history.ledger.owed_ms = wall(DUE_MS)..wall(DUE_MS + 1);
-    history.ledger.entries.push(Entry {
+    history.ledger.entries.push(LedgerEntry {
         task: CLEARING.into(),
         due_ms: wall(DUE_MS),
         dues: 1,
