@@ -30,6 +30,8 @@ const DISTRUST_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const EXPIRE_EVERY: Duration = Duration::from_secs(1);
 /// How often overdue jobs are searched for.
 const JOBS_EVERY: Duration = Duration::from_secs(1);
+/// Both on the test clock, whose advance waits for them.
+const FROZEN_EVERY: Duration = Duration::from_millis(5);
 const LOW_WATER_EVERY: Duration = Duration::from_secs(10);
 
 pub struct GroupFiring {
@@ -139,6 +141,10 @@ impl GroupFiring {
     fn until_next(&self, interval: Duration) -> Duration {
         let (now, secs) = (self.clock.monotonic(), interval.as_secs());
         Duration::from_secs((now.as_secs() / secs + 1) * secs).saturating_sub(now)
+    }
+
+    fn until_look(&self, interval: Duration) -> Duration {
+        self.clock.frozen().map_or(self.until_next(interval), |_| FROZEN_EVERY)
     }
 
     async fn raise_low_water(&self, to_ms: u64) -> Result<(), StoreError> {
@@ -278,7 +284,7 @@ impl GroupFiring {
             }
             let is_due = shared.with(|window| window.next_due_ms().is_some_and(|due_ms| due_ms <= at_ms));
             if !may_go_on || is_due != Some(false) {
-                tokio::time::sleep(self.until_next(EXPIRE_EVERY)).await;
+                tokio::time::sleep(self.until_look(EXPIRE_EVERY)).await;
             }
         }
     }
@@ -288,7 +294,7 @@ impl GroupFiring {
     async fn end_overdue_jobs(&self, lead: Leadership) -> StoreError {
         let shared = self.windows.of(self.group.id());
         loop {
-            tokio::time::sleep(self.until_next(JOBS_EVERY)).await;
+            tokio::time::sleep(self.until_look(JOBS_EVERY)).await;
             let mut may_go_on = true;
             while may_go_on
                 && let Some(now_ms) = self.trusted_clock.wall_ms()

@@ -118,7 +118,7 @@ async fn put(
     }
     editor.edit(&api, &directory, edit).await?;
     shown.unconfirmed_groups = spread(&api, &editor, key).await?;
-    if old.is_some_and(|old| old.days != new.days) {
+    if old.is_some_and(|old| old.days != new.days) && api.test_clock.is_none() {
         // Until the change has taken effect in the last group.
         tokio::time::sleep(Duration::from_millis(CALENDAR_DELAY_MS)).await;
     }
