@@ -10,7 +10,9 @@ use crate::exit::usage;
 use crate::online::{Api, Online, segment};
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
-use xcron_types::alerts::{Alert, AlertDefinition, AlertMatch, AlertWhen, Removed, WhenFailed};
+use xcron_types::alerts::{
+    AlertConditions, AlertMatch, AlertRule, AlertRuleDefinition, AlertWhen, Removed, WhenFailed,
+};
 use xcron_types::common::{Label, Page};
 use xcron_types::json::{Duration, is_default};
 use xcron_types::problem::Code;
@@ -45,7 +47,7 @@ enum Command {
         #[arg(help = NAME)]
         name: String,
     },
-    /// Create or replace an alert rule; without a condition, it reports failed runs
+    /// Create or replace an alert rule; without a condition, it reports failed and lost runs
     Set {
         #[arg(help = NAME)]
         name: String,
@@ -76,6 +78,9 @@ struct Fields {
     /// Report failed runs from this many consecutive failures of a task on
     #[arg(long, value_name = "COUNT")]
     failed_after: Option<u64>,
+    /// Report runs that were skipped or cancelled although nobody asked for that
+    #[arg(long)]
+    lost: bool,
     /// Report skipped runs
     #[arg(long)]
     skipped: bool,
@@ -94,7 +99,7 @@ struct Fields {
 }
 
 impl Fields {
-    fn definition(self) -> anyhow::Result<AlertDefinition> {
+    fn definition(self) -> anyhow::Result<AlertRuleDefinition> {
         let mut labels = BTreeMap::new();
         for Label { name, value } in self.label {
             if labels.insert(name.clone(), value).is_some() {
@@ -112,16 +117,16 @@ impl Fields {
             no_success_for: self.no_success_for,
         };
         let tasks = Some(self.task).filter(|tasks| !tasks.is_empty());
-        Ok(AlertDefinition {
+        Ok(AlertRuleDefinition {
             matches: AlertMatch { labels, tasks },
             channels: self.channel,
-            when: Some(when).filter(|when| !is_default(when)),
+            when: Some(AlertConditions::new(when, self.lost)).filter(|when| !is_default(when)),
             digest: self.digest,
         })
     }
 }
 
-fn watched(alert: &Alert) -> String {
+fn watched(alert: &AlertRule) -> String {
     let AlertMatch { labels, tasks } = &alert.definition.matches;
     let labels = labels.iter().map(|(name, value)| format!("{name}={value}"));
     let all: Vec<String> = labels.chain(tasks.iter().flatten().cloned()).collect();
@@ -132,7 +137,7 @@ fn watched(alert: &Alert) -> String {
     }
 }
 
-fn conditions(alert: &Alert) -> String {
+fn conditions(alert: &AlertRule) -> String {
     let when = alert.definition.when.unwrap_or_default();
     let failed = when.failed.map(|failed| match failed.after.map(|after| after.0) {
         Some(after @ 2..) => format!("failed {after} times"),
@@ -140,6 +145,7 @@ fn conditions(alert: &Alert) -> String {
     });
     let all = [
         failed,
+        when.lost.then(|| "lost".to_owned()),
         when.skipped.then(|| "skipped".to_owned()),
         when.late.map(|time| format!("{time} late")),
         when.running_longer_than.map(|time| format!("running for {time}")),
@@ -148,13 +154,13 @@ fn conditions(alert: &Alert) -> String {
     all.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-const ALERTS: Table<Alert> = Table {
+const ALERTS: Table<AlertRule> = Table {
     columns: &[
-        Column::id("name", |alert: &Alert| alert.name.clone()),
+        Column::id("name", |alert: &AlertRule| alert.name.clone()),
         Column::text("tasks", watched),
         Column::text("when", conditions),
-        Column::text("channels", |alert: &Alert| alert.definition.channels.join(", ")),
-        Column::text("digest", |alert: &Alert| optional(alert.definition.digest)).minor(),
+        Column::text("channels", |alert: &AlertRule| alert.definition.channels.join(", ")),
+        Column::text("digest", |alert: &AlertRule| optional(alert.definition.digest)).minor(),
     ],
     id: |alert| alert.name.clone(),
     if_empty: "no alert rules; create one with 'xcron alert set NAME --channel CHANNEL'",
@@ -169,11 +175,14 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
 async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
     let client = api.sdk();
     match command {
-        Command::List => show.table(&rows(&client.list_alerts().raw().await?.body, "alerts")?, &ALERTS),
-        Command::Show { name } => show.one(&client.get_alert(named(&name)?).raw().await?.body, "name"),
+        Command::List => show.table(&rows(&client.list_alert_rules().raw().await?.body, "alerts")?, &ALERTS),
+        Command::Show { name } => show.one(&client.get_alert_rule(named(&name)?).raw().await?.body, "name"),
         Command::Set { name, fields } => {
-            let response = client.put_alert(named(&name)?, &fields.definition()?).raw().await?;
-            let alert: Alert = serde_json::from_slice(&response.body)?;
+            let response = client
+                .put_alert_rule(named(&name)?, &fields.definition()?)
+                .raw()
+                .await?;
+            let alert: AlertRule = serde_json::from_slice(&response.body)?;
             warn_of(&alert.unconfirmed_groups);
             warn_of_no_match(api, alert.definition.matches).await;
             show.one(&response.body, "name")

@@ -1,12 +1,22 @@
 //! `xcron check`: one line and an exit code for a monitor, as plugins of Nagios have them.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use crate::exit::Exit;
 use crate::online::{Api, Online};
 use crate::print;
+use futures_util::StreamExt;
 use xcron_types::cluster::GroupStatus;
+use xcron_types::fires::FailedFilter;
 use xcron_types::instant::read_duration;
+use xcron_types::namespaces::NamespaceList;
+
+/// The search for open failures must not make a monitor time out.
+const READ_TIME: Duration = Duration::from_secs(2);
+
+const TASKS_NAMED: usize = 5;
 
 const CODES: &str = "\
 Exit codes:
@@ -68,7 +78,10 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
     if args.late_p99.is_some_and(|most_ms| late_ms > most_ms) {
         problems.push(format!("Callbacks are late: p99 is {late_ms} ms"));
     }
-    problems.extend(of_namespaces(api).await);
+    // If namespaces cannot be listed, the cluster's status says why.
+    let namespaces = api.sdk().list_namespaces().await.unwrap_or_default();
+    problems.extend(of_namespaces(&namespaces));
+    let open = open_failures(api).await;
     let (level, text) = if status.groups.iter().any(GroupStatus::is_leaderless) {
         (Level::Critical, problems.join("; "))
     } else if problems.is_empty() {
@@ -80,15 +93,35 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<(Level, String)> {
     let (pending, waiting) = (activity.pending, activity.waiting);
     Ok((
         level,
-        format!("{text} | nodes={nodes} pending={pending} waiting={waiting} late_p99={late_ms}ms"),
+        format!("{text}{open} | nodes={nodes} pending={pending} waiting={waiting} late_p99={late_ms}ms"),
     ))
 }
 
-/// The failing alert channels and expiring calendars. If namespaces cannot be listed, the cluster's status says why.
-async fn of_namespaces(api: &Api) -> Vec<String> {
-    let list = api.sdk().list_namespaces().await.unwrap_or_default();
+/// Names a few tasks with open failures. They are no fault of the cluster, and do not change the level.
+async fn open_failures(api: &Api) -> String {
+    let request = api
+        .sdk()
+        .list_open_failures(&FailedFilter::default())
+        .param("all_namespaces", true);
+    let page = tokio::time::timeout(READ_TIME, request).await;
+    let fires = page.into_iter().flatten().flat_map(|page| page.fires);
+    let tasks: BTreeSet<String> = fires.map(|fire| format!("{}/{}", fire.namespace, fire.task)).collect();
+    let named: Vec<&str> = tasks
+        .iter()
+        .take(TASKS_NAMED)
+        .map(|task| task.trim_start_matches("default/"))
+        .collect();
+    match tasks.len() {
+        0 => String::new(),
+        1..=TASKS_NAMED => format!("; open failures: {}", named.join(", ")),
+        _ => format!("; open failures: {} and more", named.join(", ")),
+    }
+}
+
+/// The failing alert channels and expiring calendars.
+fn of_namespaces(list: &NamespaceList) -> Vec<String> {
     let mut problems = Vec::new();
-    for namespace in list.namespaces {
+    for namespace in &list.namespaces {
         // A problem quotes a service's reply, which may hold the `|` that begins the performance data.
         let lines = namespace.problems.iter().map(|problem| problem.replace('|', "/"));
         problems.extend(lines.map(|line| format!("Namespace {}: {line}", namespace.name)));

@@ -35,6 +35,7 @@ mod limits;
 mod named;
 mod parts;
 mod plan;
+mod position;
 mod reimport;
 mod requests;
 mod worker;
@@ -153,14 +154,21 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
             refuse(&name, &why);
         }
     };
-    let parts = stream::iter(parts).then(|part| async { with_flows(client, part?).await });
+    let raised = tokio::sync::OnceCell::new();
+    let parts = stream::iter(parts).then(|part| async {
+        let part = part?;
+        if !part.tasks.is_empty() {
+            raised.get_or_init(|| position::raise_generations(client)).await;
+        }
+        with_flows(client, part).await
+    });
     // Nothing follows a part whose flows have failed.
     let parts = parts.scan(false, |has_failed, part| {
         ready((!std::mem::replace(has_failed, part.is_err())).then_some(part))
     });
     let parts = parts.map(|part| async {
         let (mut part, flows) = part?;
-        let tasks = requests::create_tasks(client, std::mem::take(&mut part.tasks)).await?;
+        let tasks = position::create_tasks(client, &mut part).await?;
         anyhow::Ok((part, flows, tasks))
     });
     let mut parts = std::pin::pin!(parts.buffered(PARTS_AT_ONCE));
@@ -178,6 +186,9 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
             progress.inc(1);
         }
         for (name, loss) in part.losses {
+            if loss == Loss::OtherNextRun {
+                progress.suspend(|| complain(&format!("another next run than in the export: {name}")));
+            }
             tally.losses.entry(loss).or_insert((0, name)).0 += 1;
         }
         quotas.extend(part.quotas.into_iter().map(|line| (line.namespace.clone(), line)));
@@ -229,6 +240,10 @@ fn in_words(loss: Loss) -> &'static str {
         Loss::MissedRun => {
             "recurring runs that were due before the import are skipped; run them with 'xcron task backfill'"
         }
+        Loss::OpenFailures => {
+            "open failures are not imported; 'xcron task failed --open' lists them in the old cluster"
+        }
+        Loss::OtherNextRun => "the next run is not the exported one; check it with 'xcron task explain'",
         Loss::DisplacedRun => "a postponed run replaces the next regular run of its schedule",
         Loss::EndedInPause => "paused tasks whose schedule has ended are not imported",
     }

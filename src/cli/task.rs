@@ -27,6 +27,7 @@ mod ids;
 mod lifecycle;
 mod list;
 pub(super) mod paging;
+mod retry;
 pub(super) mod schedule;
 pub(super) mod selection;
 mod update;
@@ -60,6 +61,8 @@ Examples:
   xcron task pause --label team=billing
   xcron task run clearing --wait
   xcron task failed --since 24h
+  xcron task retry clearing --wait
+  xcron task resolve clearing --note 'cleared by hand'
   xcron task redrive --since 24h --label team=billing
 
 With several ids, each one is tried, and the exit code is that of the worst failure.";
@@ -99,7 +102,13 @@ enum Command {
     #[command(mut_arg("body", |body| body.help(update::BODY_HELP)))]
     Update(Box<Update>),
     /// Delete tasks, and say whether their callbacks had been sent
-    Delete(Selection),
+    Delete {
+        #[command(flatten)]
+        tasks: Selection,
+        /// Delete a task only if its callback was not sent; otherwise exit with 4, and let it go on
+        #[arg(long, conflicts_with_all = ["labels", "prefix", "status"])]
+        if_unsent: bool,
+    },
     /// Pause tasks until they are resumed
     Pause {
         #[command(flatten)]
@@ -135,7 +144,7 @@ enum Command {
     },
     /// Skip the next run
     SkipNext(Ids),
-    /// Cancel the runs that are running as long jobs or waiting for a retry; the schedule continues
+    /// Cancel the runs that are running as long jobs or waiting for a retry, and the rest of a backfill; the schedule continues
     CancelRun {
         #[command(flatten)]
         tasks: Ids,
@@ -149,6 +158,17 @@ enum Command {
     Failed(Failed),
     /// Retry failed runs with their original webhook-id
     Redrive(Redrive),
+    /// Retry the open failure of one task with its original webhook-id and day
+    Retry(retry::Retry),
+    /// Close open failures without sending anything
+    #[command(mut_arg("dry_run", |flag| flag.help("List the runs without resolving them")))]
+    Resolve {
+        #[command(flatten)]
+        runs: Redrive,
+        /// Why they need no retry, such as 'cleared by hand'
+        #[arg(long)]
+        note: String,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -193,8 +213,8 @@ impl Command {
             }
             Self::History(history) => history.run(api, show).await,
             Self::Update(update) => update.run(api, show).await,
-            Self::Delete(tasks) if tasks.is_filter() => tasks.apply(api, BulkAction::Delete, None).await,
-            Self::Delete(tasks) => lifecycle::delete(api, show, &tasks.ids).await,
+            Self::Delete { tasks, .. } if tasks.is_filter() => tasks.apply(api, BulkAction::Delete, None).await,
+            Self::Delete { tasks, if_unsent } => lifecycle::delete(api, show, &tasks.ids, if_unsent).await,
             Self::Pause { selection, note, until } => {
                 let pause = PauseRequest { until, note };
                 if selection.is_filter() {
@@ -204,9 +224,15 @@ impl Command {
             }
             Self::Resume(tasks) if tasks.is_filter() => tasks.apply(api, BulkAction::Resume, None).await,
             Self::Resume(tasks) => act(show, &tasks.ids, "resumed", |id| sdk.resume_task(id)).await,
-            Self::Run { tasks, wait: true } => wait::run(api, show, &tasks.ids).await,
+            Self::Run { tasks, wait: true } => {
+                retry::warn_of_open(api, &tasks.ids).await;
+                wait::run(api, show, &tasks.ids).await
+            }
             Self::Run { tasks, .. } if tasks.is_filter() => tasks.apply(api, BulkAction::Run, None).await,
-            Self::Run { tasks, .. } => act(show, &tasks.ids, "queued a run of", |id| sdk.run_task(id)).await,
+            Self::Run { tasks, .. } => {
+                retry::warn_of_open(api, &tasks.ids).await;
+                act(show, &tasks.ids, "queued a run of", |id| sdk.run_task(id)).await
+            }
             Self::Touch { tasks, at, after } => {
                 let touch = async |id: &str| {
                     let at = schedule::in_zone_of(api, id, at).await?;
@@ -225,7 +251,9 @@ impl Command {
             }
             Self::Backfill(backfill) => backfill.run(api, show).await,
             Self::Failed(failed) => failed.run(api, show).await,
-            Self::Redrive(redrive) => redrive.run(api, show).await,
+            Self::Redrive(redrive) => redrive.run(api, show, None).await,
+            Self::Retry(retry) => retry.run(api, show).await,
+            Self::Resolve { runs, note } => runs.run(api, show, Some(&note)).await,
         }
     }
 }

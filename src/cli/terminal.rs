@@ -84,7 +84,8 @@ mod tests {
         while let Some(path) = paths.pop() {
             if let Ok(entries) = path.read_dir() {
                 paths.extend(entries.map(|entry| entry.expect("readable").path()));
-            } else if !path.ends_with("terminal.rs") {
+            } else if !path.ends_with("terminal.rs") && !path.ends_with("worker/guard.rs") {
+                // A guard's standard streams are its worker's pipe and status file, never a terminal.
                 let code = std::fs::read_to_string(&path).expect("text");
                 let ways = ["io::stdout(", "stderr().lock(", "stderr().write", "!(io::stderr()"];
                 assert!(!ways.iter().any(|way| code.contains(way)), "{}", path.display());

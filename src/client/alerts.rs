@@ -6,7 +6,8 @@ use crate::client::{Client, segment};
 use crate::request::Request;
 use crate::sender::Repeat;
 use xcron_types::alerts::{
-    Alert, AlertDefinition, AlertList, AlertMessageList, Channel, ChannelDefinition, ChannelList, ChannelTest, Removed,
+    Alert, AlertConditions, AlertDefinition, AlertList, AlertMessageList, AlertRule, AlertRuleDefinition, Channel,
+    ChannelDefinition, ChannelList, ChannelTest, Removed,
 };
 
 /// Channels: where alerts are sent.
@@ -60,6 +61,23 @@ impl Client {
     pub fn put_alert(&self, name: &str, definition: &AlertDefinition) -> Request<Alert> {
         let request = self.scoped(Method::PUT, &alert(name));
         request.repeat(Repeat::Always).body(definition)
+    }
+
+    /// Like [`Self::list_alerts`], with every condition.
+    pub fn list_alert_rules(&self) -> Request<AlertList<AlertConditions>> {
+        self.list_alerts().decode_as()
+    }
+
+    /// Like [`Self::get_alert`], with every condition.
+    pub fn get_alert_rule(&self, name: &str) -> Request<AlertRule> {
+        self.get_alert(name).decode_as()
+    }
+
+    /// Like [`Self::put_alert`], with every condition.
+    pub fn put_alert_rule(&self, name: &str, definition: &AlertRuleDefinition) -> Request<AlertRule> {
+        self.scoped(Method::PUT, &alert(name))
+            .repeat(Repeat::Always)
+            .body(definition)
     }
 
     /// Lists the latest messages of an alert rule, sent or not.

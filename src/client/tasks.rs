@@ -10,15 +10,17 @@ use crate::request::Request;
 use crate::sender::Repeat;
 use crate::stream::Stream;
 use xcron_types::events::{Event, EventsQuery};
-use xcron_types::explain::{ExplainQuery, Explanation, Preview, PreviewRequest};
+use xcron_types::explain::{ExplainQuery, Explanation, Preview, PreviewRequest, RenderedRequest};
+use xcron_types::failures::{RequestQuery, ResolveRequest, ResolveResponse, TrackedOutcome};
 use xcron_types::fires::{FailedFilter, FailedPage, FirePage, RedriveRequest, RedriveResponse};
 use xcron_types::forecast::Forecast;
+use xcron_types::imports::{RaisedGenerations, TaskPosition};
 use xcron_types::json::Duration;
 use xcron_types::operations::{BulkPreview, BulkRequest, Operation, OperationList};
 use xcron_types::task::{BatchItem, Definition, DefinitionPatch, NewTask};
 use xcron_types::tasks::{
     BackfillRequest, BackfillResponse, BatchResponse, BatchResult, Filter, PauseRequest, Task, TaskCounts, TaskDeleted,
-    TaskPage, TaskRevision, TouchRequest,
+    TaskDeletion, TaskPage, TaskRevision, TouchRequest,
 };
 use xcron_types::test_call::{TestCallRequest, TestCallResult};
 
@@ -47,6 +49,38 @@ impl Client {
     /// Deletes a task. No attempt starts after the response, and its `fired` says whether one was sent before.
     pub fn delete_task(&self, id: &str) -> Request<TaskDeleted> {
         self.task(Method::DELETE, id, "").repeat(Repeat::Always)
+    }
+
+    /// Deletes a task only if its callback was not sent. Otherwise it fails with `already_sent`, and the task goes on.
+    pub fn delete_task_if_unsent(&self, id: &str) -> Request<TaskDeleted> {
+        self.delete_task(id).param("if_unsent", true)
+    }
+
+    /// Reads when a task was deleted, and whether its callback came first.
+    pub fn get_deletion(&self, id: &str) -> Request<TaskDeletion> {
+        self.task(Method::GET, id, "/deletion").repeat(Repeat::Always)
+    }
+
+    /// Shows the request of a run with its placeholders replaced. Without `fire_id`, that of a manual run that starts now.
+    pub fn get_request(&self, id: &str, fire_id: Option<&str>) -> Request<RenderedRequest> {
+        let mut query = RequestQuery::default();
+        query.fire_id = fire_id.map(str::to_owned);
+        self.task(Method::GET, id, "/request")
+            .query(&query)
+            .repeat(Repeat::Always)
+    }
+
+    /// Lets an imported task go on where the exported one was.
+    pub fn position_task(&self, id: &str, position: &TaskPosition) -> Request<TaskRevision> {
+        self.task(Method::POST, id, "/position")
+            .body(position)
+            .repeat(Repeat::Always)
+    }
+
+    /// Raises the generations of all callbacks above those of any older cluster, for an import.
+    pub fn raise_generations(&self) -> Request<RaisedGenerations> {
+        self.request(Method::POST, "/v1/cluster/generations:raise")
+            .repeat(Repeat::Always)
     }
 
     /// Pauses a task.
@@ -204,15 +238,21 @@ impl Client {
         self.scoped(Method::GET, "/v1/fires").query(filter)
     }
 
+    /// Lists the open failures: the failed runs, and those that an edit has cancelled.
+    pub fn list_open_failures(&self, filter: &FailedFilter) -> Request<FailedPage<TrackedOutcome>> {
+        self.list_failed(filter).param("open", true).decode_as()
+    }
+
+    /// Closes open failures without sending anything.
+    pub fn resolve_fires(&self, resolve: &ResolveRequest) -> Request<ResolveResponse> {
+        let request = self.scoped(Method::POST, "/v1/fires:resolve").body(resolve);
+        selecting(request, resolve.dry_run, resolve.fires.is_some())
+    }
+
     /// Sends failed runs again.
     pub fn redrive(&self, redrive: &RedriveRequest) -> Request<RedriveResponse> {
         let request = self.scoped(Method::POST, "/v1/fires:redrive").body(redrive);
-        match (redrive.dry_run, &redrive.fires) {
-            (Some(true), _) => request.read_only(),
-            (_, Some(_)) => request.repeat(Repeat::WithKey),
-            // A filter would select other runs the second time.
-            (_, None) => request,
-        }
+        selecting(request, redrive.dry_run, redrive.fires.is_some())
     }
 
     /// Counts the runs of the next 24 hours, by minute.
@@ -227,5 +267,15 @@ impl Client {
     pub async fn events(&self, query: &EventsQuery) -> Result<Stream<Event>> {
         let request = self.scoped::<()>(Method::GET, "/v1/events").query(query);
         Ok(request.open().await?.events(Event::parse))
+    }
+}
+
+/// Says when a request that selects failed runs may be repeated.
+fn selecting<T>(request: Request<T>, dry_run: Option<bool>, has_ids: bool) -> Request<T> {
+    match (dry_run, has_ids) {
+        (Some(true), _) => request.read_only(),
+        (_, true) => request.repeat(Repeat::WithKey),
+        // A filter would select other runs the second time.
+        (_, false) => request,
     }
 }

@@ -31,6 +31,7 @@ mod tests;
 
 use crate::peer::BoxFuture;
 use crate::raft::Group;
+use crate::router::details::DeletedAt;
 use xcron_core::intent::{Rejection, Request, Written};
 use xcron_core::quota::Exceeded;
 use xcron_core::reason::Reason;
@@ -172,6 +173,11 @@ pub trait Tasks: Send + Sync + 'static {
         Box::pin(std::future::ready(None))
     }
 
+    /// `None` unless the task is deleted.
+    fn deletion(&self, _id: TaskId) -> BoxFuture<'_, CallResult<Option<DeletedAt>>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
     /// The number of groups that hold tasks.
     fn group_count(&self) -> u16;
 
@@ -229,5 +235,12 @@ pub trait LeaderHints: Send + Sync + 'static {
     fn may_record(&self, group: &Group) -> bool {
         let knows_all = || group.members().members.keys().all(|node| self.knows(*node));
         self.supports(Feature::Runs) && (group.store().is_recording() || knows_all())
+    }
+
+    /// Whether the group has yet to start tracking runs, and all of its members can.
+    fn must_start_tracking(&self, group: &Group) -> bool {
+        !group.store().has_started_tracking()
+            && self.supports(Feature::Tracking)
+            && group.members().members.keys().all(|node| self.knows(*node))
     }
 }

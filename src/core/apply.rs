@@ -12,11 +12,11 @@ use std::collections::{BTreeMap, HashMap};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::auxiliary::AuxKey;
+use crate::auxiliary::{AuxKey, AuxRow, GroupTracking};
 use crate::directory::Directory;
 use crate::flow::FlowTurns;
 use crate::op::{Op, Reply};
-use crate::stored::{RecordError, decode_state};
+use crate::stored::{RecordError, decode_state, decode_task};
 use crate::task::{HistoryPage, Life, Task, TaskState};
 use xcron_types::id::{NodeId, TaskKey};
 
@@ -27,15 +27,19 @@ mod calendar;
 mod changes;
 mod details;
 mod digest;
+mod failures;
 mod fire;
 mod job;
 mod lifecycle;
 mod outcomes;
 mod replay;
+mod report;
 mod runs;
+mod schedule;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod timers;
+mod tracking;
 mod write;
 
 pub use changes::{Changes, DueChange, FacetChange, IdChange, Tally};
@@ -61,6 +65,11 @@ pub trait View {
     fn auxiliary(&self, _key: &AuxKey) -> Result<Option<Bytes>, Self::Error> {
         Ok(None)
     }
+    /// Whether the group keeps [`crate::task::tracking`].
+    fn is_tracking(&self) -> Result<bool, Self::Error> {
+        Ok(self.auxiliary(&GroupTracking::key([], self.home()))?.is_some())
+    }
+
     /// A key in this group: the home of the auxiliary rows that are about the whole group.
     fn home(&self) -> TaskKey {
         TaskKey([0; 16])
@@ -130,6 +139,8 @@ pub struct Batch<'v, V> {
     /// `None` until it is read.
     is_recording: Option<bool>,
     /// Likewise.
+    is_tracking: Option<bool>,
+    /// Likewise.
     alert_rules: Option<std::sync::Arc<crate::alert::rules::RuleSet>>,
     tally: Tally,
     /// The log entry whose operations are applied next.
@@ -146,6 +157,7 @@ impl<'v, V: View> Batch<'v, V> {
             rows: BTreeMap::new(),
             counts: runs::OpenCounts::default(),
             is_recording: None,
+            is_tracking: None,
             alert_rules: None,
             tally: Tally::default(),
             log_index: 0,
@@ -157,7 +169,14 @@ impl<'v, V: View> Batch<'v, V> {
         if op.starts_recording() {
             self.start_recording()?;
         }
+        if op.starts_tracking() {
+            self.start_tracking()?;
+        }
+        let before = self.before(op)?;
         let reply = self.execute(op)?;
+        if let Some(before) = before {
+            self.track(op, &before)?;
+        }
         if let Some(key) = op.ends_fires_of() {
             self.after_outcomes(key)?;
             self.archive(key)?;
@@ -168,7 +187,7 @@ impl<'v, V: View> Batch<'v, V> {
     fn execute(&mut self, op: &Op<'_>) -> Result<Reply, V::Error> {
         match op {
             Op::Lead { node } => {
-                self.group.generation += 1;
+                self.group.generation = self.group_tracking()?.1.generation_min.max(self.group.generation + 1);
                 self.group.leader = Some(*node);
                 Ok(Reply::Generation(self.group.generation))
             }
@@ -184,6 +203,8 @@ impl<'v, V: View> Batch<'v, V> {
             Op::Job(op) => self.job(op),
             Op::Alert(op) => self.alert(op),
             Op::Runs(op) => self.runs(op),
+            Op::Tracking(op) => self.tracking(op),
+            Op::ChangeSchedule(replace, change) => self.change_schedule(replace, change),
             Op::Lifecycle(op) => self.lifecycle(op),
             Op::Calendar(op) => self.calendar(op),
             Op::With(terms, op) => self.with_terms(terms, op),
@@ -291,6 +312,15 @@ impl<'v, V: View> Batch<'v, V> {
             self.remove_row(attempt.row(key))?;
         }
         Ok(Reply::Done)
+    }
+
+    /// The definition of a task that this batch has read, with the batch's changes.
+    fn definition(&self, key: TaskKey) -> Result<Option<Task>, V::Error> {
+        Ok(match self.touched.get(&key).map(|touched| &touched.task) {
+            Some(TaskChange::Keep) => self.view.task(key)?,
+            Some(TaskChange::Put(bytes)) => decode_task(bytes).ok(),
+            Some(TaskChange::Drop) | None => None,
+        })
     }
 
     /// The task with the changes of this batch, and the counters. The first call for a task reads it from the view.

@@ -41,11 +41,13 @@ pub enum AuxKind {
     FlowTurns,
     /// The latest messages that a rule has sent.
     AlertHistory,
+    /// Present once every node can read [`crate::task::tracking`]. From then on, operations keep it up to date.
+    Tracking,
 }
 
 impl AuxKind {
     /// Every kind, in the order of the ordinals.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Recording,
         Self::AttemptDetail,
         Self::Run,
@@ -58,6 +60,7 @@ impl AuxKind {
         Self::Calendar,
         Self::FlowTurns,
         Self::AlertHistory,
+        Self::Tracking,
     ];
 }
 
@@ -106,4 +109,17 @@ pub struct Recording;
 
 impl AuxRow for Recording {
     const KIND: AuxKind = AuxKind::Recording;
+}
+
+/// The row of [`AuxKind::Tracking`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupTracking {
+    /// That of the latest claim. A task's own would start again when its id is reused.
+    pub(crate) fence: u64,
+    /// The next leadership has at least this generation.
+    pub(crate) generation_min: u64,
+}
+
+impl AuxRow for GroupTracking {
+    const KIND: AuxKind = AuxKind::Tracking;
 }

@@ -11,9 +11,9 @@ use crate::apply::View;
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::directory::Directory;
 use crate::op::calendar::Move;
-use crate::reason::Reason;
 use crate::schedule::{BusinessDays, Calendar, Day, Timetable};
 use crate::secondary_index::{Facet, label};
+use crate::spent::unspent;
 use crate::task::{Bounds, Life, Task, TaskState};
 use xcron_types::id::TaskKey;
 use xcron_types::language::Language;
@@ -126,14 +126,10 @@ pub fn catch_up(key: TaskKey, timetable: &Timetable, state: &TaskState, expire_m
         .next_due_ms
         .map_or(state.extract.stays_pending, |due_ms| due_ms > change_ms)
     {
-        let skipped = state
-            .outcomes
-            .iter()
-            .filter(|ended| ended.reason == Reason::Asked && ended.fire.due_ms > change_ms);
-        let over_ms = skipped
-            .map(|ended| business.moved_ms(ended.fire.due_ms))
-            .chain(state.latest_due_ms());
-        moved.next_due_ms = timetable.next_after(over_ms.fold(change_ms.max(business.created_ms), u64::max));
+        let over_ms = change_ms
+            .max(business.created_ms)
+            .max(state.latest_due_ms().unwrap_or(0));
+        moved.next_due_ms = unspent(timetable, state, timetable.next_after(over_ms));
     }
     Some(moved)
 }

@@ -6,6 +6,7 @@
 use std::iter::successors;
 
 use crate::schedule::{CronError, Timetable};
+use crate::spent::is_spent;
 use crate::task::{Delivery, FireKey, Life, Task, TaskState};
 
 /// A due time that is nearer than this, in milliseconds, is never moved: it may be firing already, and the clocks of two leaders
@@ -53,7 +54,8 @@ pub fn corrected(task: &Task, state: &TaskState, now_ms: u64) -> Result<Option<u
         }
         let dues = successors(timetable.next_after(from_ms), |due_ms| timetable.next_after(*due_ms));
         // A clock that was a few seconds ahead has already fired the next one. Its id would be the same again.
-        dues.into_iter().find(|due_ms| !has_begun(state, *due_ms))
+        dues.into_iter()
+            .find(|due_ms| !has_begun(state, *due_ms) && !is_spent(&timetable, state, *due_ms))
     });
     Ok(due_ms.filter(|due_ms| *due_ms != stored_ms))
 }
@@ -136,6 +138,8 @@ mod tests {
             reason: Reason::Http(200),
             is_sent: true,
             at_ms: 0,
+            edits: 0,
+            has_reported_doubt: false,
         }
     }
 

@@ -9,7 +9,11 @@
 use crate::op::Skipped;
 use crate::reason::Reason;
 use crate::schedule::{CronError, Timetable};
-use crate::task::{FireKey, Life, LiveFire, Misfire, MisfirePolicy, Outcome, Overlap, Task, TaskState, Trigger};
+use crate::spent::{is_spent, unspent};
+use crate::task::tracking::Execution;
+use crate::task::{
+    Admission, FireKey, Life, LiveFire, Misfire, MisfirePolicy, Outcome, Overlap, Task, TaskState, Trigger,
+};
 use xcron_types::limits::{LIVE_FIRES_MAX, MISFIRE_MS_MIN, MISFIRES_FIRED_MAX};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,23 +114,25 @@ pub fn due_attempts(state: &TaskState, rules: &Rules, firing_since_ms: u64, now_
         firing_since_ms: firing_since_ms.saturating_sub(state.delay_ms),
         now_ms: now_ms.saturating_sub(state.delay_ms),
     };
+    let admission = state.admission(None);
+    // The entry of one that waits comes into the index when its wait is over.
     let next = state
         .next_due_ms
-        .filter(|_| state.pause.is_none() && state.next_start_ms() <= Some(now_ms));
+        .filter(|_| !admission.waits() && state.next_start_ms() <= Some(now_ms));
     if let Some(expected_ms) = next {
-        let earlier = (state.live.iter()).filter(|live| live.fire.trigger == Trigger::Schedule || live.is_running());
-        match earlier.map(LiveFire::at_ms).min() {
-            // Its entry comes into the index when that one has ended.
-            Some(_) if rules.overlap == Overlap::QueueOne => {}
+        let earlier = (state.live.iter())
+            .filter(|live| live.is_running() || (live.fire.trigger == Trigger::Schedule && !state.must_stay(live)));
+        let holds = state.tracking.executions.iter().filter_map(Execution::holds_until_ms);
+        match earlier.map(LiveFire::at_ms).chain(holds).min() {
             Some(at_ms) if must_wait(state, rules, expected_ms, clock) => due.waits_until_ms = Some(at_ms),
-            earlier => {
+            _ => {
                 let mut first = first_attempt(state, rules, expected_ms, clock);
-                first.skip = why_skip(state, rules, &first, earlier.is_some(), clock);
+                first.skip = why_skip(state, rules, &first, admission == Admission::Overlaps, clock);
                 // Only a fire with an attempt counts as a run.
                 let begun = state.begun + u64::from(first.skip.is_none());
                 let table = rules.timetable.as_ref();
                 let after_ms = first.fire.due_ms.max(state.moved_from_ms);
-                first.next_due_ms = table.and_then(|table| table.following(after_ms, begun));
+                first.next_due_ms = table.and_then(|table| unspent(table, state, table.following(after_ms, begun)));
                 due.attempts.push(first);
             }
         }
@@ -150,8 +156,21 @@ pub fn due_results(state: &TaskState, now_ms: u64) -> DueNow {
 /// Whether the schedule is making up for each missed due time, and cannot start another fire beside those that wait for a retry. A due
 /// time that was missed is not skipped for them.
 fn must_wait(state: &TaskState, rules: &Rules, expected_ms: u64, clock: Clock) -> bool {
-    let is_each = rules.misfire.policy == MisfirePolicy::All && expected_ms < clock.firing_since_ms;
-    is_each && (rules.overlap == Overlap::Skip || state.waiting() >= LIVE_FIRES_MAX)
+    is_each(state, rules, expected_ms, clock) && (rules.overlap == Overlap::Skip || state.waiting() >= LIVE_FIRES_MAX)
+}
+
+/// Whether this due time runs even if later ones have come.
+fn is_each(state: &TaskState, rules: &Rules, due_ms: u64, clock: Clock) -> bool {
+    (rules.misfire.policy == MisfirePolicy::All && due_ms < clock.firing_since_ms) || was_behind_replay(state, due_ms)
+}
+
+/// Whether the job of a backfill or a redrive has held up this due time.
+fn was_behind_replay(state: &TaskState, due_ms: u64) -> bool {
+    let mut replays = state
+        .outcomes
+        .iter()
+        .filter(|ended| ended.fire.trigger.is_replay() && ended.attempts > 0);
+    state.extract.has_exclusive_jobs && replays.any(|ended| ended.at_ms >= due_ms)
 }
 
 /// The time by which due times are judged: the wall clock without the delay of the task.
@@ -169,9 +188,12 @@ fn first_attempt(state: &TaskState, rules: &Rules, expected_ms: u64, clock: Cloc
     let (due_ms, skipped) = match &rules.timetable {
         None => (expected_ms, Skipped::default()),
         Some(table) => {
-            let missed = table.missed(expected_ms, now_ms);
-            let is_each = rules.misfire.policy == MisfirePolicy::All && expected_ms < firing_since_ms;
-            if is_each && missed.skipped <= MISFIRES_FIRED_MAX {
+            // A run that was brought forward stands for the due times up to the one that it replaces.
+            let last_ms = expected_ms.max(state.moved_from_ms);
+            let missed = table.missed(last_ms, now_ms.max(last_ms));
+            if missed.skipped == 0
+                || (is_each(state, rules, expected_ms, clock) && missed.skipped <= MISFIRES_FIRED_MAX)
+            {
                 (expected_ms, Skipped::default())
             } else {
                 let skipped = split_skipped(table, expected_ms, missed.skipped, firing_since_ms);
@@ -195,11 +217,19 @@ fn first_attempt(state: &TaskState, rules: &Rules, expected_ms: u64, clock: Cloc
 /// Why a due time is skipped that has come. `has_earlier`: an earlier fire waits for another attempt, or a job is running.
 fn why_skip(state: &TaskState, rules: &Rules, first: &DueAttempt, has_earlier: bool, clock: Clock) -> Option<Reason> {
     let due_ms = first.fire.due_ms;
+    if due_ms != first.expected_ms
+        && rules
+            .timetable
+            .as_ref()
+            .is_some_and(|table| is_spent(table, state, due_ms))
+    {
+        return Some(Reason::Asked);
+    }
     // The attempt of the earlier fire may have ended after this one was to start.
     let had_attempt = |outcome: &&Outcome| outcome.attempts > 0 && !outcome.fire.trigger.is_aside();
     let ended = state.outcomes.iter().rev().find(had_attempt);
     // While no node could fire, there was no other fire either.
-    let was_missed = due_ms < clock.firing_since_ms;
+    let was_missed = due_ms < clock.firing_since_ms || was_behind_replay(state, due_ms);
     let has_met = |ended: &Outcome| ended.fire.due_ms < due_ms && first.not_before_ms <= ended.at_ms;
     let is_overlap = has_earlier || (!was_missed && ended.is_some_and(has_met));
     let is_misfire = rules.misfire.policy == MisfirePolicy::Skip
@@ -470,7 +500,11 @@ mod tests {
             dues_past: 1,
             ..TaskState::new(10 * MINUTE, Target([0; 16]))
         };
-        let with = |overlap| due_attempts(&state, &Rules { overlap, ..cron() }, 0, 10 * MINUTE);
+        let with = |overlap| {
+            let mut state = state.clone();
+            state.extract.is_queued = overlap == Overlap::QueueOne;
+            due_attempts(&state, &Rules { overlap, ..cron() }, 0, 10 * MINUTE)
+        };
         assert_eq!(with(Overlap::Allow).attempts[0].skip, None);
         assert_eq!(with(Overlap::Skip).attempts[0].skip, Some(Reason::Overlap));
         assert_eq!(

@@ -41,6 +41,22 @@ pub fn explain(view: &TaskView, now_ms: u64, language: Language) -> Vec<String> 
     told.extend(pause(state, definition.schedule.is_periodic(), language));
     told.push(next(state, now_ms, language));
     told.extend(state.live.iter().map(|open| live(open, state, language)));
+    told.extend(state.tracking.holders().map(|job| {
+        let text = if job.is_stopping() {
+            language.t("The job due at {} was told to stop, and counts as running until it has.")
+        } else {
+            language.t("The job due at {} went silent, but is running again.")
+        };
+        text.with(rfc3339_ms(job.fire.due_ms)).into()
+    }));
+    if let open @ 1.. = state.open_failures() {
+        told.push(
+            language
+                .t("Open failures: {}. Retry or resolve them.")
+                .with(open)
+                .into(),
+        );
+    }
     let latest = state.outcomes.iter().rev().take(OUTCOMES_TOLD);
     told.extend(latest.map(|ended| outcome(ended, language)));
     told
@@ -450,6 +466,8 @@ mod tests {
             reason: Reason::Paused,
             is_sent: false,
             at_ms: 13 * HOUR,
+            edits: 0,
+            has_reported_doubt: false,
         };
         for (due_ms, part) in [
             (HOUR, "did not exist"),
@@ -493,6 +511,8 @@ mod tests {
             reason: Reason::Misfire,
             is_sent: false,
             at_ms: 1,
+            edits: 0,
+            has_reported_doubt: false,
         }];
         let told = explain(&view, 24 * HOUR, Language::English).join("\n");
         for part in [

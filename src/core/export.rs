@@ -72,6 +72,11 @@ struct StateLine<'a> {
     /// The run of a one-shot is among the open ones.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     retrying: bool,
+    /// The first restart of a debounce timer, from which `max_wait` counts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    restarts_since: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    open_failures: Option<u64>,
 }
 
 /// The next due time of a periodic task, if a client has moved it.
@@ -128,6 +133,9 @@ pub struct ReadState<'a> {
     pub open_runs: usize,
     #[serde(default)]
     pub retrying: bool,
+    pub restarts_since: Option<String>,
+    #[serde(default)]
+    pub open_failures: u64,
 }
 
 /// Whether an export contains tasks in this state: finished ones only if they are asked for, deleted ones never.
@@ -196,6 +204,8 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
             moved_from: moved_from_ms.map(rfc3339_ms),
             open_runs: Some(state.live.len()).filter(|count| *count > 0),
             retrying: retry.is_some(),
+            restarts_since: state.lifecycle.series_since_ms(state.next_due_ms).map(rfc3339_ms),
+            open_failures: Some(state.open_failures()).filter(|count| *count > 0),
         },
         body: body.filter(|body| stored.callback.form == BodyForm::Json && body.contains(is_control)),
         original,

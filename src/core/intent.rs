@@ -17,6 +17,7 @@ use crate::form::feature::of_patch;
 use crate::release::Feature;
 use crate::stored::as_record;
 use crate::task::Definition;
+use xcron_types::failures::OpenRuns;
 use xcron_types::id::{FireId, TaskId};
 use xcron_types::tasks::Fired;
 
@@ -68,9 +69,28 @@ pub enum Intent {
     SkipNext,
     /// [`Self::Put`] with further effects.
     Arm(#[serde(with = "as_record")] Definition, Condition, Arming),
+    /// Close an open failure, with a note.
+    Resolve(FireId, String),
+    /// [`Self::Delete`], unless the callback may have been sent.
+    DeleteIfUnsent(Condition),
+    /// An edit, with the client's choice for all open runs.
+    WithOpenRuns(Box<Intent>, OpenRuns),
+    /// Go on where an exported task was. Instants are in milliseconds since the Unix epoch.
+    Position {
+        due_ms: u64,
+        restarts_since_ms: Option<u64>,
+    },
 }
 
 impl Intent {
+    /// The intent without a choice for open runs.
+    pub fn bare(&self) -> &Self {
+        match self {
+            Self::WithOpenRuns(intent, _) => intent,
+            intent => intent,
+        }
+    }
+
     /// The newest feature that a leader needs to understand it.
     pub fn feature(&self) -> Feature {
         match self {
@@ -81,6 +101,8 @@ impl Intent {
             }
             Self::Patch(patch, condition) => of_patch(patch).max(condition.feature()),
             Self::Delete(condition) => condition.feature(),
+            Self::Resolve(..) | Self::Position { .. } | Self::DeleteIfUnsent(_) => Feature::Tracking,
+            Self::WithOpenRuns(intent, _) => intent.feature().max(Feature::Tracking),
             Self::Pause { .. }
             | Self::Resume
             | Self::Run

@@ -8,10 +8,11 @@ use crate::op::{AttemptResult, Stamp};
 use crate::reason::{NoAnswer, Reason};
 use crate::retry::{RetryPolicy, TargetAnswer, Tried};
 use crate::task::{AttemptKey, FireKey, Life, LiveFire, LongJob, Phase, StoredReport, TaskState, TaskView, Trigger};
-use xcron_types::id::{FireId, TaskKey};
+use xcron_types::id::FireId;
 use xcron_types::jobs::ReportResponse;
 use xcron_types::limits::{HEARTBEAT_STORED_EVERY_MS, JOB_TAKEOVER_MS};
 
+pub mod ruling;
 mod standing;
 mod state;
 
@@ -41,7 +42,10 @@ pub fn response(state: Option<&TaskState>, ticket: &JobTicket, report: &StoredRe
         JobStanding::Ended { reason, .. } => reason,
     };
     // A job may be lost first, and then be cancelled while it waits to be run again.
-    let mut outcomes = state.outcomes.iter().filter(|outcome| outcome.fire == ticket.fire);
+    let mut outcomes = state
+        .outcomes
+        .iter()
+        .filter(|outcome| outcome.fire == ticket.fire && outcome.is_undone());
     let is_cancelled = is_cancellation(reason)
         || state.life == Life::Deleted
         || !is_current(state, ticket.revision)
@@ -183,8 +187,10 @@ fn last_chance_ms(job: &LongJob, since_ms: u64) -> u64 {
         return job.deadline_ms().min(silent_ms);
     }
     // It may have finished in time, and be retrying its report.
-    let deadline_ms = (job.deadline_ms()).max(since_ms.saturating_add(heartbeat_ms.min(JOB_TAKEOVER_MS)));
-    deadline_ms.min(silent_ms.max(since_ms.saturating_add(heartbeat_ms)))
+    let own_ms = job
+        .deadline_ms()
+        .min(silent_ms.max(since_ms.saturating_add(heartbeat_ms)));
+    own_ms.max(since_ms.saturating_add(JOB_TAKEOVER_MS))
 }
 
 fn ending(
@@ -215,7 +221,8 @@ fn ending(
             _ => None,
         }
     };
-    let may_rerun = !has_succeeded && callback.completion().is_some_and(|completion| completion.rerun);
+    let is_done = has_succeeded || state.tracking.resolution(state.run(fire)).is_some();
+    let may_rerun = !is_done && callback.completion().is_some_and(|completion| completion.rerun);
     Ending {
         attempts,
         retry_ms: may_rerun.then(rerun).flatten(),
@@ -232,15 +239,26 @@ fn retention_ms(own_ms: Option<u64>, has_failed: bool, defaults: JobDefaults) ->
     own_ms.unwrap_or(defaults.retention_ms).max(least_ms)
 }
 
-/// The operation that cancels the fire with this id, or else all that have begun. `None` if there is no such fire.
+/// The operation that cancels the fire with this id, or else all that have begun and the rest of a backfill. `None` if there is no such fire.
 pub fn decide_cancel(view: &TaskView, id: Option<FireId>, stamp: Stamp, defaults: JobDefaults) -> Option<JobOp> {
     let (key, state) = (view.task.id.key(), &view.state);
     let is_meant = |live: &&LiveFire| match id {
-        Some(id) => has_id(state, key, live.fire, id),
-        None => matches!(live.phase, Phase::Running { .. } | Phase::Retrying { .. }),
+        Some(id) => state.run(live.fire).id(key) == id,
+        None => {
+            live.fire.trigger == Trigger::Backfill
+                || matches!(live.phase, Phase::Running { .. } | Phase::Retrying { .. })
+        }
     };
     let live = state.live.iter().filter(|live| can_cancel(live));
-    let fires: Vec<_> = live.filter(is_meant).map(|live| live.fire).collect();
+    let resumed = state
+        .tracking
+        .holders()
+        .filter(|holder| holder.is_resumed() && id.is_none_or(|id| holder.run.id(key) == id));
+    let fires: Vec<_> = live
+        .filter(is_meant)
+        .map(|live| live.fire)
+        .chain(resumed.map(|holder| holder.fire))
+        .collect();
     let kept_ms = retention_ms(view.task.definition.retention_ms, !state.failed.is_empty(), defaults);
     (!fires.is_empty()).then(|| JobOp::Cancel {
         key,
@@ -254,10 +272,6 @@ pub fn decide_cancel(view: &TaskView, id: Option<FireId>, stamp: Stamp, defaults
 /// The only attempt of a claimed fire cannot be taken back, and a call to `on_result` is no run.
 pub(crate) fn can_cancel(live: &LiveFire) -> bool {
     !live.is_claimed() && live.fire.trigger != Trigger::Result
-}
-
-fn has_id(state: &TaskState, key: TaskKey, fire: FireKey, id: FireId) -> bool {
-    fire.id(key, state.jobs.get(fire).map_or(state.revision, |job| job.revision)) == id
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ mod fire;
 pub mod job;
 mod lifecycle;
 pub mod runs;
+pub mod tracking;
 
 pub use entry::{EncodedOps, decode, join};
 pub use feature::needs;
@@ -100,6 +101,9 @@ pub enum Op<'a> {
     With(Box<calendar::Terms>, #[serde(borrow)] Box<Op<'a>>),
     /// Records the turn that a slow flow has got, so that the next leader keeps its rate.
     Turn(FlowTurn),
+    Tracking(Box<tracking::TrackingOp>),
+    /// Replaces a definition by one with another schedule. Its runs keep their ids.
+    ChangeSchedule(#[serde(borrow)] Replace<'a>, Box<tracking::ScheduleChange>),
 }
 
 impl<'a> Op<'a> {
@@ -115,7 +119,9 @@ impl<'a> Op<'a> {
     pub fn task(&self) -> Option<&[u8]> {
         match self {
             Self::Create(create) | Self::CreateDelayed(create, _) => Some(&create.task),
-            Self::Replace(replace) | Self::ReplaceDelayed(replace, _) => Some(&replace.task),
+            Self::Replace(replace) | Self::ReplaceDelayed(replace, _) | Self::ChangeSchedule(replace, _) => {
+                Some(&replace.task)
+            }
             Self::Amend(amend) => Some(&amend.task),
             Self::Lifecycle(op) => op.task(),
             Self::With(_, op) => op.task(),
@@ -127,7 +133,9 @@ impl<'a> Op<'a> {
     pub fn task_mut(&mut self) -> Option<&mut Cow<'a, [u8]>> {
         match self {
             Self::Create(create) | Self::CreateDelayed(create, _) => Some(&mut create.task),
-            Self::Replace(replace) | Self::ReplaceDelayed(replace, _) => Some(&mut replace.task),
+            Self::Replace(replace) | Self::ReplaceDelayed(replace, _) | Self::ChangeSchedule(replace, _) => {
+                Some(&mut replace.task)
+            }
             Self::Amend(amend) => Some(&mut amend.task),
             Self::Lifecycle(op) => op.task_mut(),
             Self::With(_, op) => op.task_mut(),
@@ -146,13 +154,20 @@ impl<'a> Op<'a> {
                 | Self::Lifecycle(_)
                 | Self::Calendar(_)
                 | Self::With(..)
-        )
+        ) || self.starts_tracking()
+    }
+
+    /// Whether the group keeps [`crate::task::tracking`] from this operation on.
+    pub fn starts_tracking(&self) -> bool {
+        matches!(self.bare(), Self::Tracking(_) | Self::ChangeSchedule(..))
     }
 
     /// The task of which this operation may end fires.
     pub fn ends_fires_of(&self) -> Option<TaskKey> {
         match self {
-            Self::Replace(replace) | Self::ReplaceDelayed(replace, _) => Some(replace.key),
+            Self::Replace(replace) | Self::ReplaceDelayed(replace, _) | Self::ChangeSchedule(replace, _) => {
+                Some(replace.key)
+            }
             Self::Amend(amend) => Some(amend.key),
             Self::Delete(delete) => Some(delete.key),
             Self::Claim(claim) => Some(claim.of.key),
@@ -160,6 +175,7 @@ impl<'a> Op<'a> {
             Self::Job(op) => op.ends_fires_of(),
             Self::Alert(op) => op.ends_fires_of(),
             Self::Runs(op) => op.ends_fires_of(),
+            Self::Tracking(op) => op.ends_fires_of(),
             Self::Lifecycle(op) => op.ends_fires_of(),
             Self::With(_, op) => op.ends_fires_of(),
             Self::Resume(resume) => Some(resume.key),

@@ -74,6 +74,8 @@ features! {
     /// `secret_headers`, and `***` for a stored secret in a URL.
     SecretMarks since SECOND,
     Templates since SECOND,
+    /// Run ids that survive edits, claims, open failures, the alert condition `lost`, and `if_unsent`.
+    Tracking since THIRD,
 }
 
 impl Feature {

@@ -24,6 +24,7 @@ pub struct Rule {
 
 /// The events that a rule reports. Frozen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Stored", into = "Stored")]
 pub struct Conditions {
     /// A failed run, from this number of consecutive failures on: at least 1.
     pub failed_after: Option<u32>,
@@ -31,6 +32,37 @@ pub struct Conditions {
     pub late_ms: Option<u64>,
     pub running_longer_than_ms: Option<u64>,
     pub no_success_for_ms: Option<u64>,
+    /// A run that was skipped or cancelled although nobody asked for that.
+    pub lost: bool,
+}
+
+/// Release 0.2.0 has the `bool` of `skipped` for the flags.
+type Stored = (Option<u32>, u8, Option<u64>, Option<u64>, Option<u64>);
+
+impl From<Conditions> for Stored {
+    fn from(when: Conditions) -> Self {
+        let flags = u8::from(when.skipped) | u8::from(when.lost) << 1;
+        (
+            when.failed_after,
+            flags,
+            when.late_ms,
+            when.running_longer_than_ms,
+            when.no_success_for_ms,
+        )
+    }
+}
+
+impl From<Stored> for Conditions {
+    fn from((failed_after, flags, late_ms, running_longer_than_ms, no_success_for_ms): Stored) -> Self {
+        Self {
+            failed_after,
+            skipped: flags & 1 != 0,
+            late_ms,
+            running_longer_than_ms,
+            no_success_for_ms,
+            lost: flags & 2 != 0,
+        }
+    }
 }
 
 impl Rule {

@@ -122,8 +122,8 @@ pub fn facets_of(state: &TaskState) -> impl Iterator<Item = Facet> {
     let paused = (state.pause.is_some()).then_some(Facet::Paused);
     let own = state.extract.id.as_ref().map_or(DEFAULT, TaskId::namespace);
     let pending = (state.life == Life::Pending).then(|| Facet::pending(own));
-    let instants = state.failed.iter().map(|outcome| Facet::FailedAt(outcome.at_ms));
-    let places = (0..=u8::MAX).take(state.jobs.running().len());
+    let instants = state.listed_failures().map(|outcome| Facet::FailedAt(outcome.at_ms));
+    let places = (0..=u8::MAX).take(state.at_work().count());
     let jobs = places.flat_map(|place| [Some(state.lane(Trigger::Schedule)), None].map(|flow| Facet::job(flow, place)));
     let calendar = state.extract.calendar.filter(|_| state.life == Life::Pending);
     let all = iter::once(Facet::target(state.target))

@@ -17,6 +17,7 @@ mod task;
 
 pub use directory::{decode_directory, directory_revision, encode_directory};
 pub use state::{decode_page, decode_state, encode_page, encode_state};
+pub(crate) use task::extract_as;
 pub use task::{
     DefinitionRecord, decode_task, encode_new_task, encode_task, extract_of, has_rezoned_exclusion, task_since,
 };

@@ -10,7 +10,7 @@ use crate::arg::Arg;
 use crate::format::{excerpt, grouped};
 use crate::status::Badge;
 use crate::visit::{PageResult, Visit};
-use xcron_types::alerts::{Alert, Channel, ChannelKind, ChannelTest, ListedMessage};
+use xcron_types::alerts::{AlertRule, Channel, ChannelKind, ChannelTest, ListedMessage};
 use xcron_types::language::Phrase;
 use xcron_types::tokens::Scope;
 
@@ -25,7 +25,7 @@ const MESSAGES_SHOWN: usize = 20;
 struct Alerts<'a> {
     v: &'a Visit,
     channels: Vec<Channel>,
-    rules: Vec<Alert>,
+    rules: Vec<AlertRule>,
     /// `None` if they could not be read.
     messages: Option<Vec<ListedMessage>>,
     tested: Option<ChannelTest>,
@@ -38,7 +38,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
 async fn show(v: &Visit, tested: Option<ChannelTest>) -> PageResult {
     let (channels, rules) = try_join(
         v.scoped(v.api.list_channels()).into_future(),
-        v.scoped(v.api.list_alerts()).into_future(),
+        v.scoped(v.api.list_alert_rules()).into_future(),
     )
     .await?;
     let (channels, rules) = (channels.channels, rules.alerts);
@@ -94,7 +94,7 @@ impl Alerts<'_> {
         forms::service(self.v, kind.value())
     }
 
-    fn conditions(&self, rule: &Alert) -> Vec<Phrase<'static>> {
+    fn conditions(&self, rule: &AlertRule) -> Vec<Phrase<'static>> {
         let (v, when) = (self.v, rule.definition.when.unwrap_or_default());
         let failed = when.failed.map(|failed| match failed.after.map_or(1, |after| after.0) {
             1 => v.t("A run fails"),
@@ -102,6 +102,7 @@ impl Alerts<'_> {
         });
         let all = [
             failed,
+            when.lost.then(|| v.t("A run is lost")),
             when.skipped.then(|| v.t("A run is skipped")),
             when.late.map(|time| v.t("A run is {} late").with(time)),
             when.running_longer_than
@@ -116,6 +117,7 @@ impl Alerts<'_> {
         let (v, count) = (self.v, count.value());
         let (tone, text) = match kind {
             "failed" => ("bad", v.t("Failed")),
+            "lost" => ("bad", v.t("Lost")),
             "skipped" => ("off", v.t("Skipped")),
             "late" => ("warn", v.t("Late")),
             "running_longer_than" => ("warn", v.t("Running too long")),

@@ -61,7 +61,7 @@ pub(crate) fn of_failures(v: &Visit, failing: &[Task], failures: &Failures) -> V
             (v.t("A run of {} failed: {}").with(&latest.task), v.t("See why"), path)
         } else {
             let what = v.t("{} runs to {} failed: {}").with(grouped(group.fires.len()) + more);
-            let path = v.to(format!("/runs?verdict=failed&target={}", encoded(group.target)));
+            let path = v.to(format!("/failed?target={}", encoded(group.target)));
             (what.with(group.target), v.t("Review and retry"), path)
         };
         Finding {
@@ -71,6 +71,21 @@ pub(crate) fn of_failures(v: &Visit, failing: &[Task], failures: &Failures) -> V
         }
     }));
     found
+}
+
+/// A failure stays open until its retry has succeeded.
+pub(crate) fn of_retried(v: &Visit, failures: &Failures) -> Option<Finding> {
+    let fire = failures.retried.first()?;
+    let what = v
+        .t("The retry of a failed run of {} has not succeeded yet.")
+        .with(&fire.task);
+    let path = v.run_page(&fire.task, fire.outcome.fire_id.as_deref(), fire.outcome.due_at);
+    Some(Finding::new(
+        Severity::Warning,
+        what,
+        v.t("View run"),
+        Remedy::Page(path),
+    ))
 }
 
 /// One finding for each target whose runs are being retried, apart from the tasks that are failing anyway.

@@ -7,9 +7,13 @@ use std::sync::Arc;
 use askama::Template;
 
 use crate::error::PageError;
+use crate::failed;
 use crate::format::{short, title_of};
 use crate::visit::{PageResult, Visit};
+use xcron_types::explain::RenderedRequest;
 use xcron_types::language::Phrase;
+use xcron_types::task::Method;
+use xcron_types::tasks::Task;
 
 #[derive(Template)]
 #[template(path = "confirm.html")]
@@ -24,6 +28,34 @@ struct Question<'a> {
     fields: Vec<(&'a str, &'a str)>,
     /// Where the visitor goes after the action.
     then: Option<String>,
+    run: Option<ManualRun>,
+}
+
+/// What "Run now" would send, and the open failure that it would not repeat.
+struct ManualRun {
+    method: Method,
+    is_beside_job: bool,
+    request: Option<RenderedRequest>,
+    /// Its due time and its page.
+    open: Option<(String, String)>,
+}
+
+impl ManualRun {
+    async fn of(v: &Visit, task: &Task) -> Result<Self, PageError> {
+        let open = failed::of_task(v, &task.id).await?.pop();
+        let times = v.times.of(&task.definition.schedule);
+        Ok(Self {
+            is_beside_job: !task.running.is_empty(),
+            method: task.definition.callback.method.unwrap_or_default(),
+            request: v.scoped(v.api.get_request(&task.id, None)).await.ok(),
+            open: open.map(|open| {
+                (
+                    times.absolute(open.due_at),
+                    v.run_page(&task.id, open.fire_id.as_deref(), open.due_at),
+                )
+            }),
+        })
+    }
 }
 
 pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
@@ -39,12 +71,42 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
 async fn about_task<'a>(v: &'a Visit, what: &'a str, name: &'a str) -> Result<Question<'a>, PageError> {
     let (id, fire_id) = name.split_once(' ').unwrap_or((name, ""));
     let task = v.scoped(v.api.get_task(id)).await?;
+    let (schedule, (title, effect, button)) = (&task.definition.schedule, wording(v, what, &task)?);
+    let loses_page = what == "delete" && v.back().is_none_or(|back| back.starts_with("/tasks/"));
+    let list = if schedule.is_recurring() {
+        "/schedules"
+    } else {
+        "/timers"
+    };
+    Ok(Question {
+        v,
+        title: title.with(title_of(&task)),
+        effect,
+        button,
+        is_destructive: ["delete", "cancel-run"].contains(&what),
+        action: v.task(id, ""),
+        run: if what == "run" {
+            Some(ManualRun::of(v, &task).await?)
+        } else {
+            None
+        },
+        fields: vec![("do", what), ("fire_id", fire_id)],
+        then: if loses_page {
+            Some(v.to(list))
+        } else {
+            v.back().map(str::to_owned)
+        },
+    })
+}
+
+/// The title, the effect and the button.
+fn wording<'a>(v: &'a Visit, what: &str, task: &Task) -> Result<(Phrase<'a>, Phrase<'a>, Phrase<'a>), PageError> {
     let (schedule, callback) = (&task.definition.schedule, &task.definition.callback);
     let next = task
         .next_due_at
         .map(|at| v.times.of(schedule).absolute(at))
         .unwrap_or_default();
-    let (title, effect, button) = match (what, schedule.is_recurring()) {
+    Ok(match (what, schedule.is_recurring()) {
         ("run", _) => {
             let effect = v.t("This sends {} {} now. The schedule stays as it is.");
             let effect = effect.with(callback.method.unwrap_or_default()).with(&callback.url);
@@ -72,31 +134,15 @@ async fn about_task<'a>(v: &'a Visit, what: &'a str, name: &'a str) -> Result<Qu
             let effect = v.t("There are no further attempts, and a running job is told to stop at its next heartbeat. The schedule stays as it is.");
             (v.t("Cancel this run of {}?"), effect, v.t("Cancel run"))
         }
+        ("resolve", _) => {
+            let effect = v.t("Nothing is sent, and the run cannot be retried afterwards.");
+            (v.t("Resolve this failure of {}?"), effect, v.t("Resolve"))
+        }
         ("delete", _) => {
             let effect = v.t("The task stops running and its history is deleted. This cannot be undone.");
             (v.t("Delete {}?"), effect, v.t("Delete"))
         }
         _ => return Err(v.unknown_action()),
-    };
-    let loses_page = what == "delete" && v.back().is_none_or(|back| back.starts_with("/tasks/"));
-    let list = if schedule.is_recurring() {
-        "/schedules"
-    } else {
-        "/timers"
-    };
-    Ok(Question {
-        v,
-        title: title.with(title_of(&task)),
-        effect,
-        button,
-        is_destructive: ["delete", "cancel-run"].contains(&what),
-        action: v.task(id, ""),
-        fields: vec![("do", what), ("fire_id", fire_id)],
-        then: if loses_page {
-            Some(v.to(list))
-        } else {
-            v.back().map(str::to_owned)
-        },
     })
 }
 
@@ -158,10 +204,15 @@ fn about_setting<'a>(v: &'a Visit, what: &'a str, name: &'a str) -> Option<Quest
         action: v.to(path),
         fields,
         then: None,
+        run: None,
     })
 }
 
 impl Question<'_> {
+    fn offers_retry(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| run.open.is_some())
+    }
+
     fn is(&self, what: &str) -> bool {
         self.v.fields.get("what").split(' ').next() == Some(what)
     }

@@ -10,14 +10,12 @@ use crate::fields::encoded;
 use crate::form::{Form, Kind};
 use crate::format::{elapsed, lines};
 use crate::frame::redirect;
-use crate::status::Badge;
 use crate::times::{Times, TimesIn, zone_named};
 use crate::visit::{PageResult, Visit};
 use crate::{list, task_form};
 use xcron_types::explain::{Explanation, Preview, PreviewRequest};
 use xcron_types::json::Timestamp;
-use xcron_types::runs::RunStatus;
-use xcron_types::task::{NewTask, Trigger};
+use xcron_types::task::NewTask;
 use xcron_types::tasks::{Filter, Task};
 use xcron_types::test_call::{TestCallRequest, TestCallResult};
 use xcron_types::tokens::Scope;
@@ -45,25 +43,6 @@ pub(crate) struct Review {
     pub(crate) explanation: Explanation,
     /// Only a reviewed change is saved.
     pub(crate) checksum: String,
-}
-
-impl Review {
-    /// The runs that a new schedule would cancel, each with its state.
-    pub(crate) fn cancelled(&self, v: &Visit, task: &Task) -> Vec<(Timestamp, Badge, Trigger)> {
-        if !self
-            .differences
-            .iter()
-            .any(|difference| difference.path.starts_with("schedule"))
-        {
-            return Vec::new();
-        }
-        let (running, retrying, queued) = (task.running.iter(), task.retrying.iter(), task.queued.iter());
-        running
-            .map(|run| (run.due_at, v.in_progress(RunStatus::Running), run.trigger))
-            .chain(retrying.map(|run| (run.due_at, v.in_progress(RunStatus::Retrying), Trigger::Schedule)))
-            .chain(queued.map(|run| (run.due_at, Badge::new("idle", v.t("Queued")), run.trigger)))
-            .collect()
-    }
 }
 
 /// An empty form. `own` is the calendar of an edited task.

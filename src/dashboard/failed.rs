@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use askama::Template;
+use axum::http::StatusCode;
 
 use crate::error::PageError;
 use crate::fields::with_parameter;
@@ -13,7 +14,8 @@ use crate::frame::redirect;
 use crate::list::{self, List};
 use crate::period::Period;
 use crate::visit::{PageResult, Visit};
-use xcron_types::fires::{FailedFilter, FailedFire, FireRef, RedriveRequest};
+use xcron_types::failures::TrackedOutcome;
+use xcron_types::fires::{FailedFilter, FireRef, RedriveRequest, RefusedFire};
 use xcron_types::limits::REDRIVES_MAX;
 use xcron_types::query;
 use xcron_types::runs::{Run, RunFilter};
@@ -25,9 +27,13 @@ pub(crate) const READ_MAX: usize = 500;
 pub(crate) const GROUPS_SHOWN: usize = 6;
 pub(crate) const ROWS_SHOWN: usize = 10;
 
+type FailedFire = xcron_types::fires::FailedFire<TrackedOutcome>;
+
 #[derive(Default)]
 pub(crate) struct Failures {
     pub(crate) list: List<FailedFire>,
+    /// Those whose retry has no outcome yet.
+    pub(crate) retried: Vec<FailedFire>,
     /// The latest failed runs, which have what the receivers said.
     latest: Vec<Run>,
 }
@@ -64,7 +70,8 @@ impl Failures {
         token: Option<&str>,
         count: usize,
     ) -> Result<Self, PageError> {
-        let list = list::read(v.scoped(v.api.list_failed(filter)).page_size(count), token, 1).await?;
+        let mut list = list::read(v.scoped(v.api.list_open_failures(filter)).page_size(count), token, 1).await?;
+        let retried = list.entries.extract_if(.., |fire| fire.outcome.redriving).collect();
         let mut latest = Vec::new();
         if !list.entries.is_empty() {
             let filter = RunFilter {
@@ -76,7 +83,7 @@ impl Failures {
             // The failures are worth showing without their quotes.
             latest = v.scoped(v.api.list_runs(&filter)).await.unwrap_or_default().runs;
         }
-        Ok(Self { list, latest })
+        Ok(Self { list, retried, latest })
     }
 
     /// Those that the filters of this page select.
@@ -182,6 +189,28 @@ pub(crate) async fn retry(v: Arc<Visit>) -> PageResult {
         "refused",
         &response.refused.len().to_string(),
     )))
+}
+
+/// The open failures of one task, oldest first.
+pub(crate) async fn of_task(v: &Visit, id: &str) -> Result<Vec<TrackedOutcome>, PageError> {
+    let page = v
+        .scoped(v.api.list_open_failures(&FailedFilter::default()))
+        .param("task", id)
+        .await?;
+    Ok(page.fires.into_iter().map(|fire| fire.outcome).collect())
+}
+
+/// Whether it only counts failures that are too old to retry.
+pub(crate) fn is_count(failure: &TrackedOutcome) -> bool {
+    failure.verdict == Verdict::Failed && failure.attempts == 0
+}
+
+/// Fails with the reason if a run was refused.
+pub(crate) fn accepted(refused: &[RefusedFire]) -> Result<(), PageError> {
+    refused.first().map_or(Ok(()), |refused| {
+        let status = StatusCode::from_u16(refused.code.status()).unwrap_or(StatusCode::CONFLICT);
+        Err(PageError::new(status, &refused.detail))
+    })
 }
 
 /// Each run is a task's id and a `webhook-id`.

@@ -24,7 +24,6 @@ use xcron_types::runs::{RunFilter, RunStatus, Stats, StatsQuery};
 use xcron_types::tasks::{Filter, KindFilter, ListOrder, Task};
 use xcron_types::tokens::Scope;
 
-const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 const JOBS: usize = 6;
 const SCHEDULES: usize = 4;
 const TIMERS: usize = 2;
@@ -105,10 +104,7 @@ impl Reader<'_> {
 
     async fn failures(&self) -> Vec<Finding> {
         let v = self.v;
-        let filter = FailedFilter {
-            since: Some(v.times.ago(DAY_MS)),
-            ..FailedFilter::default()
-        };
+        let filter = FailedFilter::default();
         let retrying = RunFilter {
             status: Some(RunStatus::Retrying),
             ..RunFilter::default()
@@ -125,6 +121,7 @@ impl Reader<'_> {
         self.has_gaps
             .fetch_or(!failures.list.incomplete.is_empty(), Ordering::Relaxed);
         let mut found = attention::of_failures(v, &failing, &failures);
+        found.extend(attention::of_retried(v, &failures));
         found.extend(attention::of_retries(
             v,
             &retrying.unwrap_or_default().entries,

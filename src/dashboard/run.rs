@@ -13,10 +13,13 @@ use crate::list;
 use crate::status::Badge;
 use crate::times::Times;
 use crate::visit::{PageResult, Visit};
-use xcron_types::fires::{Attempt, FireInProgress, ReportedStatus};
+use xcron_types::explain::RenderedRequest;
+use xcron_types::failures::{FailureResolution, ResolvedBy, TrackedOutcome};
+use xcron_types::fires::{Attempt, FireInProgress, FirePage, ReportedStatus};
 use xcron_types::json::Timestamp;
+use xcron_types::language::Phrase;
 use xcron_types::runs::{Run, RunFilter, RunStatus};
-use xcron_types::task::{Delivery, Outcome, Trigger, Verdict};
+use xcron_types::task::{Delivery, Trigger, Verdict};
 use xcron_types::tasks::Task;
 use xcron_types::tokens::Scope;
 
@@ -35,6 +38,8 @@ struct RunPage<'a> {
     due_at: Timestamp,
     trigger: Trigger,
     found: Found,
+    /// With its placeholders replaced, if their values are still known.
+    request: Option<RenderedRequest>,
 }
 
 /// A run whose task or history is gone. The list of runs still has it.
@@ -50,7 +55,7 @@ struct ListedRun<'a> {
 struct Found {
     open: Option<FireInProgress>,
     /// The latest.
-    outcome: Option<Outcome>,
+    outcome: Option<TrackedOutcome>,
     /// Of all entries, oldest first.
     attempts: Vec<Attempt>,
     /// The start of the latest entry's first attempt.
@@ -63,7 +68,11 @@ fn is_named(v: &Visit, fire_id: Option<&str>, due_at: Timestamp) -> bool {
 
 async fn find(v: &Visit) -> Result<Found, PageError> {
     let (mut found, mut unsent_retries) = (Found::default(), Vec::new());
-    let mut next = Some(v.scoped(v.api.list_fires(&v.id)).page_size(PAGE_SIZE));
+    let mut next = Some(
+        v.scoped(v.api.list_fires(&v.id))
+            .decode_as::<FirePage<TrackedOutcome>>()
+            .page_size(PAGE_SIZE),
+    );
     for _ in 0..PAGES_MAX {
         let Some(request) = next.take() else { break };
         let response = request.send().await?;
@@ -93,6 +102,14 @@ async fn find(v: &Visit) -> Result<Found, PageError> {
         }
         next = response.next.filter(|_| !is_whole);
     }
+    // It may be older than the history.
+    let open = failed::of_task(v, &v.id)
+        .await?
+        .into_iter()
+        .find(|open| open.fire_id.as_ref() == Some(&v.run));
+    if let Some(open) = open.filter(|open| found.outcome.is_none() || failed::is_count(open)) {
+        found.outcome = Some(open);
+    }
     found
         .attempts
         .drain(..found.attempts.len().saturating_sub(ATTEMPTS_SHOWN));
@@ -111,6 +128,11 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     else {
         return listed(&v).await;
     };
+    let request = if task.definition.callback.template == Some(true) {
+        v.scoped(v.api.get_request(&v.id, Some(&v.run))).await.ok()
+    } else {
+        None
+    };
     let (title, times) = (
         v.t("Run of {}").with(title_of(&task)),
         v.times.of(&task.definition.schedule),
@@ -125,6 +147,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
             due_at,
             trigger,
             found,
+            request,
         },
     ))
 }
@@ -155,13 +178,8 @@ async fn listed(v: &Visit) -> PageResult {
 
 pub(crate) async fn retry(v: Arc<Visit>) -> PageResult {
     let response = v.keyed(v.api.redrive(&failed::request(&[(&v.id, &v.run)]))).await?;
-    match response.refused.first() {
-        Some(refused) => {
-            let status = StatusCode::from_u16(refused.code.status()).unwrap_or(StatusCode::CONFLICT);
-            Err(PageError::new(status, &refused.detail))
-        }
-        None => Ok(v.done("retry", &v.here_without(&[]))),
-    }
+    failed::accepted(&response.refused)?;
+    Ok(v.done("retry", &v.here_without(&[])))
 }
 
 impl RunPage<'_> {
@@ -175,7 +193,7 @@ impl RunPage<'_> {
     }
 
     /// `None` while the run is in progress.
-    fn outcome(&self) -> Option<&Outcome> {
+    fn outcome(&self) -> Option<&TrackedOutcome> {
         (self.found.outcome.as_ref()).filter(|_| self.found.open.is_none() && !self.is_queued())
     }
 
@@ -189,6 +207,36 @@ impl RunPage<'_> {
 
     fn has_failed(&self) -> bool {
         self.outcome().is_some_and(|outcome| outcome.verdict == Verdict::Failed)
+    }
+
+    /// Whether several executions have reported success.
+    fn was_done_twice(&self) -> bool {
+        let reports = self
+            .found
+            .attempts
+            .iter()
+            .flat_map(|attempt| attempt.report.iter().chain(&attempt.late_report));
+        reports
+            .filter(|report| report.status == ReportedStatus::Succeeded)
+            .count()
+            > 1
+    }
+
+    fn is_open(&self) -> bool {
+        self.outcome().is_some_and(|outcome| outcome.open)
+    }
+
+    fn can_retry(&self) -> bool {
+        self.is_open() && !self.outcome().is_some_and(failed::is_count)
+    }
+
+    fn resolved(&self, resolution: &FailureResolution) -> Phrase<'static> {
+        match resolution.by {
+            ResolvedBy::Backfill => self.v.t("A backfill has done this run's work."),
+            ResolvedBy::LaterRun => self.v.t("A later run has done this run's work."),
+            ResolvedBy::LateSuccess => self.v.t("This run has succeeded after all."),
+            ResolvedBy::Person | ResolvedBy::Redrive | ResolvedBy::Unknown => self.v.t("Resolved."),
+        }
     }
 
     /// A retry could repeat what the receiver has done.

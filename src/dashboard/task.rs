@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use askama::Template;
+use axum::http::StatusCode;
 use futures_util::TryFutureExt;
 use futures_util::future::try_join3;
 
 use crate::arg::Arg;
 use crate::definition::DefinitionText;
 use crate::error::PageError;
+use crate::failed;
 use crate::format::{elapsed, excerpt, grouped, lines, percent, title_of};
 use crate::list::List;
 use crate::month::{Month, WEEK, weeks};
@@ -16,10 +18,11 @@ use crate::status::{is_run, runs_of, tone};
 use crate::times::{Times, zone_of};
 use crate::visit::{PageResult, Visit};
 use xcron_types::explain::{ExplainQuery, Explanation};
+use xcron_types::failures::{ResolveRequest, TrackedOutcome};
 use xcron_types::fires::{Attempt, Fire, FireInProgress, ReportedStatus};
 use xcron_types::json::Timestamp;
 use xcron_types::task::{Trigger, Verdict};
-use xcron_types::tasks::{PauseRequest, RunCounts, Task, TaskStatus};
+use xcron_types::tasks::{Fired, PauseRequest, RunCounts, Task, TaskStatus};
 use xcron_types::tokens::Scope;
 
 const HISTORY_ROWS: usize = 10;
@@ -35,6 +38,7 @@ struct TaskDetails<'a> {
     explanation: Option<Explanation>,
     in_progress: Vec<FireInProgress>,
     fires: List<Fire>,
+    open: Vec<TrackedOutcome>,
     /// Only for a recurring task.
     month: Option<Month>,
 }
@@ -111,6 +115,10 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
             let stale = task.param("consistency", "stale").await;
             (stale.map_err(|_| error)?, None, Vec::new(), List::default())
         }
+        Err(error) if error.status == StatusCode::NOT_FOUND => {
+            v.fail(deleted(&v).await.ok_or(error)?);
+            return Ok(v.titled_error_page(&v.t("This task was deleted")));
+        }
         Err(error) => return Err(error),
     };
     let schedule = &task.definition.schedule;
@@ -121,7 +129,13 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     } else {
         None
     };
+    let open = if explanation.is_some() {
+        failed::of_task(&v, &v.id).await?
+    } else {
+        Vec::new()
+    };
     let page = TaskDetails {
+        open,
         v: &v,
         times: v.times.of(schedule),
         month,
@@ -132,6 +146,20 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
         fires,
     };
     Ok(v.show_in(section_of(&page.task), title_of(&page.task), &page))
+}
+
+/// What stands in the place of a deleted task.
+async fn deleted(v: &Visit) -> Option<PageError> {
+    let deletion = v.scoped(v.api.get_deletion(&v.id)).await.ok()?;
+    let text = match deletion.fired {
+        Some(Fired::No) => v.t("Task {} was deleted at {}. The delete came first: its callback was not sent."),
+        Some(Fired::Yes) => v.t("Task {} was deleted at {}. Its callback came first: it had already been sent."),
+        Some(Fired::Maybe) | None => v.t("Task {} was deleted at {}. Its callback may have been sent before that."),
+    };
+    Some(PageError::new(
+        StatusCode::NOT_FOUND,
+        text.with(&v.id).with(v.times.absolute(deletion.deleted_at)),
+    ))
 }
 
 /// Handles the buttons of the page, and those in the rows of lists.
@@ -147,6 +175,14 @@ pub(crate) async fn act(v: Arc<Visit>) -> PageResult {
             v.keyed(v.api.pause_task(&v.id, &pause)).raw().await?
         }
         "cancel-run" => v.keyed(v.api.cancel_run(&v.id, &v.fields.parse()?)).raw().await?,
+        "resolve" => {
+            let request = ResolveRequest::new(
+                failed::request(&[(&v.id, v.fields.get("fire_id"))]),
+                v.fields.get("note"),
+            );
+            failed::accepted(&v.keyed(v.api.resolve_fires(&request)).await?.refused)?;
+            return Ok(v.done(action, &v.task(&v.id, "")));
+        }
         "resume" => v.keyed(v.api.resume_task(&v.id)).raw().await?,
         "skip-next" => v.keyed(v.api.skip_next(&v.id)).raw().await?,
         "delete" => {

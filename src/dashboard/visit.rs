@@ -57,6 +57,7 @@ pub(crate) struct Visit {
 #[derive(Template)]
 #[template(path = "error.html")]
 struct ErrorPage<'a> {
+    title: &'a Phrase<'a>,
     v: &'a Visit,
 }
 
@@ -278,7 +279,11 @@ impl Visit {
         } else {
             self.t("Log in")
         };
-        self.show(title, &ErrorPage { v: self })
+        self.titled_error_page(&title)
+    }
+
+    pub(crate) fn titled_error_page(&self, title: &Phrase<'_>) -> Response {
+        self.show(title, &ErrorPage { v: self, title })
     }
 
     pub(crate) fn show(&self, title: impl Display, main: &impl Template) -> Response {

@@ -30,6 +30,8 @@ mod sweep;
 
 /// How often a node looks for groups that it has begun to lead, and a leader at the calendars that have changed lately.
 const TICK: Duration = Duration::from_secs(1);
+/// The same on the test clock, whose advance waits for it.
+const FROZEN_TICK: Duration = Duration::from_millis(10);
 /// How often it looks at all others. A run that began before a change may record its next due time much later.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 const LATELY_MS: u64 = 120_000;
@@ -80,7 +82,27 @@ pub async fn keep_calendars(parts: CalendarParts) {
                 });
             }
         }
-        tokio::time::sleep(TICK).await;
+        tokio::time::sleep(parts.tick()).await;
+    }
+}
+
+/// Whether the next due time of any task of the group has yet to follow a change of its calendar.
+pub(crate) async fn has_pending_moves(group: &Group) -> Result<bool, StoreError> {
+    for (_, copy) in alert_rows::<CalendarCopy>(group.store(), &[]).await? {
+        if sweep::is_behind(group.store(), seen(&copy))? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+impl CalendarParts {
+    fn tick(&self) -> Duration {
+        if self.trusted_clock.is_frozen() {
+            FROZEN_TICK
+        } else {
+            TICK
+        }
     }
 }
 
@@ -118,7 +140,7 @@ impl Leader {
                 continue;
             }
             let interval = if is_busy || sweeps.has_left_any() {
-                TICK
+                self.parts.tick()
             } else {
                 IDLE_INTERVAL
             };

@@ -14,6 +14,7 @@ use futures_util::future::join_all;
 use xcron_cluster::raft::{Group, Groups, Leadership};
 use xcron_core::apply::View;
 use xcron_core::drift::corrected;
+use xcron_core::op::tracking::TrackingOp;
 use xcron_core::op::{Op, Reply, Reschedule};
 use xcron_core::task::{Task, TaskState};
 use xcron_runtime::clock::Clock;
@@ -48,6 +49,8 @@ struct Round {
     leadership: Leadership,
     /// Number of clock corrections when the check began.
     corrections: u64,
+    /// Whether the group could index a task anew then.
+    is_tracking: bool,
     /// The next row to check, or the time at which the check was finished.
     next: Result<Vec<u8>, Duration>,
 }
@@ -97,10 +100,13 @@ impl Scrub {
                 leadership,
                 corrections,
                 next: Ok(Vec::new()),
+                is_tracking: group.store().has_started_tracking(),
             };
             let round = rounds.entry(group.id()).or_insert_with(|| fresh.clone());
             let is_old = matches!(round.next, Err(done) if now >= done + CHECK_INTERVAL);
-            if (round.leadership, round.corrections) != (leadership, corrections) || is_old {
+            if (round.leadership, round.corrections, round.is_tracking) != (leadership, corrections, fresh.is_tracking)
+                || is_old
+            {
                 *round = fresh;
             }
         }
@@ -115,11 +121,19 @@ impl Scrub {
         let (states, next) = store.states_bounded(from, BATCH_TASKS)?;
         let mut ops = Vec::new();
         for (_, key, state) in &states {
-            // Only future due times can be wrong here, so most tasks need not be read.
-            if state.next_due_ms.is_none_or(|due_ms| due_ms <= now_ms) {
+            // A one-shot that is due or over need not be read.
+            if state.next_due_ms.is_none_or(|due_ms| due_ms <= now_ms) && state.pause.is_none() && state.dues_past < 2 {
                 continue;
             }
             let Some(task) = store.task(*key)? else { continue };
+            if round.is_tracking && task.definition.schedule.is_periodic() && !state.is_recurring() {
+                let op = TrackingOp::Reindex {
+                    key: *key,
+                    revision: task.revision,
+                };
+                // If it fails, the next check finds the task again.
+                let _ = group.propose_waiting(&Op::Tracking(Box::new(op))).await;
+            }
             if !task.definition.bounds.exclude.is_empty() && store.has_rezoned_exclusion(*key)? {
                 tracing::warn!(
                     task = task.id.as_str(),

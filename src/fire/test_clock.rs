@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::sync::{Mutex, mpsc};
 
+use crate::calendars::has_pending_moves;
 use crate::dispatch::Dispatcher;
 use crate::windows::Windows;
 use xcron_cluster::raft::{Group, Groups};
@@ -27,6 +28,8 @@ pub use observed::ObservedDeliver;
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// What stays due for this long on an idle node waits for something else, such as a paused flow. Some loops look only once a second.
 const STUCK_AFTER: Duration = Duration::from_millis(1_500);
+/// Longer than the calendars' loop ever sleeps.
+const MOVES_TIMEOUT: Duration = Duration::from_mins(1);
 /// Rows that are read at once.
 const PAGE: usize = 1_024;
 
@@ -72,6 +75,7 @@ impl TestClock {
             Goal::By(ms) => self.clock.wall_ms().saturating_add(ms),
             Goal::To(ms) => ms,
         };
+        self.finish_moves(&events).await?;
         let mut silent = BTreeSet::new();
         loop {
             let is_last = self.clock.wall_ms() >= end_ms;
@@ -83,6 +87,17 @@ impl TestClock {
             };
             frozen.advance_to(next_ms.unwrap_or(end_ms).min(end_ms));
         }
+    }
+
+    /// A change of a calendar may add runs that the due index does not have yet.
+    async fn finish_moves(&self, events: &mpsc::Sender<AdvanceEvent>) -> Result<(), StoreError> {
+        for group in self.groups.with_tasks() {
+            let end = self.clock.monotonic() + MOVES_TIMEOUT;
+            while has_pending_moves(&group).await? && !events.is_closed() && self.clock.monotonic() < end {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+        Ok(())
     }
 
     /// Waits until nothing more happens at this instant, and returns the next at which something does. `silent` has the tasks whose

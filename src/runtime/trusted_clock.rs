@@ -282,6 +282,11 @@ impl TrustedClock {
         self.read().2.distrust
     }
 
+    /// Whether this is the test clock.
+    pub fn is_frozen(&self) -> bool {
+        self.0.clock.frozen().is_some()
+    }
+
     /// The large jump that is currently held.
     pub fn hold(&self) -> Option<Hold> {
         let (_, now, state) = self.read();

@@ -288,8 +288,12 @@ struct Node {
 
 impl Node {
     fn check_downgrade(&self) -> Result<(), NodeError> {
-        let lists_runs = self.groups.iter().any(|group| group.store().is_recording());
-        if lists_runs && !Feature::Runs.is_read_by(self.config.announced_release()) {
+        let release = self.config.announced_release();
+        let is_too_new = self.groups.iter().any(|group| {
+            (group.store().is_recording() && !Feature::Runs.is_read_by(release))
+                || (group.store().has_started_tracking() && !Feature::Tracking.is_read_by(release))
+        });
+        if is_too_new {
             return Err(NodeError::TooLateToDowngrade(self.config.downgrade_to.to_string()));
         }
         Ok(())

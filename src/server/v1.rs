@@ -26,6 +26,7 @@ mod export;
 mod fires;
 mod flows;
 mod forecast;
+mod generations;
 mod jobs;
 mod limits;
 mod list;
@@ -72,5 +73,6 @@ pub(crate) fn routes() -> Routes {
         .merge(export::routes())
         .merge(backup::routes())
         .merge(cluster::routes())
+        .merge(generations::routes())
         .merge(clock::routes())
 }

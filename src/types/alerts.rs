@@ -164,22 +164,50 @@ pub struct Removed {
 }
 
 /// Which events of which tasks are sent to which channels.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[schemars(deny_unknown_fields)]
-pub struct AlertDefinition {
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(deny_unknown_fields, rename = "AlertDefinition")]
+pub struct AlertDefinition<W = AlertWhen> {
     /// The tasks that it watches. Default: all tasks of the namespace.
     #[serde(rename = "match", default, skip_serializing_if = "is_default")]
     pub matches: AlertMatch,
     /// The names of 1 to 8 channels of the namespace.
     #[schemars(length(min = 1, max = RULE_CHANNELS_MAX))]
     pub channels: Vec<String>,
-    /// The events that it reports. Default: `{"failed":{}}`.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub when: Option<AlertWhen>,
+    /// The events that it reports. Default: `{"failed":{},"lost":true}`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub when: Option<W>,
     /// The shortest time between two of its messages, from `1s` to `24h`. The events in between go into one digest. Default: `1m`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub digest: Option<Duration>,
 }
+
+impl Default for AlertDefinition {
+    fn default() -> Self {
+        Self {
+            matches: AlertMatch::default(),
+            channels: Vec::new(),
+            when: None,
+            digest: None,
+        }
+    }
+}
+
+impl<W> AlertDefinition<W> {
+    /// The same with another type of conditions.
+    pub fn convert<T: From<W>>(self) -> AlertDefinition<T> {
+        AlertDefinition {
+            matches: self.matches,
+            channels: self.channels,
+            when: self.when.map(T::from),
+            digest: self.digest,
+        }
+    }
+}
+
+/// A definition that can have every condition.
+pub type AlertRuleDefinition = AlertDefinition<AlertConditions>;
+/// A rule that can have every condition.
+pub type AlertRule = Alert<AlertConditions>;
 
 /// Selects tasks, either by labels or by ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -196,6 +224,58 @@ pub struct AlertMatch {
 }
 
 /// The events that an alert rule reports: at least one. It also reports the recovery of each task that it has alerted for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(deny_unknown_fields, rename = "AlertWhen")]
+#[non_exhaustive]
+pub struct AlertConditions {
+    /// A run has failed.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub failed: Option<WhenFailed>,
+    /// A run was skipped.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub skipped: bool,
+    /// A run starts more than this after its due time, from `1s` to `365d`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub late: Option<Duration>,
+    /// A job or a request has been running for this long, from `1s` to `365d`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub running_longer_than: Option<Duration>,
+    /// A recurring task has had no delivered run for this long, from `1s` to `365d`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub no_success_for: Option<Duration>,
+    /// A run was skipped although neither a client nor the task's own policy asked for that, or an edit has cancelled it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub lost: bool,
+}
+
+impl AlertConditions {
+    /// `when` with the conditions that it lacks.
+    pub fn new(when: AlertWhen, lost: bool) -> Self {
+        let AlertWhen {
+            failed,
+            skipped,
+            late,
+            running_longer_than,
+            no_success_for,
+        } = when;
+        Self {
+            failed,
+            skipped,
+            late,
+            running_longer_than,
+            no_success_for,
+            lost,
+        }
+    }
+}
+
+impl From<AlertWhen> for AlertConditions {
+    fn from(when: AlertWhen) -> Self {
+        Self::new(when, false)
+    }
+}
+
+/// The [`AlertConditions`] that release 0.2.0 has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
 pub struct AlertWhen {
@@ -228,12 +308,13 @@ pub struct WhenFailed {
 /// An alert rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(transform = crate::alerts::open)]
-pub struct Alert {
+#[schemars(rename = "Alert")]
+pub struct Alert<W = AlertWhen> {
     /// Unique in its namespace.
     pub name: String,
     /// Its fields, with their defaults.
     #[serde(flatten)]
-    pub definition: AlertDefinition,
+    pub definition: AlertDefinition<W>,
     /// When it was created.
     pub created_at: Timestamp,
     /// Groups that have not confirmed the change of a rule, and use the old rules until they have a leader. Omitted if there are none.
@@ -242,10 +323,17 @@ pub struct Alert {
 }
 
 /// The alert rules of a namespace.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct AlertList {
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "AlertList")]
+pub struct AlertList<W = AlertWhen> {
     /// Sorted by name.
-    pub alerts: Vec<Alert>,
+    pub alerts: Vec<Alert<W>>,
+}
+
+impl Default for AlertList {
+    fn default() -> Self {
+        Self { alerts: Vec::new() }
+    }
 }
 
 /// The latest messages of an alert rule.

@@ -13,9 +13,10 @@ use crate::task::{Outcome, Trigger};
 
 /// A page of a task's history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct FirePage {
+#[schemars(rename = "FirePage")]
+pub struct FirePage<O = Outcome> {
     /// The finished runs, newest first. A page with large responses or reports has fewer than `page_size`.
-    pub fires: Vec<Fire>,
+    pub fires: Vec<Fire<O>>,
     /// The runs that have started and have no verdict yet, newest first. Only the first page has them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub in_progress: Vec<FireInProgress>,
@@ -25,10 +26,11 @@ pub struct FirePage {
 
 /// A past run with its attempts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Fire {
+#[schemars(rename = "Fire")]
+pub struct Fire<O = Outcome> {
     /// How the run ended.
     #[serde(flatten)]
-    pub outcome: Outcome,
+    pub outcome: O,
     /// The latest attempts, oldest first.
     pub log: Vec<Attempt>,
 }
@@ -179,9 +181,10 @@ named_enum! {
 
 /// A page of failed runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct FailedPage {
+#[schemars(rename = "FailedPage")]
+pub struct FailedPage<O = Outcome> {
     /// The runs, in the order in which they failed.
-    pub fires: Vec<FailedFire>,
+    pub fires: Vec<FailedFire<O>>,
     /// The `page_token` of the next page; null on the last one.
     pub next_page_token: Option<String>,
     /// The groups whose runs are missing from this page.
@@ -191,7 +194,8 @@ pub struct FailedPage {
 
 /// A failed run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct FailedFire {
+#[schemars(rename = "FailedFire")]
+pub struct FailedFire<O = Outcome> {
     /// The task's id.
     pub task: String,
     /// The task's namespace.
@@ -201,7 +205,7 @@ pub struct FailedFire {
     pub target: Option<String>,
     /// How the run ended.
     #[serde(flatten)]
-    pub outcome: Outcome,
+    pub outcome: O,
 }
 
 /// Sends failed runs again: either those in `fires`, or those that match `since` and the other filters.
@@ -290,20 +294,20 @@ impl Attempt {
     }
 }
 
-impl Page for FirePage {
-    type Item = Fire;
+impl<O> Page for FirePage<O> {
+    type Item = Fire<O>;
 
     fn next_page_token(&self) -> Option<&str> {
         self.next_page_token.as_deref()
     }
 
-    fn into_items(self) -> Vec<Fire> {
+    fn into_items(self) -> Vec<Fire<O>> {
         self.fires
     }
 }
 
-impl Page for FailedPage {
-    type Item = FailedFire;
+impl<O> Page for FailedPage<O> {
+    type Item = FailedFire<O>;
 
     fn next_page_token(&self) -> Option<&str> {
         self.next_page_token.as_deref()
@@ -313,7 +317,7 @@ impl Page for FailedPage {
         &self.incomplete
     }
 
-    fn into_items(self) -> Vec<FailedFire> {
+    fn into_items(self) -> Vec<FailedFire<O>> {
         self.fires
     }
 }

@@ -234,6 +234,13 @@ impl FireId {
         Some(Self(number.to_be_bytes()))
     }
 
+    /// The id of a test call: it begins with [`crate::webhook::TEST_ID_PREFIX`].
+    #[must_use]
+    pub fn of_test(mut self) -> Self {
+        self.0[..8].copy_from_slice([[0x7e, 0x57]; 4].as_flattened());
+        self
+    }
+
     /// Derives the id from all parts that identify a fire. `beside` is `None` for a fire of the schedule. For any other
     /// fire it has the kind of trigger and a number.
     pub fn new(key: TaskKey, revision: u32, due_ms: u64, beside: Option<(u8, u32)>) -> Self {

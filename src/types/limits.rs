@@ -243,8 +243,22 @@ pub const REPORTS_PER_SECOND_MAX: u32 = 100;
 pub const REPORT_LATE_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1_000;
 /// Most origins in `public_url`, and in the header that lists them.
 pub const REPORT_ORIGINS_MAX: usize = 16;
-/// How long a new leader waits for the final report of a job whose timeout has passed, in milliseconds.
-pub const JOB_TAKEOVER_MS: u64 = 10_000;
+/// How long a new leader waits at least for a report of a job, in milliseconds.
+pub const JOB_TAKEOVER_MS: u64 = 30_000;
+/// After so much silence, a job without `heartbeat` that was told to stop counts as stopped, in milliseconds.
+pub const STOPPING_SILENCE_MS: u64 = 30_000;
+/// How long a job that was told to stop holds `overlap` and its flow at most, in milliseconds.
+pub const STOPPING_MS_MAX: u64 = 600_000;
+/// Executions of a task that are remembered although they hold nothing, to recognise their late reports.
+pub const EXECUTIONS_KEPT: usize = 8;
+/// Executions of a task that count for `overlap` and their flow after their job has ended.
+pub const HOLDERS_MAX: usize = 128;
+/// Maximum length of a report's `claimant`.
+pub const CLAIMANT_BYTES_MAX: usize = 64;
+/// Due times ahead that a task remembers as skipped or run early, through changes of its schedule and its calendar.
+pub const SPENT_DUES_MAX: usize = 366;
+/// Outcomes that a recurring task without `history` keeps however old they are.
+pub const HISTORY_FIRES_MIN: usize = 24;
 /// Ended jobs that a task remembers, to answer their late reports. Those of runs that are being retried may exceed it.
 pub const JOBS_ENDED_KEPT: usize = 16;
 /// Largest file of `xcron worker`, in bytes.

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::common::Consistency;
 use crate::explain::{Explanation, RenderedRequest, ScheduledRun, TaskDiff, TextLanguage};
+use crate::failures::TrackedOutcome;
 use crate::json::{Duration, Timestamp};
 use crate::task::{Definition, Outcome, Trigger};
 use crate::{flattened, named_enum};
@@ -53,7 +54,8 @@ pub use list::{CountQuery, Filter, Health, KindFilter, ListDetails, ListOrder, S
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(remote = "Self")]
 #[schemars(!remote)]
-pub struct Task {
+#[schemars(rename = "Task")]
+pub struct Task<O = Outcome> {
     /// The task's id, unique in its namespace.
     pub id: String,
     /// The task's namespace.
@@ -95,13 +97,14 @@ pub struct Task {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub running: Vec<crate::jobs::RunningJob>,
     /// The latest outcomes, oldest first.
-    pub outcomes: Vec<Outcome>,
+    pub outcomes: Vec<O>,
     /// With the parameter `describe`: the schedule in plain language, sentence by sentence. The wording may change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub schedule_text: Vec<String>,
 }
 
 flattened!(Task, definition);
+flattened!(Task<TrackedOutcome>, definition);
 
 named_enum! {
     /// `pending`: the task has runs left, or runs in progress. `finished`: every run has an outcome.
@@ -310,5 +313,23 @@ named_enum! {
         Yes = "yes",
         /// A request may have left, and may still arrive.
         Maybe = "maybe",
+    }
+}
+
+/// What is known of a deleted task until its id is free again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct TaskDeletion {
+    /// When it was deleted.
+    pub deleted_at: Timestamp,
+    /// Whether its callback came before the delete. Absent if release 0.1.0 has deleted it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fired: Option<Fired>,
+}
+
+impl TaskDeletion {
+    /// With all of its fields.
+    pub fn new(deleted_at: Timestamp, fired: Option<Fired>) -> Self {
+        Self { deleted_at, fired }
     }
 }

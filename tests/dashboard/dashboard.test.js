@@ -143,32 +143,27 @@ story("move it to 02:00 and see the diff", async ({ page, click, sees, link }) =
   await sees(".facts", "Runs daily at 02:00");
 });
 
-test("a new schedule names the retry that it cancels, and the run then says so", async () => {
+test("a new schedule names the run that it cancels, which stays open until it is resolved", async () => {
   const post = (path, body) => fetch(`${baseURL}/v1/tasks${path}`, { method: "POST", body: JSON.stringify(body) });
   const { callback } = await api("/v1/tasks/stock-sync");
-  await post("", { id: "audit", schedule: { cron: "0 1 * * *" }, callback, retry: { max_attempts: 1 } });
-  await post("/audit/run", {});
-  const page = await open("/tasks/audit");
-  await page.locator("section", { hasText: "The last run failed" }).getByRole("link", { name: "View run" }).click();
-  const retry = page.getByRole("button", { name: "Retry" });
-  await retry.waitFor();
-  const run = page.url();
-  // A running job keeps the retry queued.
-  const { url, completion } = (await api("/v1/tasks/clearing")).callback;
-  await fetch(`${baseURL}/v1/tasks/audit`, { method: "PATCH", body: JSON.stringify({ callback: { url, completion, sign_with: "ledger" } }) });
-  await post("/audit/run", {});
-  await until("the job runs", async () => (await api("/v1/tasks/audit")).running?.length);
-  await retry.click();
-  await page.locator("h1", { hasText: "Queued" }).waitFor();
-  await page.goto("/tasks/audit/edit");
+  const retry = { max_attempts: 3, initial_delay: "1h", max_delay: "1h" };
+  await post("", { id: "audit", schedule: { cron: "0 1 * * *", timezone: "UTC" }, callback, retry });
+  await post("/audit/backfill", { from: "2026-01-01T00:00:00Z", to: "2026-01-02T00:00:00Z" });
+  await until("the run waits for a retry", async () => (await api("/v1/tasks/audit")).retrying?.length);
+  const page = await open("/tasks/audit/edit");
   await page.getByLabel("Cron expression", { exact: true }).fill("0 2 * * *");
   await page.getByRole("button", { name: "Review changes" }).click();
-  assert.match(await page.locator("#cancelled").innerText(), /Run due .*Running.*Run due .*Queued.*manual retry/s);
+  assert.match(await page.locator("#review").innerText(), /cancels the open run due at 2026-01-01 01:00/);
   await page.getByRole("button", { name: "Save changes" }).click();
   await page.waitForURL(/done=edit/);
-  await page.goto(run);
-  assert.match(await page.locator("h1").innerText(), /Cancelled/);
-  assert.equal(await retry.count(), 0);
+  await page.getByRole("button", { name: "Run now" }).click();
+  await page.getByRole("link", { name: "Review and retry" }).click();
+  await page.locator("#retry").waitFor();
+  await page.getByRole("button", { name: "Resolve" }).click();
+  await page.getByLabel("Why does it need no retry?").fill("<b>done</b> by hand");
+  await page.locator("#question").getByRole("button", { name: "Resolve" }).click();
+  assert.match(await page.locator("#resolved").innerText(), /<b>done<\/b> by hand/);
+  assert.equal(await page.locator("#retry").count(), 0);
 });
 
 test("a rejected field has the focus and the reason", async () => {

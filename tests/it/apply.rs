@@ -205,7 +205,7 @@ fn a_plan_says_that_it_cancels_an_open_run() {
         "plan",
         &format!("tasks:{}", task("a", "{every: 2h}")),
         0,
-        "that this cancels: 1",
+        "This edit cancels the open run due at",
     );
 }
 

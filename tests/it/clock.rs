@@ -165,6 +165,38 @@ async fn due_times_from_a_wrong_clock_are_corrected() {
 }
 
 /// Days until the next due time of a task, by the machine's clock.
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_long_stop_only_the_latest_missed_run_is_sent() {
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let Some(clock) = WrongClock::new(&place, "after_a_long_stop_only_the_latest_missed_run_is_sent") else {
+        return;
+    };
+    let node = clock.before(place.node()).start().await;
+    let (address, mut client) = (node.address(), node.client());
+    client
+        .create(periodic(
+            "prices",
+            &format!("0 {} * * *", (wall_secs() / 3_600 + 7) % 24),
+            &sink.url("/ok"),
+            "{}",
+        ))
+        .await
+        .done();
+    client
+        .create(one_shot("order", wall_secs() + 8 * 3_600, &sink.url("/ok"), "{}"))
+        .await
+        .done();
+    assert!(node.terminate().await.status.success());
+    clock.set(3 * DAY_SECS);
+    let _node = clock.before(place.node()).listen(address).spawn();
+    let mut client = Client::new(address);
+    is_held(&mut client).await;
+    sink.wait_for("order", 1).await;
+    assert_eq!(accept(&mut client).await, StatusCode::OK);
+    let due_secs = sink.wait_for("prices", 1).await[0].due_ms / 1_000;
+    assert!(due_secs > wall_secs() + 2 * DAY_SECS.unsigned_abs());
+}
+
 async fn next_due_days(client: &mut Client, id: &str) -> i64 {
     let shown = client.show(id).await.done();
     let due: jiff::Timestamp = shown["next_due_at"]

@@ -23,6 +23,7 @@ mod deletes;
 mod delivery;
 mod dev;
 mod disk;
+mod failures;
 mod fields;
 mod firing;
 mod first_start;

@@ -46,7 +46,7 @@ async fn write(
         }
         Some(Body::Flow(limits)) => drop(client.put_flow(name, limits).await?),
         Some(Body::Channel(channel)) => drop(client.put_channel(name, channel).await?),
-        Some(Body::Alert(rule)) => drop(client.put_alert(name, rule).await?),
+        Some(Body::Alert(rule)) => drop(client.put_alert_rule(name, rule).await?),
         Some(Body::Task(task)) => {
             let put = put(client, name, task, revision.is_none())?;
             match revision {

@@ -63,7 +63,7 @@ pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) 
         alerts: items(
             "name",
             client
-                .list_alerts()
+                .list_alert_rules()
                 .await?
                 .alerts
                 .into_iter()

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::apply::document::{self, Mistake, Node, Value};
 use crate::exit::usage;
-use xcron_types::alerts::{AlertDefinition, ChannelDefinition};
+use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
 use xcron_types::flows::FlowLimits;
 use xcron_types::json::{Invalid, parse};
@@ -60,7 +60,7 @@ pub(super) enum Body {
     Calendar(CalendarDefinition),
     Flow(FlowLimits),
     Channel(ChannelDefinition),
-    Alert(AlertDefinition),
+    Alert(AlertRuleDefinition),
     Task(Box<NewTask>),
 }
 
@@ -357,7 +357,7 @@ pub(super) fn schema() -> serde_json::Value {
         calendars: Vec<CalendarDefinition>,
         flows: Vec<FlowLimits>,
         channels: Vec<ChannelDefinition>,
-        alerts: Vec<AlertDefinition>,
+        alerts: Vec<AlertRuleDefinition>,
     }
     let mut schema = SchemaSettings::draft07()
         .into_generator()

@@ -12,7 +12,7 @@ use xcron_client::{Client, Error, Request};
 use xcron_core::flow::Rate;
 use xcron_core::form::rule;
 use xcron_core::task::HIDDEN;
-use xcron_types::alerts::AlertDefinition;
+use xcron_types::alerts::AlertRuleDefinition;
 use xcron_types::explain::{Explanation, TaskDiff};
 use xcron_types::flows::FlowLimits;
 use xcron_types::json::diff::{FieldChange, changes};
@@ -276,9 +276,9 @@ impl Planner<'_> {
     async fn compare_alert(
         &self,
         name: &str,
-        definition: &AlertDefinition,
+        definition: &AlertRuleDefinition,
     ) -> Result<Option<Vec<FieldChange>>, Failure> {
-        let new = rule::show(&rule::read(definition.clone(), 0)?);
+        let new = rule::show_rule(&rule::read_rule(definition.clone(), 0)?);
         for channel in new.channels.iter().filter(|channel| !self.has(Kind::Channel, channel)) {
             if found(self.client.get_channel(channel).await)?.is_none() {
                 return Err(Failure::Wrong(
@@ -287,7 +287,7 @@ impl Planner<'_> {
                 ));
             }
         }
-        Ok(found(self.client.get_alert(name).await)?
+        Ok(found(self.client.get_alert_rule(name).await)?
             .map(|old| changes(&old.definition, &new))
             .transpose()?)
     }
@@ -465,6 +465,8 @@ impl Planner<'_> {
             } else {
                 runs::of_task(self.client, &step.name, old.as_ref(), new, self.options.now).await?
             };
+            // For an edit of a recurring task, the cluster names them in a note.
+            let old = old.filter(|old| new.is_none() || !old.definition.schedule.is_recurring());
             step.runs.cancelled = old.map_or(0, |old| old.running.len() + old.retrying.len());
             anyhow::Ok(())
         });

@@ -5,7 +5,7 @@ use crate::import::requests::send;
 use xcron_client::{Client, Request};
 use xcron_core::export::NamedLine;
 use xcron_core::form::{calendar, channel, rule};
-use xcron_types::alerts::{Alert, AlertDefinition, Channel, ChannelDefinition};
+use xcron_types::alerts::{AlertRule, AlertRuleDefinition, Channel, ChannelDefinition};
 use xcron_types::calendars::{Calendar, CalendarDefinition};
 use xcron_types::problem::Code;
 
@@ -22,12 +22,12 @@ pub(super) async fn import_channel(client: &Client, line: &NamedLine<ChannelDefi
     create(&line.namespace, get, put, is_same).await
 }
 
-pub(super) async fn import_alert(client: &Client, line: &NamedLine<AlertDefinition>) -> anyhow::Result<Outcome> {
-    let wanted = rule::read(line.definition.clone(), 0);
-    let is_same = |found: Alert| wanted.is_ok_and(|wanted| rule::show(&wanted) == found.definition);
+pub(super) async fn import_alert(client: &Client, line: &NamedLine<AlertRuleDefinition>) -> anyhow::Result<Outcome> {
+    let wanted = rule::read_rule(line.definition.clone(), 0);
+    let is_same = |found: AlertRule| wanted.is_ok_and(|wanted| rule::show_rule(&wanted) == found.definition);
     let (get, put) = (
-        client.get_alert(&line.name),
-        client.put_alert(&line.name, &line.definition),
+        client.get_alert_rule(&line.name),
+        client.put_alert_rule(&line.name, &line.definition),
     );
     create(&line.namespace, get, put, is_same).await
 }

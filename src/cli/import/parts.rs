@@ -8,7 +8,7 @@ use xcron_core::export::{
     FlowLine, LINE_V1, LimitLine, Loss, NamedLine, Overdue, PlannedTask, QuotaLine, ReadLine, plan,
 };
 use xcron_runtime::clock::Clock;
-use xcron_types::alerts::{AlertDefinition, ChannelDefinition};
+use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
 use xcron_types::text_file::BYTE_ORDER_MARK;
 
@@ -36,7 +36,7 @@ pub(super) struct Part {
     pub(super) flows: Vec<FlowLine>,
     pub(super) quotas: Vec<QuotaLine>,
     pub(super) channels: Vec<NamedLine<ChannelDefinition>>,
-    pub(super) alerts: Vec<NamedLine<AlertDefinition>>,
+    pub(super) alerts: Vec<NamedLine<AlertRuleDefinition>>,
     pub(super) calendars: Vec<NamedLine<CalendarDefinition>>,
     /// Each with its name for messages.
     pub(super) tasks: Vec<(String, PlannedTask)>,

@@ -17,7 +17,7 @@ use xcron_types::task::{Callback, Definition, NewTask, Schedule};
 use xcron_types::tasks::{BatchResult, PauseRequest, TaskRevision, TouchRequest};
 
 /// Single tasks of one part that are created at the same time.
-const SINGLE_AT_ONCE: usize = 8;
+pub(super) const SINGLE_AT_ONCE: usize = 8;
 /// How often a task is sent again that was not created for lack of a leader or of room, and the pause before that. Together
 /// longer than the restart of a node.
 const TRIES_MAX: usize = 40;
@@ -29,7 +29,7 @@ const NEVER: Timestamp = Timestamp::from_millis(32_503_680_000_000);
 const UNKNOWN_OUTCOME: &str = "the import may be incomplete; run it again";
 
 /// The name of a task, and whether it is there now.
-type Imported = (String, Result<(), Problem>);
+pub(super) type Imported = (String, Result<(), Problem>);
 
 /// Creates the tasks. Their results have no particular order.
 pub(super) async fn create_tasks(client: &Client, tasks: Vec<(String, PlannedTask)>) -> anyhow::Result<Vec<Imported>> {
@@ -259,7 +259,7 @@ fn create_request(client: &Client, task: &PlannedTask) -> Request<TaskRevision> 
     )
 }
 
-fn within<T>(task: &PlannedTask, request: Request<T>) -> Request<T> {
+pub(super) fn within<T>(task: &PlannedTask, request: Request<T>) -> Request<T> {
     request.param("namespace", &task.namespace)
 }
 

@@ -13,7 +13,11 @@ pub(super) fn reason(reason: &str, cause: Option<&str>) -> String {
 /// The start of what the last attempt got, on one line. The table escapes it.
 pub(super) fn excerpt(log: &[Attempt]) -> String {
     let summary = log.last().map(Attempt::summary).unwrap_or_default();
-    let line = summary.split_whitespace().collect::<Vec<_>>().join(" ");
+    // The path of a worker's log would leave no room for the error.
+    let lines = summary
+        .lines()
+        .map(|line| line.split_once("; log: ").map_or(line, |(start, _)| start));
+    let line = lines.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" ");
     match line.char_indices().nth(EXCERPT_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &line[..end]),
         None => line,

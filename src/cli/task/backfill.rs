@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::complain;
 use crate::exit::Exit;
 use crate::online::Api;
 use crate::output::Show;
@@ -28,6 +29,18 @@ impl Backfill {
     /// Repeats the request until the whole period is queued: the server takes a limited number of runs at a time.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let (id, mut from, to, mut runs) = (checked(&self.id)?, self.from, self.to, 0);
+        if api.refuse_curl().is_ok()
+            && let Ok(task) = api.lookup().get_task(id).await
+        {
+            let open = (task.running.iter().map(|run| run.due_at))
+                .chain(task.retrying.iter().map(|run| run.due_at))
+                .chain(task.queued.iter().map(|run| run.due_at));
+            if let Some(due) = open.filter(|due| (from..to).contains(due)).min() {
+                complain(&format!(
+                    "warning: the run due at {due} is still in progress, and this repeats it; 'xcron task cancel-run' stops either"
+                ));
+            }
+        }
         loop {
             let response = api.sdk().backfill(id, &BackfillRequest { from, to }).send().await;
             let response = match response.map_err(anyhow::Error::from) {

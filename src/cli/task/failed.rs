@@ -1,6 +1,6 @@
-//! `xcron task failed` and `redrive`: lists the failed runs of all tasks, and retries them.
+//! `xcron task failed`, `redrive` and `resolve`: lists the failed runs of all tasks, and retries or closes them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::exit::{CliError, Exit, usage};
 use crate::online::Api;
@@ -8,13 +8,16 @@ use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
 use crate::task::attempts::{block, excerpt};
 use crate::task::paging::{Items, require_all_groups};
+use crate::task::retry::only_open;
 use crate::task::schedule::look_up_zone;
 use crate::{complain, print};
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_types::common::Label;
+use xcron_types::failures::{ResolveRequest, TrackedOutcome};
 use xcron_types::fires::{FailedFilter, FailedFire, FailedVerdict, Fire, FireRef, RedriveRequest};
 use xcron_types::json::{Duration, Timestamp};
 use xcron_types::limits::LIST_TASKS_MAX;
+use xcron_types::task::Verdict;
 use xcron_types::text::escaped;
 
 #[derive(Debug, clap::Args)]
@@ -27,6 +30,9 @@ pub(super) struct Failed {
     /// Show the last attempt of each run with its response, error and job output
     #[arg(long)]
     responses: bool,
+    /// List all open failures: also runs that an edit has cancelled, and the count of those that are too old to retry
+    #[arg(long)]
+    open: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -58,7 +64,7 @@ const FAILED: Table<FailedFire> = Table {
     columns: &[
         Column::id("task", |run| run.task.clone()),
         Column::time("due", |run: &FailedFire| run.outcome.due_at.to_string()).minor(),
-        Column::text("reason", |run| run.outcome.reason.clone()),
+        Column::text("reason", reason),
         Column::text("attempts", |run: &FailedFire| run.outcome.attempts.to_string()).minor(),
         Column::time("failed", |run: &FailedFire| run.outcome.at.to_string()).minor(),
         Column::id("webhook-id", |run| optional(run.outcome.fire_id.as_ref())),
@@ -76,11 +82,14 @@ type Explained = (FailedFire, String);
 const WITH_RESPONSES: Table<Explained> = Table {
     columns: &[
         Column::id("task", |(run, _)| run.task.clone()),
-        Column::time("due", |(run, _): &Explained| run.outcome.due_at.to_string()).minor(),
-        Column::text("reason", |(run, _)| run.outcome.reason.clone()),
+        Column::time("due", |(run, _): &Explained| run.outcome.due_at.to_string()),
+        Column::text("reason", |(run, _)| reason(run)),
         Column::text("attempts", |(run, _): &Explained| run.outcome.attempts.to_string()).minor(),
         Column::time("failed", |(run, _): &Explained| run.outcome.at.to_string()).minor(),
-        Column::id("webhook-id", |(run, _)| optional(run.outcome.fire_id.as_ref())),
+        Column::id("webhook-id", |(run, _): &Explained| {
+            optional(run.outcome.fire_id.as_ref())
+        })
+        .minor(),
         Column::text("trigger", |(run, _): &Explained| run.outcome.trigger.to_string()).wide(),
         Column::text("revision", |(run, _): &Explained| run.outcome.revision.to_string()).wide(),
         Column::text("response", |(_, response)| response.clone()),
@@ -97,6 +106,14 @@ const REDRIVEN: Table<FireRef> = Table {
     id: |run| run.fire_id.clone(),
     if_empty: "no failed runs",
 };
+
+fn reason(FailedFire { outcome, .. }: &FailedFire) -> String {
+    if outcome.dues > 1 {
+        format!("{} and {} more", outcome.reason, outcome.dues - 1)
+    } else {
+        outcome.reason.clone()
+    }
+}
 
 pub(crate) fn since(text: &str) -> Result<Timestamp, &'static str> {
     match text.parse::<Duration>() {
@@ -122,7 +139,21 @@ impl Failed {
             label: Vec::from_iter(self.filter.label),
             target: self.filter.target,
         };
-        let mut runs = Items::read(api.sdk().list_failed(&filter), "fires", self.limit).await?;
+        let request = if self.open {
+            api.sdk().list_open_failures(&filter).decode_as()
+        } else {
+            api.sdk().list_failed(&filter)
+        };
+        let mut runs = Items::read(request, "fires", self.limit).await?;
+        if !self.open {
+            note_open(
+                api,
+                &filter,
+                |open| open.verdict != Verdict::Failed || open.attempts == 0,
+                "has an open failure that only --open lists",
+            )
+            .await;
+        }
         let mut zones = BTreeMap::new();
         for run in &mut runs.rows {
             let id = &run.value.task;
@@ -162,6 +193,26 @@ impl Failed {
     }
 }
 
+/// Names the tasks with such failures among the first open ones. An older node has no such list.
+async fn note_open(api: &Api, filter: &FailedFilter, is_meant: fn(&TrackedOutcome) -> bool, text: &str) {
+    if api.refuse_curl().is_err() {
+        return;
+    }
+    let fires = api
+        .lookup()
+        .list_open_failures(filter)
+        .await
+        .into_iter()
+        .flat_map(|page| page.fires);
+    for task in fires
+        .filter(|fire| is_meant(&fire.outcome))
+        .map(|fire| fire.task)
+        .collect::<BTreeSet<_>>()
+    {
+        complain(&format!("note: {task} {text}"));
+    }
+}
+
 /// The list of failed runs has no responses, so they come from each task's history. Without it the runs are still listed.
 async fn latest_runs(api: &Api, id: &str) -> Vec<Fire> {
     match api.sdk().list_fires(id).page_size(LIST_TASKS_MAX).await {
@@ -174,11 +225,30 @@ async fn latest_runs(api: &Api, id: &str) -> Vec<Fire> {
 }
 
 impl Redrive {
-    pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
+    /// With `note` it resolves the runs instead.
+    pub(super) async fn run(mut self, api: &Api, show: Show, note: Option<&str>) -> anyhow::Result<()> {
+        if let ([task], Some(_)) = (&self.run[..], note) {
+            self.run.extend(only_open(api, task, "resolve").await?.outcome.fire_id);
+        }
         if self.run.len() == 1 {
             return Err(usage(
                 "give the run's webhook-id after the task id, as 'xcron task failed' lists it, or use --since",
             ));
+        }
+        if note.is_none() && self.run.is_empty() {
+            let filter = FailedFilter {
+                verdict: None,
+                since: self.filter.since,
+                label: Vec::from_iter(self.filter.label.clone()),
+                target: self.filter.target.clone(),
+            };
+            note_open(
+                api,
+                &filter,
+                |open| open.in_doubt,
+                "has a job that may have done its work",
+            )
+            .await;
         }
         let single = <[String; 2]>::try_from(self.run).ok();
         let mut request = RedriveRequest {
@@ -191,14 +261,23 @@ impl Redrive {
         };
         let (mut redriven, mut refused, mut missing_groups) = (Vec::new(), 0, 0);
         loop {
-            let response = api.sdk().redrive(&request).send().await?;
-            let page = response.value;
+            let (page, body) = if let Some(note) = note {
+                let response = api
+                    .sdk()
+                    .resolve_fires(&ResolveRequest::new(request.clone(), note))
+                    .send()
+                    .await?;
+                (response.value, response.body)
+            } else {
+                let response = api.sdk().redrive(&request).send().await?;
+                (response.value.into(), response.body)
+            };
             for run in &page.refused {
                 complain(&escaped(&format!("{}: {}", run.fire.task, run.detail)));
             }
             refused += page.refused.len();
             missing_groups += page.incomplete.len();
-            redriven.extend(rows(&response.body, "fires")?);
+            redriven.extend(rows(&body, "fires")?);
             request.page_token = page.next_page_token;
             if request.page_token.is_none() {
                 break;
@@ -206,7 +285,14 @@ impl Redrive {
         }
         show.table(&redriven, &REDRIVEN)?;
         if refused > 0 {
-            return Err(CliError::new(Exit::Conflict, format!("{refused} runs could not be redriven")).into());
+            return Err(CliError::new(
+                Exit::Conflict,
+                format!(
+                    "{refused} runs could not be {}",
+                    note.map_or("redriven", |_| "resolved")
+                ),
+            )
+            .into());
         }
         require_all_groups(missing_groups)
     }

@@ -63,9 +63,14 @@ impl ArmingFlags {
 }
 
 /// Deletes each task. The verdict goes to standard error unless the output is a terminal, because scripts read `deleted ID`.
-pub(super) async fn delete(api: &Api, show: Show, ids: &[String]) -> anyhow::Result<()> {
+pub(super) async fn delete(api: &Api, show: Show, ids: &[String], if_unsent: bool) -> anyhow::Result<()> {
     let delete = async |id: &str| {
-        let response = api.sdk().delete_task(id).send().await?;
+        let request = if if_unsent {
+            api.sdk().delete_task_if_unsent(id)
+        } else {
+            api.sdk().delete_task(id)
+        };
+        let response = request.send().await?;
         let verdict = match response.value.fired {
             Some(Fired::No) => "its callback was not sent, and never will be",
             Some(Fired::Yes) => "its callback had already been sent",

@@ -7,6 +7,7 @@ use crate::output::Show;
 use crate::task::definition::{DefinitionFlags, Reset};
 use crate::task::ids::checked;
 use crate::task::{body, written};
+use xcron_types::failures::OpenRuns;
 use xcron_types::json::{Patch, RawJson, is_default};
 use xcron_types::task::{DefinitionPatch, Schedule, Verdict};
 use xcron_types::tasks::Task;
@@ -31,6 +32,9 @@ pub(super) struct Update {
     /// Reset an option to its default; `any` lets --cron replace all entries of a combined schedule; can be repeated
     #[arg(long, value_name = "OPTION")]
     pub(super) reset: Vec<Reset>,
+    /// keep or cancel all open runs of a recurring task [default: a new schedule cancels those whose due time it lacks, but no job]
+    #[arg(long, value_name = "CHOICE")]
+    open_runs: Option<OpenRuns>,
     /// Only check the update, and show the next runs
     #[arg(long)]
     dry_run: bool,
@@ -61,6 +65,9 @@ impl Update {
         let mut request = api.sdk().update_task(id, &patch);
         if let Some(revision) = revision {
             request = request.if_match(revision);
+        }
+        if let Some(choice) = self.open_runs {
+            request = request.param("open_runs", choice);
         }
         if self.dry_run {
             return written::dry_run(show, request).await;

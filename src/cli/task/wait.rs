@@ -49,10 +49,17 @@ pub(super) async fn run(api: &Api, show: Show, ids: &[String]) -> anyhow::Result
         .next(format!("'xcron task history {id}' shows its outcome"))
     })?;
     complain(&format!("started run {} of {id}", started.fire_id));
+    follow(&client, show, id, (&started, Trigger::Manual)).await
+}
+
+/// A run, and what has started it.
+type Followed<'a> = (&'a StartedRun, Trigger);
+
+pub(super) async fn follow(client: &Client, show: Show, id: &str, started: Followed<'_>) -> anyhow::Result<()> {
     let (mut pause, mut shown) = (POLL_INTERVAL.0, String::new());
     loop {
-        let lost = || format!("the result of run {} is unknown", started.fire_id);
-        match look_patiently(&client, id, &started).await.with_context(lost)? {
+        let lost = || format!("the result of run {} is unknown", started.0.fire_id);
+        match look_patiently(client, id, started).await.with_context(lost)? {
             Look::Ended(run) => return conclude(show, id, &run),
             Look::Open(state) if state != shown => {
                 complain(&escaped(&state));
@@ -65,7 +72,7 @@ pub(super) async fn run(api: &Api, show: Show, ids: &[String]) -> anyhow::Result
     }
 }
 
-async fn look_patiently(client: &Client, id: &str, started: &StartedRun) -> anyhow::Result<Look> {
+async fn look_patiently(client: &Client, id: &str, started: Followed<'_>) -> anyhow::Result<Look> {
     let mut failure = None;
     let looking = async {
         loop {
@@ -85,21 +92,20 @@ async fn look_patiently(client: &Client, id: &str, started: &StartedRun) -> anyh
     result.unwrap_or_else(|elapsed| Err(failure.unwrap_or_else(|| elapsed.into())))
 }
 
-async fn look(client: &Client, id: &str, started: &StartedRun) -> anyhow::Result<Look> {
+async fn look(client: &Client, id: &str, (started, trigger): Followed<'_>) -> anyhow::Result<Look> {
     let task = match client.get_task(id).await {
         Err(error) if error.code() == Some(&Code::TaskNotFound) => {
             return Err(CliError::new(Exit::NotFound, "the task was deleted, which cancels its open runs").into());
         }
         task => task?,
     };
-    let state = state(&task, started);
-    let is_own =
-        |outcome: &Outcome| outcome.trigger == Trigger::Manual && outcome.fire_id.as_ref() == Some(&started.fire_id);
-    if let Some(state) = state.filter(|_| !task.outcomes.iter().any(is_own)) {
+    let state = state(&task, (started, trigger));
+    let is_own = |outcome: &Outcome| outcome.trigger == trigger && outcome.fire_id.as_ref() == Some(&started.fire_id);
+    if let Some(state) = state.filter(|_| trigger == Trigger::Redrive || !task.outcomes.iter().any(is_own)) {
         return Ok(Look::Open(state));
     }
     // A run without an attempt has no id, and one that waited through an update has another.
-    let is_alike = |outcome: &Outcome| outcome.trigger == Trigger::Manual && outcome.due_at == started.due_at;
+    let is_alike = |outcome: &Outcome| outcome.trigger == trigger && outcome.due_at == started.due_at;
     let (mut history, mut alike) = (client.list_fires(id).items(), None);
     while let Some(run) = history.try_next().await? {
         if is_own(&run.outcome) {
@@ -118,7 +124,7 @@ async fn look(client: &Client, id: &str, started: &StartedRun) -> anyhow::Result
 }
 
 /// What the run is doing, if it has no outcome yet.
-fn state(task: &Task, started: &StartedRun) -> Option<String> {
+fn state(task: &Task, (started, trigger): Followed<'_>) -> Option<String> {
     // Runs outside the schedule have the number 0.
     let is_own = |due_at, run| due_at == started.due_at && run == 0;
     let running = task.running.iter().filter(|job| is_own(job.due_at, job.run));
@@ -138,7 +144,7 @@ fn state(task: &Task, started: &StartedRun) -> Option<String> {
         ));
     }
     let is_claimed = task.claimed.iter().any(|run| is_own(run.due_at, run.run));
-    let is_queued = (task.queued.iter()).any(|run| run.due_at == started.due_at && run.trigger == Trigger::Manual);
+    let is_queued = (task.queued.iter()).any(|run| run.due_at == started.due_at && run.trigger == trigger);
     (is_claimed || is_queued).then(|| "waiting for the receiver".to_owned())
 }
 

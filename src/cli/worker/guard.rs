@@ -219,7 +219,7 @@ impl Family {
         self.is_gone = loop {
             match wait(WaitOptions::NOHANG) {
                 Ok(Some((pid, status))) if pid == self.command && self.status.is_none() => {
-                    self.status = Some(status.as_raw())
+                    self.status = Some(status.as_raw());
                 }
                 Ok(Some(_)) => {}
                 Ok(None) => break false,

@@ -41,6 +41,7 @@ async fn call_all(client: &Client) {
         backfill("X", &BackfillRequest { from, to }) explain_task("X", &any()) list_fires("X") preview_schedule(&any())
         list_tasks(&any()) batch(&[]) bulk(&BulkRequest::new(Filter::default(), BulkAction::Run))
         list_operations() get_operation("X") cancel_operation("X") list_failed(&any()) redrive(&any()) forecast()
+        resolve_fires(&any()) get_request("X", None) get_deletion("X") position_task("X", &any()) raise_generations()
         list_runs(&any()) stats(&any()) count_tasks(&any()) test_callback(&any()) list_alert_messages("X")
         list_calendars() get_calendar("X") put_calendar("X", &any()) delete_calendar("X") clock()
         list_flows() get_flow("X") put_flow("X", &any()) pause_flow("X", &any()) resume_flow("X")

@@ -141,6 +141,8 @@ fn outcomes(state: &old::State) -> Vec<Outcome> {
             },
             is_sent: old.attempts > 0,
             at_ms: old.at_ms,
+            edits: 0,
+            has_reported_doubt: false,
         }));
     }
     outcomes.reverse();

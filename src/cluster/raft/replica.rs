@@ -127,6 +127,13 @@ impl Replica {
         self.raft.raft_log.committed.min(self.raft.raft_log.persisted)
     }
 
+    /// Makes the group claim its term once more.
+    pub(super) fn announce_term(&self) {
+        if let Some(led_term) = &self.led_term {
+            led_term.send_modify(|_| {});
+        }
+    }
+
     fn is_stopped(&self) -> bool {
         self.led_term.is_none()
     }

@@ -100,6 +100,19 @@ impl Group {
             Err(_term_ended) => Ok(()),
         }
     }
+
+    /// Begins a new leadership on this node, at a moment without callbacks in flight, which it would have to repeat.
+    pub(crate) async fn lead_anew(&self, drain_timeout: Duration) -> Result<(), ChangeError> {
+        let _pause = PauseGuard::begin(self);
+        let drained = tokio::time::timeout(drain_timeout, self.0.fires.none()).await;
+        drained.map_err(|_| in_flight())?;
+        let mut leadership = self.leadership();
+        let old = *leadership.borrow();
+        self.with(|replica| replica.announce_term());
+        let renewed = leadership.wait_for(|lead| lead.is_some() && *lead != old);
+        drop(tokio::time::timeout(drain_timeout, renewed).await);
+        Ok(())
+    }
 }
 
 fn in_flight() -> ChangeError {

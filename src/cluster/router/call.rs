@@ -14,7 +14,7 @@ use futures_util::{StreamExt, stream};
 use crate::net::{CallError, Service};
 use crate::peer::{BoxFuture, Call};
 use crate::raft::Groups;
-use crate::router::details::History;
+use crate::router::details::{DeletedAt, History};
 use crate::router::refusal::Refusal;
 use crate::router::replica::OLDER_RELEASE;
 use crate::router::wire::{self, GroupCall, GroupReply};
@@ -433,6 +433,10 @@ impl Tasks for Router {
 
     fn unreachable(&self, id: TaskId, flow: Target) -> BoxFuture<'_, Option<(u64, Reason)>> {
         Box::pin(self.unreachable(id, flow))
+    }
+
+    fn deletion(&self, id: TaskId) -> BoxFuture<'_, CallResult<Option<DeletedAt>>> {
+        Box::pin(self.deletion(id))
     }
 
     fn group_count(&self) -> u16 {

@@ -9,9 +9,13 @@ use xcron_core::task::job::LongJob;
 use xcron_core::task::{AttemptDetail, AttemptKey, AttemptRecord, FireKey, LiveFire, StoredReport, TaskState};
 use xcron_types::id::TaskId;
 use xcron_types::limits::{HISTORY_DETAIL_BYTES_MAX, HISTORY_PAGE_OUTCOMES};
+use xcron_types::tasks::Fired;
 
 /// The `before` of the first page.
 pub const NEWEST: u64 = u64::MAX;
+
+/// When a task was deleted, in milliseconds since the Unix epoch, and what the delete has found.
+pub type DeletedAt = (u64, Option<Fired>);
 
 /// Sent between nodes: append-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +27,7 @@ pub(super) enum DetailsCall {
     },
     /// Whether the task's leader has failed to connect to this flow's target in advance.
     Unreachable(TaskId, Target),
+    Deletion(TaskId),
 }
 
 /// Sent between nodes: append-only.
@@ -32,13 +37,15 @@ pub(super) enum DetailsReply {
     History(Option<Box<History>>),
     /// When, in milliseconds since the Unix epoch, and why.
     Unreachable(Option<(u64, Reason)>),
+    /// `None` unless the task is deleted.
+    Deletion(Option<DeletedAt>),
 }
 
 impl DetailsCall {
     /// Whether a missing response leaves the result unknown.
     pub(super) fn is_write(&self) -> bool {
         match self {
-            Self::History { .. } | Self::Unreachable(..) => false,
+            Self::History { .. } | Self::Unreachable(..) | Self::Deletion(_) => false,
         }
     }
 }
@@ -138,7 +145,7 @@ fn open_fires(state: &TaskState) -> Vec<OpenFire> {
         };
         OpenFire {
             live: *live,
-            revision: state.jobs.get(live.fire).map_or(state.revision, |job| job.revision),
+            revision: state.id_revision(live.fire),
             attempts: state.attempts.iter().filter(is_own).copied().collect(),
         }
     };

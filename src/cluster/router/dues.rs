@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::router::refusal::Refusal;
 use xcron_core::apply::TimerKind;
+use xcron_core::origin::origin_text;
 use xcron_core::target::Target;
 use xcron_core::task::{Outcome, TaskView};
 use xcron_storage::store::{GroupStore, Scanned};
@@ -53,6 +54,22 @@ pub struct FailedFire {
     pub target: Target,
     /// The same as text.
     pub origin: Option<String>,
+    /// Its redrive has no outcome yet.
+    pub is_redriven: bool,
+}
+
+impl FailedFire {
+    /// The open failures of a task, oldest first.
+    pub fn all_of(TaskView { task, state }: &TaskView) -> impl Iterator<Item = Self> {
+        state.listed_failures().map(|outcome| Self {
+            is_redriven: state.tracking.redriven.contains(outcome),
+            task: task.id.clone(),
+            outcome: *outcome,
+            labels: state.extract.labels.clone(),
+            target: state.target,
+            origin: origin_text(&task.definition.callback.url),
+        })
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -57,7 +57,7 @@ pub(super) fn fires_of(
     before: u64,
     limit: usize,
 ) -> Result<Fires, Refusal> {
-    let limit_of = state.extract.history;
+    let (limit_of, least) = (state.extract.history, state.history_min() as u64);
     let size = HISTORY_PAGE_OUTCOMES as u64;
     let (first, stored) = (u64::from(state.pages.first) * size, u64::from(state.pages.end) * size);
     let newest = HistoryPage {
@@ -86,7 +86,7 @@ pub(super) fn fires_of(
             .take(usize::try_from(end - start).unwrap_or(usize::MAX));
         end = start;
         for (at, outcome) in older.enumerate().collect::<Vec<_>>().into_iter().rev() {
-            if start + (at as u64) < first || is_old(outcome) {
+            if start + (at as u64) < first || (is_old(outcome) && start + (at as u64) + least < total) {
                 return Ok(Fires { fires, next: None });
             }
             if fires.len() == limit {
@@ -139,6 +139,8 @@ mod tests {
             reason: Reason::Http(503),
             is_sent: true,
             at_ms,
+            edits: 0,
+            has_reported_doubt: false,
         };
         let attempt = |at_ms| AttemptRecord {
             log_index: 0,

@@ -5,19 +5,35 @@ use serde::{Deserialize, Serialize};
 
 use crate::peer::BoxFuture;
 use crate::raft::Group;
-use crate::router::CallResult;
+use crate::router::{CallResult, Failed};
 use xcron_core::job::JobDefaults;
 use xcron_core::op::job::{JobOp, JobTicket};
+use xcron_core::op::tracking::ReportSender;
 use xcron_core::reason::Reason;
 use xcron_core::target::Target;
 use xcron_core::task::{StoredReport, Task};
-use xcron_types::id::{FireId, TaskId};
-use xcron_types::jobs::ReportResponse;
+use xcron_types::id::{FireId, GroupId, TaskId};
+use xcron_types::jobs::{ClaimResponse, ReportResponse};
 
 /// The long jobs of the cluster. After a success the change is durable.
 pub trait JobCalls: Send + Sync + 'static {
     /// Does what a report asks for. The leader sets its time. Repeating it is safe.
     fn report(&self, ticket: JobTicket, report: StoredReport) -> BoxFuture<'_, CallResult<ReportResponse>>;
+
+    /// The same with a claim. `None`: nothing was done, because the cluster cannot take claims or doubts yet.
+    fn report_by(
+        &self,
+        _sender: ReportSender,
+        _ticket: JobTicket,
+        _report: StoredReport,
+    ) -> BoxFuture<'_, CallResult<Option<ClaimResponse>>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// Gives every group a leadership with at least this generation.
+    fn raise_generations(&self, _least: u64) -> BoxFuture<'_, CallResult<()>> {
+        Box::pin(async { Err(Failed::Unknown) })
+    }
 
     /// Cancels runs of a task. Returns the task's revision, or `None` if there is no such run.
     fn cancel(&self, request: CancelRuns) -> BoxFuture<'_, CallResult<Option<u32>>>;
@@ -73,20 +89,33 @@ pub struct CancelRuns {
 pub(super) enum JobsCall {
     Report(Box<(JobTicket, StoredReport)>),
     Cancel(Box<CancelRuns>),
+    ReportBy(ReportSender, Box<(JobTicket, StoredReport)>),
+    RaiseGeneration(GroupId, u64),
 }
 
 /// Sent between nodes: append-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum JobsReply {
-    Reported { cancel: bool, late: bool },
+    Reported {
+        cancel: bool,
+        late: bool,
+    },
     Cancelled(Option<u32>),
+    /// To the winner of a claim.
+    Fenced {
+        late: bool,
+        fence: u64,
+    },
+    /// The group cannot take claims or doubts yet.
+    Untracked,
+    Raised,
 }
 
 impl JobsCall {
     /// Whether a missing response leaves the result unknown.
     pub(super) fn is_write(&self) -> bool {
         match self {
-            Self::Report(_) | Self::Cancel(_) => true,
+            Self::Report(_) | Self::Cancel(_) | Self::ReportBy(..) | Self::RaiseGeneration(..) => true,
         }
     }
 }

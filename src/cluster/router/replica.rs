@@ -24,6 +24,7 @@ use crate::router::refusal::Refusal;
 use crate::router::wire::{self, GroupCall, GroupReply};
 use xcron_core::apply::View;
 use xcron_core::intent::{Decision, Moment, Request, Undecided, Written, decide_unread};
+use xcron_core::op::tracking::TrackingOp;
 use xcron_core::op::{self, EncodedOps, LifecycleOp, Op, Reply};
 use xcron_core::release::reads_all;
 use xcron_core::schedule::steps;
@@ -218,6 +219,9 @@ impl Replicas {
             let (decided, bar) = if let Some(decision) = unread.take() {
                 (Ok(decision), None)
             } else {
+                if self.0.hints.must_start_tracking(&group) {
+                    Box::pin(self.start_tracking(&group)).await?;
+                }
                 let mut bars = Box::pin(self.bar(&group, &[(key, request)], |_| true, &mut waits_until)).await;
                 let decided = Box::pin(self.decide(&group, request, bars.sends(0))).await?;
                 // A delete that is refused must not hold up the fire while it waits for the barrier.
@@ -296,7 +300,7 @@ impl Replicas {
         if !adds
             && matches!(
                 op.bare(),
-                Op::Replace(_) | Op::ReplaceDelayed(..) | Op::Lifecycle(LifecycleOp::Rearm(_))
+                Op::Replace(_) | Op::ReplaceDelayed(..) | Op::ChangeSchedule(..) | Op::Lifecycle(LifecycleOp::Rearm(_))
             )
         {
             let state = group.store().state(request.id.key())?;
@@ -306,6 +310,13 @@ impl Replicas {
             self.quotas().take(namespace).map_err(Refusal::Quota)?;
         }
         Ok(())
+    }
+
+    /// A write must not come before the leader's own loop has done this.
+    async fn start_tracking(&self, group: &Group) -> Result<(), Refusal> {
+        self.propose(group, &Op::Tracking(Box::new(TrackingOp::Start)))
+            .await
+            .map(drop)
     }
 
     async fn propose(&self, group: &Group, op: &Op<'_>) -> Result<Reply, Refusal> {

@@ -12,7 +12,6 @@ use crate::router::wire::{GroupCall, GroupReply};
 use crate::router::{DueCursor, Failed, FailedFire, Failures, Missing, NotDone, Outlook, Upcoming};
 use xcron_core::flow::flow_key_of;
 use xcron_core::forecast::TargetForecast;
-use xcron_core::origin::origin_text;
 use xcron_core::release::Feature;
 use xcron_core::task::TaskView;
 use xcron_types::id::{GroupId, Namespace, TaskKey};
@@ -105,17 +104,8 @@ impl Router {
         let all = self.listed(span, from).await;
         let mut fires = Vec::new();
         for place in &all.places {
-            let Some(TaskView { task, state }) = all.found.get(&place.key) else {
-                continue;
-            };
-            let failed = state.failed.iter().filter(|outcome| outcome.at_ms == place.at_ms);
-            fires.extend(failed.map(|outcome| FailedFire {
-                task: task.id.clone(),
-                outcome: *outcome,
-                labels: state.extract.labels.clone(),
-                target: state.target,
-                origin: origin_text(&task.definition.callback.url),
-            }));
+            let failed = all.found.get(&place.key).into_iter().flat_map(FailedFire::all_of);
+            fires.extend(failed.filter(|fire| fire.outcome.at_ms == place.at_ms));
         }
         Failures {
             fires,

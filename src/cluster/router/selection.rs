@@ -219,7 +219,7 @@ impl PlacesOf {
                     let fires = timers.filter(|(_, entry)| entry.kind == TimerKind::Fire);
                     places.extend(fires.map(|(at_ms, _)| place(at_ms)));
                 }
-                Timeline::Failures => places.extend(state.failed.iter().map(|outcome| place(outcome.at_ms))),
+                Timeline::Failures => places.extend(state.listed_failures().map(|outcome| place(outcome.at_ms))),
             }
         }
         places.retain(|place| *place >= from && place.at_ms < self.before_ms);

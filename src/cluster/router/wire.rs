@@ -220,6 +220,8 @@ impl GroupCall {
             Self::ForecastOf(..) | Self::PageOf(_) | Self::PlacesOf(_) => Feature::NamespaceLists,
             Self::Details(DetailsCall::History { .. } | DetailsCall::Unreachable(..)) => Feature::Responses,
             Self::Jobs(JobsCall::Report(_) | JobsCall::Cancel(_)) => Feature::Jobs,
+            Self::Jobs(JobsCall::ReportBy(..) | JobsCall::RaiseGeneration(..))
+            | Self::Details(DetailsCall::Deletion(_)) => Feature::Tracking,
             Self::Runs(RunsCall::List(..) | RunsCall::Count(..)) => Feature::Runs,
             Self::Alerts(AlertsCall::Propose(_, op)) => op.feature(),
             Self::Alerts(AlertsCall::Deliveries(_) | AlertsCall::Messages { .. }) => Feature::Alerts,

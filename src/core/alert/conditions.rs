@@ -5,7 +5,9 @@
 use crate::alert::message::EventKind;
 use crate::reason::Reason;
 use crate::rule::Conditions;
-use crate::task::{FireKey, Lasting, Life, Outcome, Phase, TaskState, Trigger, Verdict};
+use crate::task::{
+    Definition, FireKey, Lasting, Life, MisfirePolicy, Outcome, Overlap, Phase, TaskState, Trigger, Verdict,
+};
 use xcron_types::limits::ALERT_DURATION_MS_MIN;
 
 /// Something that a rule reports.
@@ -41,7 +43,7 @@ pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
         _ if outcome.fire.trigger == Trigger::Result => true,
         _ if !state.alerted.is_empty() => false,
         Verdict::Delivered => is_prompt(),
-        Verdict::Cancelled => state.life == Life::Deleted || !state.is_recurring(),
+        Verdict::Cancelled => state.life == Life::Deleted || !(state.is_recurring() || is_lost(state, outcome)),
         Verdict::Failed | Verdict::Skipped => false,
     }
 }
@@ -63,11 +65,11 @@ pub fn at_outcome(
         Verdict::Failed => (when.failed_after)
             .filter(|after| state.consecutive_failures() >= *after)
             .map(|_| EventKind::Failed),
-        Verdict::Skipped => (when.skipped && !is_requested(outcome)).then_some(EventKind::Skipped),
+        Verdict::Skipped if when.skipped => (!is_requested(outcome)).then_some(EventKind::Skipped),
         Verdict::Delivered => {
             ((reported.is_some() || !found.is_empty()) && !is_other_overdue()).then_some(EventKind::Recovered)
         }
-        Verdict::Cancelled => None,
+        Verdict::Skipped | Verdict::Cancelled => (when.lost && is_lost(state, outcome)).then_some(EventKind::Lost),
     };
     found.extend(kind.map(Finding::at_once));
     found
@@ -134,6 +136,24 @@ fn is_news(when: &Conditions, reported: &[Lasting], (overdue, elapsed_ms): (Last
 /// Whether a client has asked for this skip, by a pause or by `skip-next`.
 fn is_requested(outcome: &Outcome) -> bool {
     matches!(outcome.reason, Reason::Paused | Reason::Asked)
+}
+
+/// Whether a run was skipped or cancelled without a request for that. See also [`is_by_policy`].
+fn is_lost(state: &TaskState, outcome: &Outcome) -> bool {
+    match outcome.reason {
+        Reason::Misfire | Reason::Grace | Reason::Overlap | Reason::Unknown => true,
+        Reason::Updated => state.failed.contains(outcome),
+        _ => false,
+    }
+}
+
+/// Whether the task's own policy asks for this skip.
+pub(crate) fn is_by_policy(outcome: &Outcome, definition: &Definition) -> bool {
+    match outcome.reason {
+        Reason::Misfire | Reason::Grace => definition.misfire.policy == MisfirePolicy::Skip,
+        Reason::Overlap => definition.overlap == Overlap::Skip,
+        _ => false,
+    }
 }
 
 /// The outcomes in the state, newest first, without notifications.

@@ -3,7 +3,7 @@
 //! Replicas store the result, so it must not depend on a library's version: URLs are cut as text.
 
 use crate::alert::conditions::Finding;
-use crate::alert::message::{AlertEvent, EventRun};
+use crate::alert::message::{AlertEvent, EventKind, EventRun};
 use crate::task::{AttemptDetail, Task, TaskState};
 use xcron_types::limits::{ALERT_EXCERPT_BYTES_MAX, ALERT_TARGET_BYTES_MAX};
 
@@ -23,6 +23,12 @@ pub fn describe(finding: Finding, at_ms: u64, task: &Task, state: &TaskState, ru
         consecutive_failures: state.consecutive_failures(),
         elapsed_ms: finding.elapsed_ms,
         excerpt: String::new(),
+        open_failures: if finding.kind == EventKind::Recovered {
+            state.open_failures().try_into().unwrap_or(u16::MAX)
+        } else {
+            0
+        },
+        is_prominent: state.is_recurring() || task.definition.callback.completion().is_some(),
     }
 }
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::reason::Reason;
 use crate::task::FireKey;
+use crate::widened;
 use xcron_types::id::FireId;
 use xcron_types::limits::{ALERT_COUNTS_MAX, ALERT_SAMPLES_MAX};
 
@@ -24,6 +25,8 @@ pub enum EventKind {
     Recovered,
     /// The calendar of the task is near or past `valid_until`. Every rule reports it.
     CalendarExpires,
+    /// A run was skipped or cancelled although nobody asked for that.
+    Lost,
 }
 
 impl EventKind {
@@ -33,6 +36,7 @@ impl EventKind {
             Self::Failed => "failed",
             Self::Skipped => "skipped",
             Self::Late => "late",
+            Self::Lost => "lost",
             Self::RunningTooLong => "running_longer_than",
             Self::NoSuccess => "no_success_for",
             Self::Recovered => "recovered",
@@ -54,6 +58,7 @@ pub struct EventRun {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredEvent", into = "StoredEvent")]
 pub struct AlertEvent {
     pub kind: EventKind,
     /// When it happened, in milliseconds since the Unix epoch.
@@ -73,6 +78,63 @@ pub struct AlertEvent {
     pub elapsed_ms: Option<u64>,
     /// The start of the response, the error, or a job's message and the end of its output. At most `ALERT_EXCERPT_BYTES_MAX`.
     pub excerpt: String,
+    /// The failures of the task that are open. Only a recovery counts them.
+    pub open_failures: u16,
+    /// The task is recurring, or has long jobs. A digest names it before plain one-shots.
+    pub is_prominent: bool,
+}
+
+/// Release 0.2.0 has a `u32` for the widened number of failures.
+type StoredEvent = (
+    EventKind,
+    u64,
+    String,
+    Option<String>,
+    String,
+    Option<EventRun>,
+    u64,
+    u64,
+    Option<u64>,
+    String,
+);
+
+impl From<AlertEvent> for StoredEvent {
+    fn from(own: AlertEvent) -> Self {
+        let added = u32::from(own.open_failures) << 1 | u32::from(own.is_prominent);
+        let failures = widened::join(own.consecutive_failures, added);
+        (
+            own.kind,
+            own.at_ms,
+            own.task,
+            own.timezone,
+            own.target,
+            own.run,
+            own.count,
+            failures,
+            own.elapsed_ms,
+            own.excerpt,
+        )
+    }
+}
+
+impl From<StoredEvent> for AlertEvent {
+    fn from((kind, at_ms, task, timezone, target, run, count, failures, elapsed_ms, excerpt): StoredEvent) -> Self {
+        let (consecutive_failures, added) = widened::split(failures);
+        Self {
+            kind,
+            at_ms,
+            task,
+            timezone,
+            target,
+            run,
+            count,
+            consecutive_failures,
+            elapsed_ms,
+            excerpt,
+            open_failures: (added >> 1).try_into().unwrap_or(u16::MAX),
+            is_prominent: added & 1 != 0,
+        }
+    }
 }
 
 /// What events are counted by.
@@ -144,6 +206,7 @@ impl EventDigest {
         self.last_ms = self.last_ms.max(later.last_ms);
         for event in later.samples {
             self.samples.push(event);
+            self.samples.sort_by_key(|sample| !sample.is_prominent);
             if self.samples.len() > ALERT_SAMPLES_MAX {
                 self.samples.remove(least_telling(&self.samples));
             }
@@ -164,7 +227,7 @@ impl EventDigest {
 }
 
 /// The sample to drop. One that a later event of its task and kind repeats goes first, so that a task's latest event stays. Otherwise
-/// it is the newest of the most frequent kind, so that failures do not crowd out a recovery.
+/// it is the newest of the most frequent kind, so that failures do not crowd out a recovery. Prominent tasks go last.
 fn least_telling(samples: &[AlertEvent]) -> usize {
     let is_repeated = |index: &usize| {
         let (event, later) = (&samples[*index], &samples[index + 1..]);
@@ -179,7 +242,9 @@ fn least_telling(samples: &[AlertEvent]) -> usize {
             .count()
     };
     let indexes = || 0..samples.len();
-    let found = indexes().find(is_repeated).or_else(|| indexes().max_by_key(frequency));
+    let found = indexes()
+        .find(is_repeated)
+        .or_else(|| indexes().max_by_key(|index| (!samples[*index].is_prominent, frequency(index))));
     found.unwrap_or_default()
 }
 
@@ -200,5 +265,32 @@ impl AlertMessage {
     /// Whether it only tests a channel. It then has no events and no rule.
     pub fn is_test(&self) -> bool {
         self.events.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recurring_task_is_named_first_among_any_number_of_one_shots() {
+        let mut digest = EventDigest::default();
+        for number in 0..60 {
+            let failures = widened::join(1, u32::from(number == 30));
+            let stored = (
+                EventKind::Failed,
+                0,
+                format!("t{number}"),
+                None,
+                String::new(),
+                None,
+                1,
+                failures,
+                None,
+                String::new(),
+            );
+            digest.merge(AlertEvent::from(stored).into());
+        }
+        assert_eq!((digest.samples[0].task.as_str(), digest.total()), ("t30", 60));
     }
 }

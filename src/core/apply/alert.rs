@@ -7,14 +7,14 @@ use crate::alert::event;
 use crate::alert::message::{AlertEvent, EventKind, EventRun};
 use crate::alert::rows::{Outbox, OutboxId};
 use crate::alert::rules::{GroupRule, RuleSet};
-use crate::apply::{Batch, TaskChange, View};
+use crate::apply::{Batch, View};
 use crate::calendar::{CalendarCopy, expiry_warning};
 use crate::flow::parts_of;
 use crate::op::Reply;
 use crate::op::alert::AlertOp;
+use crate::reason::Reason;
 use crate::rule::Conditions;
-use crate::stored::decode_task;
-use crate::task::{Alerted, FireKey, Lasting, Life, Outcome, RuleId, Task, TaskState, Verdict};
+use crate::task::{Alerted, FireKey, GONE, Lasting, Life, Outcome, RuleId, Task, TaskState, Verdict};
 use xcron_types::id::TaskKey;
 use xcron_types::language::Language;
 
@@ -59,44 +59,110 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         }
         let rules = self.alert_rules()?;
+        let has_ended_task =
+            self.is_tracking()? && outcome.http_status() == Some(GONE) && outcome.reason == Reason::Gone;
         let find = |rule: &GroupRule, state: &TaskState, created_ms| {
             // A rule that no longer matches still owes its recovery.
-            let when = if rule.matches(key, state) {
+            let mut when = if rule.matches(key, state) {
                 rule.when
             } else {
                 Conditions::default()
             };
+            if has_ended_task && state.is_recurring() {
+                // No further failure will come.
+                when.failed_after = when.failed_after.map(|_| 1);
+            }
             conditions::at_outcome(&when, state.alerted.by(rule.id), state, outcome, created_ms)
         };
-        let mut raised = Vec::new();
-        if let Some((task, found)) = self.findings(key, &rules, find)? {
-            let detail = self.detail(key, outcome.fire, outcome.attempts)?;
-            let excerpt = detail.as_ref().map(event::excerpt).unwrap_or_default();
-            let run = EventRun {
-                id: outcome.fire.id(key, outcome.revision),
-                fire: outcome.fire,
-                attempts: outcome.attempts,
-                reason: Some(outcome.reason),
-            };
-            for (rule, finding) in found {
-                let Some(state) = self.state_mut(key) else { break };
-                let event = AlertEvent {
-                    count: if finding.kind == EventKind::Skipped {
-                        outcome.count
-                    } else {
-                        1
-                    },
-                    excerpt: excerpt.clone(),
-                    ..event::describe(finding, outcome.at_ms, &task, state, Some(run))
-                };
-                self.add_event(rule, event)?;
-                raised.push((rule, finding.kind));
-            }
-        }
+        let raised = self.raise(key, outcome, None, find)?;
         if let Some(state) = self.state_mut(key) {
             remember(key, state, outcome, &rules, &raised);
         }
         Ok(())
+    }
+
+    /// Tells the rules that have reported a run as not done that its work was done after all.
+    pub(super) fn raise_late_success(
+        &mut self,
+        key: TaskKey,
+        failure: &Outcome,
+        at_ms: u64,
+        reason: Reason,
+    ) -> Result<(), V::Error> {
+        let find = |rule: &GroupRule, state: &TaskState, _| {
+            // A later success has ended what the task remembers of them.
+            let tells_each =
+                rule.when.failed_after == Some(1) && failure.verdict == Verdict::Failed && rule.matches(key, state);
+            let was_told = tells_each || state.alerted.by(rule.id).is_some();
+            Vec::from_iter(was_told.then_some(Finding::at_once(EventKind::Recovered)))
+        };
+        let text = "This run has succeeded after all. Do not repeat it.";
+        self.raise(
+            key,
+            &Outcome {
+                reason,
+                at_ms,
+                ..*failure
+            },
+            Some(text),
+            find,
+        )?;
+        if let Some(state) = self.state_mut(key).filter(|state| state.open_failures() == 0) {
+            state
+                .alerted
+                .edit(|marks| marks.rules.retain(|_, lasting| !lasting.is_empty()));
+        }
+        Ok(())
+    }
+
+    /// Reports that a claimant has taken over the job of `silent`, which may have done its work.
+    pub(super) fn raise_takeover(&mut self, key: TaskKey, silent: &Outcome) -> Result<(), V::Error> {
+        let find = |rule: &GroupRule, state: &TaskState, _| {
+            let is_wanted = rule.when.failed_after.is_some() && rule.matches(key, state);
+            Vec::from_iter(is_wanted.then_some(Finding::at_once(EventKind::Failed)))
+        };
+        let text =
+            "The job went silent, and another receiver has taken it over. Check that its work was not done twice.";
+        self.raise(key, silent, Some(text), find).map(drop)
+    }
+
+    /// Writes an event about a run for each finding. Without `text` it quotes the receiver.
+    fn raise(
+        &mut self,
+        key: TaskKey,
+        outcome: &Outcome,
+        text: Option<&str>,
+        find: impl Fn(&GroupRule, &TaskState, u64) -> Vec<Finding>,
+    ) -> Result<Vec<(RuleId, EventKind)>, V::Error> {
+        let rules = self.alert_rules()?;
+        let Some((task, mut found)) = self.findings(key, &rules, find)? else {
+            return Ok(Vec::new());
+        };
+        found.retain(|(_, finding)| {
+            finding.kind != EventKind::Lost || !conditions::is_by_policy(outcome, &task.definition)
+        });
+        let detail = self.detail(key, outcome.fire, outcome.attempts)?;
+        let excerpt = text
+            .map(str::to_owned)
+            .or(detail.as_ref().map(event::excerpt))
+            .unwrap_or_default();
+        let run = EventRun {
+            id: outcome.run().id(key),
+            fire: outcome.fire,
+            attempts: outcome.attempts,
+            reason: Some(outcome.reason),
+        };
+        for &(rule, finding) in &found {
+            let Some(state) = self.state_mut(key) else { break };
+            let is_counted = matches!(finding.kind, EventKind::Skipped | EventKind::Lost);
+            let event = AlertEvent {
+                count: if is_counted { outcome.count } else { 1 },
+                excerpt: excerpt.clone(),
+                ..event::describe(finding, outcome.at_ms, &task, state, Some(run))
+            };
+            self.add_event(rule, event)?;
+        }
+        Ok(found.into_iter().map(|(rule, finding)| (rule, finding.kind)).collect())
     }
 
     /// Raises one event for each rule that matches any of these tasks.
@@ -176,17 +242,13 @@ impl<V: View> Batch<'_, V> {
         rules: &RuleSet,
         find: impl Fn(&GroupRule, &TaskState, u64) -> Vec<F>,
     ) -> Result<Option<(Task, Vec<(RuleId, F)>)>, V::Error> {
-        let Some((touched, Some(state))) = self.touched.get(&key).map(|touched| (touched, &touched.after)) else {
+        let Some(state) = self.touched.get(&key).and_then(|touched| touched.after.as_ref()) else {
             return Ok(None);
         };
         let Some(first) = rules.rules.iter().position(|rule| !find(rule, state, 0).is_empty()) else {
             return Ok(None);
         };
-        let task = match &touched.task {
-            TaskChange::Keep => self.view.task(key)?,
-            TaskChange::Put(bytes) => decode_task(bytes).ok(),
-            TaskChange::Drop => None,
-        };
+        let task = self.definition(key)?;
         Ok(task.map(|task| {
             let of_rule = |rule: &GroupRule| std::iter::repeat(rule.id).zip(find(rule, state, task.created_ms));
             let found = rules.rules[first..].iter().flat_map(of_rule).collect();
@@ -194,7 +256,10 @@ impl<V: View> Batch<'_, V> {
         }))
     }
 
-    fn add_event(&mut self, rule: RuleId, event: AlertEvent) -> Result<(), V::Error> {
+    fn add_event(&mut self, rule: RuleId, mut event: AlertEvent) -> Result<(), V::Error> {
+        if !self.is_tracking()? {
+            (event.open_failures, event.is_prominent) = (0, false);
+        }
         let source = self.view.home();
         let row = OutboxId { rule, source }.row();
         let mut outbox: Outbox = self.row(&row)?.unwrap_or_default();
@@ -206,7 +271,7 @@ impl<V: View> Batch<'_, V> {
 fn open_run(key: TaskKey, state: &TaskState, fire: FireKey) -> EventRun {
     let live = state.live.iter().find(|live| live.fire == fire);
     EventRun {
-        id: fire.id(key, state.jobs.get(fire).map_or(state.revision, |job| job.revision)),
+        id: state.run(fire).id(key),
         fire,
         attempts: live.map_or(0, |live| live.attempts),
         reason: None,

@@ -10,7 +10,7 @@ use xcron_types::limits::{HISTORY_PAGE_OUTCOMES, OUTCOMES_KEPT};
 impl<V: View> Batch<'_, V> {
     /// Called after every operation, and not once for each batch: replicas may apply the same operations in different batches.
     pub(super) fn archive(&mut self, key: TaskKey) -> Result<(), V::Error> {
-        let view = self.view;
+        let (view, is_tracking) = (self.view, self.is_tracking()?);
         let Some(touched) = self.touched.get_mut(&key) else {
             return Ok(());
         };
@@ -18,6 +18,11 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         };
         let limit = state.extract.history;
+        let least = if is_tracking {
+            state.history_min().div_ceil(HISTORY_PAGE_OUTCOMES)
+        } else {
+            0
+        };
         while state.outcomes.len() > OUTCOMES_KEPT {
             let page = oldest_outcomes(state);
             touched.pages.insert(state.pages.end, Some(page));
@@ -25,13 +30,14 @@ impl<V: View> Batch<'_, V> {
             let now_ms = state.outcomes.last().map_or(0, |newest| newest.at_ms);
             while state.pages.count() > 0 {
                 let oldest = state.pages.first;
-                let is_over = state.pages.count() > limit.pages() || {
-                    let page = match touched.pages.get(&oldest) {
-                        Some(page) => page.clone(),
-                        None => view.page(key, oldest)?,
+                let is_over = state.pages.count() > limit.pages()
+                    || state.pages.count() as usize > least && {
+                        let page = match touched.pages.get(&oldest) {
+                            Some(page) => page.clone(),
+                            None => view.page(key, oldest)?,
+                        };
+                        is_old(page.as_ref(), limit, now_ms)
                     };
-                    is_old(page.as_ref(), limit, now_ms)
-                };
                 if !is_over {
                     break;
                 }

@@ -1,7 +1,7 @@
 //! The changes of one applied batch: rows to write, entries of the due index, and counters for the metrics.
 
 use crate::apply::digest::digest_of_row;
-use crate::apply::timers::{DueEntry, timers_of};
+use crate::apply::timers::{DueEntry, TimerKind, timers_of};
 use crate::apply::{TaskChange, Touched};
 use crate::auxiliary::AuxKey;
 use crate::directory::Directory;
@@ -153,7 +153,12 @@ pub(super) fn collect(key: TaskKey, touched: Touched, changes: &mut Changes, dig
     };
     let dropped = before.keys().filter(|at| !after.contains_key(at));
     // An unchanged entry is reported too if the fires of the task were cancelled: the window may have taken it already.
-    let is_new = |at, entry| touched.is_cancelled || before.get(at) != Some(entry);
+    // Likewise if it now stands for another fire, which was queued in the same millisecond.
+    let has_other_fires =
+        touched.before.as_ref().map(|state| &state.live) != touched.after.as_ref().map(|state| &state.live);
+    let is_new = |at, entry: &DueEntry| {
+        touched.is_cancelled || (has_other_fires && entry.kind == TimerKind::Retry) || before.get(at) != Some(entry)
+    };
     let put = after.iter().filter(|(at, entry)| is_new(at, entry));
     changes.dues.extend(dropped.chain(put.map(|(at, _)| at)).map(change));
     collect_facets(key, (touched.before.as_ref(), touched.after.as_ref()), changes);

@@ -28,7 +28,11 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Repeat);
         };
         let Some(taken) = take(state, of, settle.attempt, settle.at_ms, tally) else {
-            let was_asked = |outcome: &Outcome| outcome.fire == of.fire && outcome.reason == Reason::Cancelled;
+            let was_asked = |outcome: &Outcome| {
+                outcome.fire == of.fire
+                    && (outcome.reason == Reason::Cancelled
+                        || (outcome.reason == Reason::Updated && state.failed.contains(outcome)))
+            };
             if state.outcomes.iter().any(was_asked) {
                 complete_cancelled(state, settle, node, log_index);
             }
@@ -161,8 +165,8 @@ pub(super) fn record_new_attempt(state: &mut TaskState, settle: &Settle, (node, 
 /// The final verdict after an attempt, or the time of the next attempt as the error.
 fn verdict(settle: &Settle, is_claimed: bool, is_full: bool) -> Result<Verdict, u64> {
     match settle.result {
-        // The request of a claimed fire is sent once at most, even if its leader asks for a retry. After an unknown result it only
-        // asks if the task is no longer at most once.
+        // The request of a claimed fire is sent once at most, even if its leader asks for a retry. Release 0.2.0 has logged
+        // retries after an unknown result.
         AttemptResult::Retry { .. } if is_claimed && settle.is_sent && settle.reason != Reason::Unknown => {
             Ok(Verdict::Failed)
         }
@@ -193,6 +197,11 @@ pub(super) fn take(
     if of.fire.trigger != Trigger::Schedule || state.next_due_ms != Some(of.expected_ms) {
         return None;
     }
+    let shared = state.tracking.shared_due.filter(|shared| of.revision < shared.revision);
+    let next_due_ms = shared.map_or(of.next_due_ms, |shared| shared.following_ms);
+    if shared.is_some() && next_due_ms.is_some_and(|next_ms| next_ms <= of.fire.due_ms) {
+        return None;
+    }
     let Skipped {
         misfires,
         overlaps,
@@ -202,7 +211,7 @@ pub(super) fn take(
     skip(state, overlaps_from_ms, overlaps, Reason::Overlap, at_ms, tally);
     state.dues_past += 1;
     state.begun += u64::from(attempt > 0);
-    state.next_due_ms = of.next_due_ms;
+    state.next_due_ms = next_due_ms;
     // A run from before a change of the calendar may have begun under the old one, and so may its next due time.
     state.calendar_ms = state.calendar_ms.min(of.fire.due_ms.saturating_sub(1));
     state.fix(of.fire, of.revision);
@@ -236,6 +245,8 @@ pub(super) fn skip(state: &mut TaskState, from_ms: u64, count: u64, reason: Reas
         reason,
         is_sent: false,
         at_ms,
+        edits: 0,
+        has_reported_doubt: false,
     };
     conclude(state, skipped, tally);
 }
@@ -250,11 +261,14 @@ fn outcome(fire: FireKey, settle: &Settle, verdict: Verdict) -> Outcome {
         reason: settle.reason,
         is_sent: settle.is_sent,
         at_ms: settle.at_ms,
+        edits: 0,
+        has_reported_doubt: false,
     }
 }
 
 /// Counts a final outcome and adds it to the state. `archive.rs` moves old ones into the history.
-pub(super) fn conclude(state: &mut TaskState, outcome: Outcome, tally: &mut Tally) {
+pub(super) fn conclude(state: &mut TaskState, mut outcome: Outcome, tally: &mut Tally) {
+    outcome.edits = outcome.revision - state.tracking.id_revision(outcome.revision);
     let FireKey { trigger, number, .. } = outcome.fire;
     if trigger == Trigger::Schedule {
         *state.counts.of(outcome.verdict) += outcome.count;
@@ -296,7 +310,7 @@ fn queue_result(state: &mut TaskState, outcome: Outcome) {
 }
 
 /// Adds a failed fire to those that a client can send again. The oldest make room for it.
-fn keep_failed(state: &mut TaskState, outcome: Outcome) {
+pub(super) fn keep_failed(state: &mut TaskState, outcome: Outcome) {
     state
         .failed
         .retain(|old| old.at_ms.saturating_add(FAILED_MS_MAX) >= outcome.at_ms);
@@ -360,6 +374,8 @@ pub(super) fn cancel(
             reason,
             is_sent,
             at_ms,
+            edits: 0,
+            has_reported_doubt: false,
         };
         conclude(state, cancelled, tally);
     }

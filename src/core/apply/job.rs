@@ -9,6 +9,7 @@ use crate::job::{ACCEPTED, JobStanding, attempts_with, can_cancel, is_current, r
 use crate::op::job::{Ending, JobOp, JobTicket, OverdueJob};
 use crate::op::{AttemptResult, FireRef, Reply, Settle, Skipped, Stamp};
 use crate::reason::Reason;
+use crate::task::tracking::Execution;
 use crate::task::{
     AttemptKey, Captured, FireKey, JobTerms, Life, LiveFire, LongJob, Outcome, Phase, StoredReport, TaskState, Verdict,
 };
@@ -65,6 +66,7 @@ impl<V: View> Batch<'_, V> {
             next_due_ms: of.next_due_ms,
             terms,
             expire_ms: 0,
+            edits: 0,
         };
         let (touched, tally) = self.touch(of.key)?;
         if let Some(state) = &mut touched.after {
@@ -140,7 +142,10 @@ impl<V: View> Batch<'_, V> {
     ) -> Result<Reply, V::Error> {
         let (touched, tally) = self.touch(key)?;
         let is_meant = |live: &LiveFire| can_cancel(live) && fires.contains(&live.fire);
-        let fits = |state: &&mut TaskState| !is_done(state, stamp) && state.live.iter().any(is_meant);
+        let is_resumed = |execution: &Execution| execution.is_resumed() && fires.contains(&execution.fire);
+        let fits = |state: &&mut TaskState| {
+            !is_done(state, stamp) && (state.live.iter().any(is_meant) || state.tracking.holders().any(is_resumed))
+        };
         let Some(state) = touched.live(revision).filter(fits) else {
             return Ok(Reply::Changed);
         };
@@ -155,6 +160,11 @@ impl<V: View> Batch<'_, V> {
             (stamp.at_ms, Reason::Cancelled),
             tally,
         );
+        state.tracking.edit_executions(|execution| {
+            if is_resumed(execution) {
+                execution.status = execution.stopping(stamp.at_ms);
+            }
+        });
         answered(state, stamp);
         finish_if_done(state, expire_ms);
         touched.is_cancelled |= state.claimed().is_none();
@@ -240,7 +250,7 @@ fn overdue<'t>(touched: &'t mut Touched, job: &OverdueJob) -> Option<&'t mut Liv
 }
 
 /// Accepts the job, unless that is done. If its fire is the next due time, the schedule advances. Returns whether it has accepted it.
-fn begin(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, tally: &mut Tally) -> bool {
+pub(super) fn begin(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, tally: &mut Tally) -> bool {
     if JobStanding::of(state, ticket) != JobStanding::Unaccepted {
         return false;
     }
@@ -326,6 +336,8 @@ fn end(
             reason,
             is_sent,
             at_ms,
+            edits: 0,
+            has_reported_doubt: false,
         };
         conclude(state, outcome, tally);
         finish_if_done(state, expire_ms);

@@ -6,7 +6,7 @@ use crate::apply::write::{answered, is_done, pass, queue};
 use crate::apply::{Batch, TaskChange, View};
 use crate::op::{Amend, Backfill, Redrive, Reply, SkipNext};
 use crate::reason::Reason;
-use crate::stored::extract_of;
+use crate::stored::extract_as;
 use crate::task::{FireKey, Life, TaskState, Trigger};
 use xcron_types::limits::REPLAYS_MAX;
 
@@ -34,6 +34,7 @@ impl<V: View> Batch<'_, V> {
 
     /// The failed fire can be sent again only once. If it fails once more, it is listed again.
     pub(super) fn redrive(&mut self, redrive: &Redrive) -> Result<Reply, V::Error> {
+        let is_tracking = self.is_tracking()?;
         let (touched, _) = self.touch(redrive.key)?;
         let has_room = |state: &&mut TaskState| state.replays() < REPLAYS_MAX;
         let Some(state) = touched.live(redrive.revision).filter(has_room) else {
@@ -47,8 +48,11 @@ impl<V: View> Batch<'_, V> {
         let Some(place) = failed.position(|failed| failed.fire == fire && failed.revision == revision) else {
             return Ok(Reply::Changed);
         };
-        state.failed.remove(place);
-        let again = fire.again(revision, state.next_number());
+        let failed = state.failed.remove(place);
+        state
+            .tracking
+            .edit(|tracked| tracked.redriven.extend(is_tracking.then_some(failed)));
+        let again = fire.again(failed.id_revision(), state.next_number());
         queue(state, again, redrive.stamp.at_ms);
         answered(state, redrive.stamp);
         Ok(Reply::Done)
@@ -56,12 +60,13 @@ impl<V: View> Batch<'_, V> {
 
     /// Open fires go on with the new content, as after any update that keeps the schedule.
     pub(super) fn amend(&mut self, amend: &Amend<'_>) -> Result<Reply, V::Error> {
+        let mut extract = extract_as(&amend.task, self.is_tracking()?);
         let (touched, tally) = self.touch(amend.key)?;
         let found = touched.live(amend.revision.saturating_sub(1));
         let Some(state) = found.filter(|state| state.next_due_ms.is_none()) else {
             return Ok(Reply::Changed);
         };
-        let mut extract = extract_of(&amend.task);
+
         // The schedule stays over.
         extract.stays_pending = false;
         if extract.on_result.is_none() {

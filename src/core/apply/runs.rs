@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::apply::{Batch, TaskChange, View};
+use crate::apply::{Batch, View};
 use crate::auxiliary::{AuxKey, AuxRow};
 use crate::op::Reply;
 use crate::op::runs::{RemoveCounts, RemoveRuns, RunsOp};
 use crate::runs::{HOUR_MS, HourCounts, RunRow, RunSummary, RunUsage, excerpt, namespace_prefix};
-use crate::stored::decode_task;
 use crate::task::{Outcome, TaskState, Trigger, Verdict};
 use xcron_types::id::{DEFAULT, TaskId, TaskKey};
 
@@ -79,11 +78,7 @@ impl<V: View> Batch<'_, V> {
     fn add_run(&mut self, key: TaskKey, outcome: &Outcome) -> Result<(), V::Error> {
         let excerpt = excerpt(self.detail(key, outcome.fire, outcome.attempts)?);
         let touched = &self.touched[&key];
-        let task = match &touched.task {
-            TaskChange::Keep => self.view.task(key)?,
-            TaskChange::Put(bytes) => decode_task(bytes).ok(),
-            TaskChange::Drop => None,
-        };
+        let task = self.definition(key)?;
         let summary = |state| RunSummary::new(state, outcome.fire, task.as_ref(), &excerpt);
         let Some(mut summary) = touched.after.as_ref().and_then(summary) else {
             return Ok(());

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::target::Target;
+use crate::task::tracking::Execution;
 use crate::task::{LiveFire, TaskState, Trigger};
 
 /// Why a task has an entry in the due index. The ordinals are stored.
@@ -31,8 +32,8 @@ pub struct DueEntry {
 
 /// All instants at which the leader must look at a task, each with one entry. These are exactly its entries in the due index.
 pub fn timers_of(state: &TaskState) -> BTreeMap<u64, DueEntry> {
-    let next = (state.next_start_ms()).filter(|_| state.pause.is_none() && state.first_in_line().is_none());
-    let next = (next.filter(|_| !state.waits_for_job())).map(|at_ms| (at_ms, TimerKind::Fire));
+    let next = state.next_start_ms().filter(|_| !state.admission(None).waits());
+    let next = next.map(|at_ms| (at_ms, TimerKind::Fire));
     let (results, live): (Vec<&LiveFire>, Vec<_>) = (state.live.iter())
         .filter(|live| !live.is_running())
         .filter(|live| !state.must_stay(live))
@@ -54,7 +55,8 @@ pub fn timers_of(state: &TaskState) -> BTreeMap<u64, DueEntry> {
         add_apart(&mut timers, live.at_ms(), DueEntry { kind, target });
     }
     // A timeout waits for no target and no pause.
-    if let Some(at_ms) = state.running_jobs().map(|(live, _)| live.at_ms()).min() {
+    let holds = state.tracking.executions.iter().filter_map(Execution::holds_until_ms);
+    if let Some(at_ms) = state.running_jobs().map(|(live, _)| live.at_ms()).chain(holds).min() {
         let (kind, target) = (TimerKind::Job, Target::default());
         add_apart(&mut timers, at_ms, DueEntry { kind, target });
     }

@@ -5,13 +5,14 @@ use crate::apply::fire::{cancel_all, cancel_results, finish_if_done, put_back, s
 use crate::apply::{Batch, Tally, TaskChange, View};
 use crate::op::{Create, Delete, Passed, Pause, Replace, Reply, Resume, Run, Seen, Stamp, Touch};
 use crate::reason::Reason;
-use crate::stored::extract_of;
+use crate::stored::extract_as;
 use crate::task::PauseState as Paused;
 use crate::task::{Answered, FireKey, Life, LiveFire, Phase, TaskState, Trigger};
 use xcron_types::limits::{ANSWERED_KEPT, LIVE_FIRES_MAX};
 
 impl<V: View> Batch<'_, V> {
     pub(super) fn create(&mut self, create: &Create<'_>, delay_ms: u64) -> Result<Reply, V::Error> {
+        let extract = extract_as(&create.task, self.is_tracking()?);
         let (touched, tally) = self.touch(create.key)?;
         if touched.after.is_some() {
             return Ok(Reply::Changed);
@@ -21,7 +22,7 @@ impl<V: View> Batch<'_, V> {
         if let Some(stamp) = create.stamp {
             answered(&mut state, stamp);
         }
-        state.extract = extract_of(&create.task);
+        state.extract = extract;
         touched.after = Some(state);
         touched.task = TaskChange::Put(create.task.to_vec());
         tally.created += 1;
@@ -30,6 +31,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Starts a new revision. If the schedule stays, the fires of the old one go on with the new content; else they end.
     pub(super) fn replace(&mut self, replace: &Replace<'_>, delay_ms: u64) -> Result<Reply, V::Error> {
+        let extract = extract_as(&replace.task, self.is_tracking()?);
         let (touched, tally) = self.touch(replace.key)?;
         let Some(state) = touched.live(replace.revision.saturating_sub(1)) else {
             return Ok(Reply::Changed);
@@ -47,7 +49,7 @@ impl<V: View> Batch<'_, V> {
         if state.next_due_ms != Some(replace.due_ms) {
             state.forget_move();
         }
-        let extract = extract_of(&replace.task);
+
         if stays {
             if extract.on_result.is_none() {
                 cancel_results(state, replace.stamp.at_ms, Reason::Updated, tally);
@@ -140,6 +142,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Adds a manual fire beside the schedule. The task may be paused or finished.
     pub(super) fn run(&mut self, run: &Run) -> Result<Reply, V::Error> {
+        let is_tracking = self.is_tracking()?;
         let (touched, _) = self.touch(run.key)?;
         let found = touched
             .live(run.revision)
@@ -156,6 +159,14 @@ impl<V: View> Batch<'_, V> {
             number: state.next_number(),
         };
         queue(state, fire, fire.due_ms);
+        if is_tracking {
+            state.tracking.edit(|tracked| {
+                tracked.manual_runs.push((run.stamp.request, fire.number));
+                tracked
+                    .manual_runs
+                    .drain(..tracked.manual_runs.len().saturating_sub(ANSWERED_KEPT));
+            });
+        }
         answered(state, run.stamp);
         Ok(Reply::Done)
     }

@@ -9,6 +9,7 @@ use url::form_urlencoded::byte_serialize;
 
 use crate::alert::message::{AlertEvent, AlertMessage, EventCount, EventKind};
 use crate::channel::ChannelKind;
+use crate::reason::Reason;
 use crate::schedule::local_time;
 use xcron_types::instant::duration;
 use xcron_types::text::escaped;
@@ -46,12 +47,17 @@ pub fn text_bytes_max(kind: ChannelKind) -> usize {
     }
 }
 
-/// The page of the event's task in the dashboard at `origin`, at the event's run.
+/// The page of the event's run in the dashboard at `origin`, or of its task while the run has no outcome.
 pub(super) fn link(origin: &str, namespace: &str, event: &AlertEvent) -> String {
     let [task, namespace] = [&event.task, namespace].map(|text| byte_serialize(text.as_bytes()).collect::<String>());
     let has_outcome = event.run.filter(|run| run.reason.is_some());
-    let anchor = has_outcome.map_or_else(String::new, |run| format!("#run-{}", run.id));
-    format!("{origin}/tasks/{task}?namespace={namespace}{anchor}")
+    let run = match has_outcome {
+        // The API shows no id for a run that was skipped.
+        Some(run) if run.attempts == 0 && run.reason != Some(Reason::Updated) => format!("/runs/{}", run.fire.due_ms),
+        Some(run) => format!("/runs/{}", run.id),
+        None => String::new(),
+    };
+    format!("{origin}/tasks/{task}{run}?namespace={namespace}")
 }
 
 /// The most detailed text that the service takes. `dashboard` is the origin that links lead to.
@@ -121,6 +127,8 @@ impl Writer<'_> {
             EventKind::Failed => format!("{task} failed"),
             EventKind::Skipped if event.count > 1 => format!("{task} skipped {} runs", event.count),
             EventKind::Skipped => format!("{task} skipped a run"),
+            EventKind::Lost if event.count > 1 => format!("{task} lost {} runs", event.count),
+            EventKind::Lost => format!("{task} lost a run"),
             EventKind::Late => format!("{task} is {elapsed} late"),
             EventKind::RunningTooLong => format!("{task} has been running for {elapsed}"),
             EventKind::NoSuccess => format!("{task} has had no success for {elapsed}"),
@@ -194,6 +202,15 @@ impl Writer<'_> {
                 }
             }
         }
+        if event.run.is_some_and(|run| run.reason == Some(Reason::HeartbeatLost)) {
+            self.line("The job may have done its work: check that before you retry");
+        }
+        if event.open_failures > 0 {
+            self.line(format_args!(
+                "Open failures: {} (retry or resolve them)",
+                event.open_failures
+            ));
+        }
         if event.consecutive_failures > 1 {
             self.line(format_args!("Consecutive failures: {}", event.consecutive_failures));
         }
@@ -265,6 +282,7 @@ fn word(kind: EventKind) -> &'static str {
         EventKind::Failed => "failed",
         EventKind::Skipped => "skipped",
         EventKind::Late => "late",
+        EventKind::Lost => "lost",
         EventKind::RunningTooLong => "running too long",
         EventKind::NoSuccess => "without success",
         EventKind::Recovered => "recovered",

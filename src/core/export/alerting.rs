@@ -31,7 +31,7 @@ pub fn alerting_lines(directory: &Directory, only: Option<&str>) -> Result<Strin
         lines += &line("channel", key, channel::reveal(stored));
     }
     for (key, stored) in directory.rules.iter().filter(|(key, _)| is_wanted(key)) {
-        lines += &line("alert", key, rule::show(stored));
+        lines += &line("alert", key, rule::show_rule(stored));
     }
     Ok(lines)
 }

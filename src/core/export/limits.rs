@@ -8,7 +8,7 @@ use crate::export::alerting::{NamedLine, line};
 use crate::flow::parts_of;
 use crate::form::calendar;
 use crate::quota::FullQuota;
-use xcron_types::alerts::{AlertDefinition, ChannelDefinition};
+use xcron_types::alerts::{AlertRuleDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
 
 /// One line. It has a flow, a quota, a channel, an alert rule or a calendar.
@@ -22,7 +22,7 @@ pub struct LimitLine {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub channel: Option<NamedLine<ChannelDefinition>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub alert: Option<NamedLine<AlertDefinition>>,
+    pub alert: Option<NamedLine<AlertRuleDefinition>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub calendar: Option<NamedLine<CalendarDefinition>>,
 }

@@ -11,7 +11,9 @@ use crate::form::merge::merge;
 use crate::form::{json, read, sizes};
 use crate::schedule::{Seed, Timetable};
 use xcron_types::id::Namespace;
+use xcron_types::imports::TaskPosition;
 use xcron_types::instant::{duration_ms, instant_ms, rfc3339_ms};
+use xcron_types::json::Timestamp;
 use xcron_types::limits::{CONTENT_TYPE_BYTES_MAX, REQUEST_BYTES_MAX};
 use xcron_types::text::escaped_json;
 
@@ -36,6 +38,9 @@ pub enum Loss {
     DisplacedRun,
     /// The schedule ended while the task was paused.
     EndedInPause,
+    OpenFailures,
+    /// Its next due time is not the exported one.
+    OtherNextRun,
 }
 
 #[derive(Debug)]
@@ -62,6 +67,8 @@ pub struct PlannedTask {
     pub touches: Vec<u64>,
     /// The body for its `/pause`, if it is paused.
     pub pause: Option<String>,
+    /// What its definition cannot tell the new cluster.
+    pub position: Option<TaskPosition>,
 }
 
 impl PlannedTask {
@@ -99,6 +106,7 @@ struct ScheduleOutline {
     after: Option<String>,
     jitter: Option<String>,
     timezone: Option<String>,
+    calendar: Option<serde::de::IgnoredAny>,
 }
 
 #[derive(Deserialize)]
@@ -130,6 +138,8 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
     if state.open_runs > usize::from(state.retrying) {
         plan.losses.push(Loss::OpenRuns);
     }
+    plan.losses
+        .extend((state.open_failures > 0).then_some(Loss::OpenFailures));
     if state.life != "pending" {
         return Ok(plan);
     }
@@ -141,6 +151,7 @@ pub fn plan(line: &ReadLine<'_>, overdue: Overdue, now_ms: u64) -> Result<Import
         original: line.original.map(|raw| raw.get().to_owned()),
         touches: Vec::new(),
         pause: pause(state, now_ms),
+        position: position(&outline, state, now_ms),
     };
     if outline.schedule.at.is_some() || outline.schedule.after.is_some() {
         plan_once(&mut task, &outline, state, overdue, now_ms);
@@ -167,6 +178,14 @@ fn definition(line: &ReadLine<'_>) -> String {
     let members = json::fields(callback.map_or("", RawValue::get).as_bytes());
     let text = members.get("body_text").and_then(|raw| json::string(raw, "").ok());
     merge(task, &json!({"callback": {"body_text": text}}).to_string())
+}
+
+/// The next run by a calendar depends on when the calendar was changed, which an export does not have.
+fn position(outline: &Outline, state: &ReadState<'_>, now_ms: u64) -> Option<TaskPosition> {
+    let next_ms = instant(state.next_due_at.as_ref()).filter(|next_ms| *next_ms > now_ms)?;
+    let since = instant(state.restarts_since.as_ref()).map(Timestamp::from_millis);
+    (outline.schedule.calendar.is_some() || since.is_some())
+        .then(|| TaskPosition::new(Timestamp::from_millis(next_ms), since))
 }
 
 /// The pause, unless it is over.
@@ -215,16 +234,20 @@ fn plan_periodic(
         touched_ms.or(instant(state.next_due_at.as_ref())),
     ) else {
         // The node says what is wrong with the definition, or it knows more than this release.
-        task.touches.extend(touched_ms);
-        return Ok(None);
+        task.touches
+            .extend(touched_ms.filter(|_| task.position.is_none() || state.moved_from.is_some()));
+        let is_missed =
+            state.paused.is_none() && instant(state.next_due_at.as_ref()).is_some_and(|next_ms| next_ms <= now_ms);
+        return Ok(is_missed.then_some(Loss::MissedRun));
     };
     let (first_ms, moved_from_ms) = (timetable.next_after(now_ms), instant(state.moved_from.as_ref()));
     if next_ms <= now_ms {
-        if state.paused.is_some() {
-            return Ok(first_ms.is_none().then_some(Loss::EndedInPause));
-        }
         let following_ms = moved_from_ms.and_then(|from_ms| timetable.next_after(from_ms));
         task.touches.extend(following_ms.filter(|_| following_ms > first_ms));
+        if state.paused.is_some() {
+            let is_over = first_ms.is_none() || (moved_from_ms.is_some() && following_ms.is_none());
+            return Ok(is_over.then_some(Loss::EndedInPause));
+        }
         return Ok(Some(Loss::MissedRun));
     }
     let Some(first_ms) = first_ms else {
@@ -237,7 +260,7 @@ fn plan_periodic(
         // It is later than the first if a run was brought forward. One that is not in the schedule comes from other zone rules.
         let is_later = next_ms > first_ms && timetable.next_after(next_ms - 1) == Some(next_ms);
         task.touches.extend(is_later.then_some(next_ms));
-        return Ok(None);
+        return Ok((!is_later && next_ms != first_ms && task.original.is_none()).then_some(Loss::OtherNextRun));
     }
     task.touches
         .extend(moved_from_ms.filter(|from_ms| *from_ms > next_ms.max(first_ms)));

@@ -6,7 +6,7 @@ use crate::form::callback::check_name;
 use crate::form::range::duration_within;
 use crate::form::read::labels;
 use crate::rule::{Conditions, Rule};
-use xcron_types::alerts::{AlertDefinition, AlertMatch, AlertWhen, WhenFailed};
+use xcron_types::alerts::{AlertConditions, AlertDefinition, AlertMatch, AlertRuleDefinition, AlertWhen, WhenFailed};
 use xcron_types::json::{Bounded, Duration, Invalid, malformed, must_be};
 use xcron_types::limits::{
     ALERT_CONDITION_MS_MAX, ALERT_DIGEST_MS_MAX, ALERT_DURATION_MS_MIN, RULE_CHANNELS_MAX, RULE_TASKS_MAX,
@@ -17,6 +17,11 @@ const DIGEST_MS: u64 = 60_000;
 
 /// Reads a rule that is made at `now_ms`.
 pub fn read(given: AlertDefinition, now_ms: u64) -> Result<Rule, Invalid> {
+    read_rule(given.convert(), now_ms)
+}
+
+/// The same with every condition.
+pub fn read_rule(given: AlertRuleDefinition, now_ms: u64) -> Result<Rule, Invalid> {
     let AlertMatch { labels: wanted, tasks } = given.matches;
     if tasks.is_some() && !wanted.is_empty() {
         return Err(malformed("`match` must have either `labels` or `tasks`, not both"));
@@ -30,13 +35,20 @@ pub fn read(given: AlertDefinition, now_ms: u64) -> Result<Rule, Invalid> {
         labels: labels(wanted.into_iter().collect())?.into_iter().collect(),
         tasks: tasks.transpose()?.unwrap_or_default(),
         channels: names("channels", given.channels, RULE_CHANNELS_MAX)?,
-        when: when(given.when.unwrap_or(failed))?,
+        when: when(given.when.unwrap_or(AlertConditions::new(failed, true)))?,
         digest_ms: duration_within("digest", given.digest, SECOND_MS..=ALERT_DIGEST_MS_MAX)?.unwrap_or(DIGEST_MS),
         created_ms: now_ms,
         revision: 0,
     })
 }
 
+pub fn show_rule(rule: &Rule) -> AlertRuleDefinition {
+    let mut shown: AlertRuleDefinition = show(rule).convert();
+    shown.when.get_or_insert_default().lost = rule.when.lost;
+    shown
+}
+
+/// Without `lost`.
 pub fn show(rule: &Rule) -> AlertDefinition {
     let when = rule.when;
     AlertDefinition {
@@ -69,10 +81,10 @@ fn names(field: &str, given: Vec<String>, most: usize) -> Result<Vec<String>, In
     Ok(BTreeSet::from_iter(given).into_iter().collect())
 }
 
-fn when(given: AlertWhen) -> Result<Conditions, Invalid> {
-    if given == AlertWhen::default() {
+fn when(given: AlertConditions) -> Result<Conditions, Invalid> {
+    if given == AlertConditions::default() {
         return Err(malformed(
-            "`when` must have at least one of `failed`, `skipped`, `late`, `running_longer_than` and `no_success_for`",
+            "`when` must have at least one of `failed`, `lost`, `skipped`, `late`, `running_longer_than` and `no_success_for`",
         ));
     }
     let within = |field: &str, given| duration_within(field, given, ALERT_DURATION_MS_MIN..=ALERT_CONDITION_MS_MAX);
@@ -80,6 +92,7 @@ fn when(given: AlertWhen) -> Result<Conditions, Invalid> {
     Ok(Conditions {
         failed_after: given.failed.map(after),
         skipped: given.skipped,
+        lost: given.lost,
         late_ms: within("when.late", given.late)?,
         running_longer_than_ms: within("when.running_longer_than", given.running_longer_than)?,
         no_success_for_ms: within("when.no_success_for", given.no_success_for)?,

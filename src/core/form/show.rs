@@ -8,11 +8,12 @@ use base64::engine::general_purpose::STANDARD;
 use crate::form::handling::{show_completion, show_success_if};
 use crate::retry::RetryPolicy;
 use crate::schedule::DayChoice;
-use crate::task::secret;
 use crate::task::{
     BodyForm, Bounds, CalendarUse, Callback, Definition, Dialect, Exclusion, HIDDEN, HistoryLimit, Method, Misfire,
     OnResult, Outcome, Overlap, Schedule, Verdicts,
 };
+use crate::task::{TaskState, secret};
+use xcron_types::failures::{FailureResolution, ResolvedBy, TrackedOutcome};
 use xcron_types::id::{TaskId, TaskKey};
 use xcron_types::json::diff::{self, FieldChange};
 use xcron_types::json::{Duration, RawJson, ScheduleTime, Timestamp};
@@ -255,7 +256,7 @@ fn exclusion(stored: &Exclusion) -> api::Exclusion {
 /// An outcome of the task with this key.
 pub fn outcome(outcome: &Outcome, task: TaskKey) -> api::Outcome {
     api::Outcome {
-        fire_id: (outcome.attempts > 0).then(|| outcome.fire.id(task, outcome.revision).to_string()),
+        fire_id: (outcome.attempts > 0).then(|| outcome.run().id(task).to_string()),
         due_at: Timestamp::from_millis(outcome.fire.due_ms),
         trigger: outcome.fire.trigger.into(),
         dues: outcome.count,
@@ -268,6 +269,36 @@ pub fn outcome(outcome: &Outcome, task: TaskKey) -> api::Outcome {
         at: Timestamp::from_millis(outcome.at_ms),
         revision: outcome.revision,
     }
+}
+
+/// The same with what the task's state knows of the run now.
+pub fn tracked_outcome(ended: &Outcome, task: TaskKey, state: &TaskState) -> TrackedOutcome {
+    let resolution = state.tracking.resolution(ended.run()).filter(|_| ended.is_undone());
+    let mut shown = TrackedOutcome::from(outcome(ended, task));
+    shown.open = state.is_open_failure(ended);
+    shown.redriving = shown.open && state.failed.iter().all(|failed| failed.run() != ended.run());
+    shown.in_doubt = ended.is_in_doubt() && resolution.is_none_or(|known| known.by != ResolvedBy::LateSuccess);
+    shown.stopping = ended.attempts > 0
+        && state
+            .tracking
+            .holders()
+            .any(|holder| holder.fire == ended.fire && holder.is_stopping());
+    shown.resolution = resolution
+        .map(|known| FailureResolution::new(known.by, Timestamp::from_millis(known.at_ms), known.note.clone()));
+    if shown.open || resolution.is_some() {
+        shown.outcome.fire_id = Some(ended.run().id(task).to_string());
+    }
+    shown
+}
+
+/// The same for one that is known to be open.
+pub fn open_failure(ended: &Outcome, task: TaskKey, is_redriven: bool) -> TrackedOutcome {
+    let mut shown = TrackedOutcome::from(api::Outcome {
+        fire_id: Some(ended.run().id(task).to_string()),
+        ..outcome(ended, task)
+    });
+    (shown.open, shown.redriving, shown.in_doubt) = (true, is_redriven, ended.is_in_doubt());
+    shown
 }
 
 /// The body of the request that notifies `on_result` of an outcome.

@@ -14,15 +14,18 @@ use crate::intent::{Condition, Intent, Rejection, Request, Written, first_due_of
 use crate::op::calendar::SeenCalendar;
 use crate::op::{Create, Delete, LifecycleOp, Op, Passed, Stamp};
 use crate::schedule::{Seed, Timetable};
+use crate::spent::unspent;
 use crate::stored;
 use crate::target::target_in;
 use crate::task::lifecycle::Deletion;
 use crate::task::{Definition, Life, Schedule, Task, TaskState};
 use xcron_types::id::TaskKey;
-use xcron_types::limits::RECEIVED_BEFORE_MS_MAX;
+use xcron_types::limits::{FAILED_MS_MAX, RECEIVED_BEFORE_MS_MAX};
+use xcron_types::tasks::Fired;
 
 mod arm;
 mod fired;
+mod schedule;
 mod terms;
 mod update;
 mod with_task;
@@ -163,7 +166,7 @@ impl<V: View> Decider<'_, V> {
     }
 
     fn without_task(&self) -> Decided<V> {
-        match &self.request.intent {
+        match self.request.intent.bare() {
             Intent::Create(definition) => self.create(definition, None),
             Intent::Put(definition, Condition::None | Condition::Absent | Condition::Unclaimed) => {
                 self.create(definition, Some(self.stamp()))
@@ -180,8 +183,11 @@ impl<V: View> Decider<'_, V> {
             let until_ms = self.sends.and(state.expire_ms)?;
             Some(Rejection::Reserved { until_ms, is_create })
         };
-        match &self.request.intent {
-            Intent::Delete(_) => Ok(self.delete_again(state)),
+        match self.request.intent.bare() {
+            Intent::DeleteIfUnsent(_) if state.lifecycle.fired(state.revision) != Some(Fired::No) => {
+                Err(Rejection::AlreadySent.into())
+            }
+            Intent::Delete(_) | Intent::DeleteIfUnsent(_) => Ok(self.delete_again(state)),
             Intent::Create(definition) => {
                 // A create for an instant that has passed gets that error first.
                 self.first_due(definition, self.at.now_ms)?;
@@ -280,6 +286,18 @@ impl<V: View> Decider<'_, V> {
         Ok(Decision::Propose(Op::Lifecycle(op), written))
     }
 
+    fn delete_if_unsent(&self, condition: Condition, state: &TaskState) -> Decided<V> {
+        match self.delete(condition, state)? {
+            unsent @ Decision::Propose(
+                _,
+                Written {
+                    fired: Some(Fired::No), ..
+                },
+            ) => Ok(unsent),
+            _ => Err(Rejection::AlreadySent.into()),
+        }
+    }
+
     /// The task, in the revision that `state` has.
     fn task(&self, state: &TaskState) -> Result<Task, Undecided<V::Error>> {
         let task = self.view.task(self.key).map_err(Undecided::View)?;
@@ -350,6 +368,20 @@ impl<V: View> Decider<'_, V> {
         self.at.now_ms.saturating_add(self.at.retention_ms)
     }
 
+    /// When the task expires if this write finishes it.
+    fn finished_expire_ms(&self, task: &Task, state: &TaskState) -> u64 {
+        let own_ms = task.definition.retention_ms.unwrap_or(self.at.retention_ms);
+        self.at.now_ms.saturating_add(if state.failed.is_empty() {
+            own_ms
+        } else {
+            own_ms.max(FAILED_MS_MAX)
+        })
+    }
+
+    fn is_tracking(&self) -> Result<bool, Undecided<V::Error>> {
+        self.view.is_tracking().map_err(Undecided::View)
+    }
+
     fn past(&self) -> Rejection {
         Rejection::Past {
             now_ms: self.received_ms,
@@ -379,7 +411,11 @@ pub fn passed(timetable: &Timetable, state: &TaskState, now_ms: u64) -> Option<P
     Some(Passed {
         from_ms,
         count,
-        next_due_ms: timetable.next_after(missed.latest_ms),
+        next_due_ms: unspent(
+            timetable,
+            state,
+            timetable.next_after(missed.latest_ms.max(state.moved_from_ms)),
+        ),
     })
 }
 

@@ -30,6 +30,10 @@ impl View for Stored<'_> {
         Ok(view.map(|view| view.task.clone()))
     }
 
+    fn is_tracking(&self) -> Result<bool, Infallible> {
+        Ok(true)
+    }
+
     fn auxiliary(&self, row: &AuxKey) -> Result<Option<Bytes>, Infallible> {
         let mut calendars = self.1.calendars.iter().filter(|_| row.kind == AuxKind::Calendar);
         let found = calendars.find(|(key, _)| CalendarId::of_key(key).row(self.home()) == *row);

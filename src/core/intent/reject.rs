@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use xcron_types::failures::ResolvedBy;
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Invalid;
 
@@ -60,4 +61,16 @@ pub enum Rejection {
     /// A redrive of a task that uses `last_success`.
     #[error("a later run has delivered the period of this one; to send it again anyway, use a backfill")]
     Covered,
+    #[error("the callback was or may have been sent, so this request has not deleted the task or stopped its retries")]
+    AlreadySent,
+    /// A redrive of a task that uses `last_success`.
+    #[error("the run due at {} is not done either, and its period includes this one's: redrive that run, or wait for it", rfc3339_ms(*due_ms))]
+    Narrower { due_ms: u64 },
+    /// A redrive, or a second resolution.
+    #[error("this failure is no longer open: it was resolved by {}", .0.words())]
+    Resolved(ResolvedBy),
+    #[error(
+        "this entry only counts failures that are too old to redrive: backfill those that you need, then resolve it"
+    )]
+    OnlyCounted,
 }

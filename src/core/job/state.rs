@@ -1,7 +1,7 @@
 //! What the state of a task says about its long jobs.
 
 use crate::reason::Reason;
-use crate::task::{EndedJob, FireKey, LiveFire, LongJob, TaskState, Trigger};
+use crate::task::{EndedJob, FireKey, LiveFire, LongJob, TaskState};
 
 impl TaskState {
     /// Whether a long job of the task is running.
@@ -12,22 +12,6 @@ impl TaskState {
     /// The running jobs, each with its fire, in the order of their due times.
     pub fn running_jobs(&self) -> impl Iterator<Item = (&LiveFire, &LongJob)> {
         (self.live.iter()).filter_map(|live| Some((live, self.jobs.get(live.fire)?)))
-    }
-
-    /// Whether the schedule's next due time waits for a job, whatever has started that.
-    pub fn waits_for_job(&self) -> bool {
-        self.extract.is_queued && self.is_running()
-    }
-
-    /// Whether this fire waits for a running job, so that a manual run or a retry does not start a second clearing beside the first.
-    pub fn is_behind_job(&self, live: &LiveFire) -> bool {
-        let can_wait = match live.fire.trigger {
-            Trigger::Result => false,
-            // With `skip`, the next due time may be waiting for this fire's timer.
-            Trigger::Schedule => self.extract.is_queued,
-            Trigger::Manual | Trigger::Backfill | Trigger::Redrive(_) => true,
-        };
-        self.extract.has_exclusive_jobs && can_wait && !live.is_running() && !live.is_claimed() && self.is_running()
     }
 
     /// Whether a job of this fire has ended recently.

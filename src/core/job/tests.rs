@@ -1,7 +1,10 @@
 //! Long jobs through their decisions and operations, on a group in memory.
 
 mod bytes;
+mod claims;
+mod edits;
 mod events;
+mod failures;
 mod laws;
 
 use std::convert::Infallible;
@@ -17,6 +20,7 @@ use crate::stored::encode_task;
 use crate::target::Target;
 use crate::task::testing::{cron, once, task};
 use crate::task::{AttemptDetail, Completion, Definition, Handling, JobTerms, Overlap, Task, Verdict};
+use xcron_types::id::TaskKey;
 use xcron_types::limits::{JOBS_ENDED_KEPT, RUNNING_MESSAGE_BYTES_MAX};
 
 const MINUTE: u64 = 60_000;
@@ -157,6 +161,7 @@ impl Leader {
                 heartbeat_ms: Some(HEARTBEAT),
             },
             expire_ms: u64::MAX,
+            edits: self.state().revision - self.state().id_revision(due.fire),
         }
     }
 
@@ -313,4 +318,11 @@ impl Leader {
         let timers = timers_of(&self.state());
         timers.iter().map(|(at_ms, entry)| (*at_ms, entry.kind)).collect()
     }
+}
+
+fn hex(value: &impl serde::Serialize) -> String {
+    let bytes = postcard::to_stdvec(value).expect("it encodes");
+    bytes
+        .iter()
+        .fold(String::new(), |text, byte| format!("{text}{byte:02x}"))
 }

@@ -4,6 +4,7 @@ use crate::op::alert::AlertOp;
 use crate::op::calendar::CalendarOp;
 use crate::op::job::JobOp;
 use crate::op::runs::RunsOp;
+use crate::op::tracking::TrackingOp;
 use crate::op::{LifecycleOp, Op};
 use crate::release::Feature;
 use crate::stored;
@@ -66,6 +67,17 @@ impl Op<'_> {
             },
             Self::With(_, op) => op.feature().max(Feature::Calendars),
             Self::Turn(_) => Feature::FlowTurns,
+            Self::ChangeSchedule(..) => Feature::Tracking,
+            Self::Tracking(op) => match **op {
+                TrackingOp::Start
+                | TrackingOp::Report(_)
+                | TrackingOp::Release { .. }
+                | TrackingOp::Resolve { .. }
+                | TrackingOp::Reindex { .. }
+                | TrackingOp::RaiseGeneration(_)
+                | TrackingOp::Position { .. }
+                | TrackingOp::Postpone { .. } => Feature::Tracking,
+            },
         }
     }
 }

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::op::{Settle, Skipped, Stamp};
 use crate::reason::Reason;
-use crate::task::{AttemptKey, Captured, FireKey, JobTerms, StoredReport};
+use crate::task::{AttemptKey, Captured, FireKey, JobTerms, RunRef, StoredReport};
+use crate::widened;
 use xcron_types::id::{FireId, TaskKey};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +57,7 @@ pub enum JobOp {
 ///
 /// It has all that [`crate::op::FireRef`] has, because the leader that made the attempt may die without recording it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredTicket", into = "StoredTicket")]
 pub struct JobTicket {
     pub key: TaskKey,
     pub revision: u32,
@@ -68,6 +70,46 @@ pub struct JobTicket {
     pub terms: JobTerms,
     /// When the URL stops being valid.
     pub expire_ms: u64,
+    /// How far the revision in the run's id is behind `revision`.
+    pub edits: u32,
+}
+
+/// Frozen. Release 0.2.0 has a `u32` for the widened revision.
+type StoredTicket = (TaskKey, u64, FireKey, u16, u64, Skipped, Option<u64>, JobTerms, u64);
+
+impl From<JobTicket> for StoredTicket {
+    fn from(own: JobTicket) -> Self {
+        let revision = widened::join(own.revision, own.edits);
+        (
+            own.key,
+            revision,
+            own.fire,
+            own.attempt,
+            own.expected_ms,
+            own.skipped,
+            own.next_due_ms,
+            own.terms,
+            own.expire_ms,
+        )
+    }
+}
+
+impl From<StoredTicket> for JobTicket {
+    fn from((key, revision, fire, attempt, expected_ms, skipped, next_due_ms, terms, expire_ms): StoredTicket) -> Self {
+        let (revision, edits) = widened::split(revision);
+        Self {
+            key,
+            revision,
+            fire,
+            attempt,
+            expected_ms,
+            skipped,
+            next_due_ms,
+            terms,
+            expire_ms,
+            edits,
+        }
+    }
 }
 
 /// What follows from the end of a job.
@@ -93,9 +135,21 @@ pub struct OverdueJob {
 }
 
 impl JobTicket {
+    /// The revision of a test call, which no task has.
+    pub const TEST_REVISION: u32 = 0;
+
     /// The `webhook-id` of the attempt.
     pub fn fire_id(&self) -> FireId {
-        self.fire.id(self.key, self.revision)
+        let id = self.run().id(self.key);
+        if self.revision == Self::TEST_REVISION {
+            id.of_test()
+        } else {
+            id
+        }
+    }
+
+    pub(crate) fn run(&self) -> RunRef {
+        self.fire.run(self.revision.saturating_sub(self.edits))
     }
 }
 

@@ -349,6 +349,7 @@ fn a_one_shot_that_was_a_long_job_is_listed_with_its_output() {
         next_due_ms: None,
         terms: TERMS,
         expire_ms: 9_000,
+        edits: 0,
     };
     let report = StoredReport {
         at_ms: 5_000,

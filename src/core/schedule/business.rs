@@ -189,13 +189,18 @@ impl Business {
 
     /// The latest due time that a run has now, of those that any version has put at this instant.
     pub fn moved_ms(&self, due_ms: u64) -> u64 {
+        self.moved_to_ms(due_ms).map_or(due_ms, |moved_ms| moved_ms.max(due_ms))
+    }
+
+    /// The same, also if that is earlier. `None` if they are dropped.
+    pub(crate) fn moved_to_ms(&self, due_ms: u64) -> Option<u64> {
         let moved = |(line, _): &(Cron, Cron)| {
             let (day, second) = line.local(due_ms);
             let chain = self.chain(line, day);
             let latest = chain.dates(day).filter_map(|date| chain.day(date, second)).max()?;
             Some(LocalClock::of(line).instant_ms(in_ms(latest.0 * DAY + second)))
         };
-        self.lines.iter().filter_map(moved).fold(due_ms, u64::max)
+        self.lines.iter().filter_map(moved).max()
     }
 
     /// If an expression matches this instant: its date, and the day on which that run is due.

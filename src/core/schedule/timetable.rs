@@ -52,6 +52,11 @@ impl Timetable {
         next_ms.filter(|next_ms| *next_ms < end_ms)
     }
 
+    pub(crate) fn has(&self, due_ms: u64) -> bool {
+        self.next_between(due_ms.saturating_sub(1), due_ms.saturating_add(1))
+            .is_some()
+    }
+
     /// The last due time before `due_ms`.
     pub fn previous(&self, due_ms: u64) -> Option<u64> {
         let mut span_ms: u64 = 60_000;

@@ -48,6 +48,7 @@ sections! {
     STAYS_PENDING = 28 in Schedules,
     TEMPLATE = 29 in Templates,
     TEMPLATED = 30 in Templates,
+    TRACKING = 31 in Tracking,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -102,6 +103,7 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(STAYS_PENDING, extract.stays_pending.then_some(()));
     sections.put(TEMPLATE, extract.is_template.then_some(()));
     sections.put(TEMPLATED, unless_default(&state.templated));
+    sections.put(TRACKING, unless_default(&state.tracking));
     let record = StateV1 {
         target: state.target,
         revision: state.revision,
@@ -129,6 +131,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
     let (calendar, calendar_ms) = sections.get(WHAT, CALENDAR)?.unzip();
     Ok(TaskState {
         calendar_ms: calendar_ms.unwrap_or(0),
+        tracking: sections.get(WHAT, TRACKING)?.unwrap_or_default(),
         templated: sections.get(WHAT, TEMPLATED)?.unwrap_or_default(),
         repeated: sections.get(WHAT, REPEATED)?.unwrap_or(0),
         manual_fires: sections.get(WHAT, MANUAL_FIRES)?.unwrap_or(0),

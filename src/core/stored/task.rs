@@ -416,13 +416,19 @@ pub fn decode_task(bytes: &[u8]) -> Result<Task, RecordError> {
 
 /// What the state repeats of an encoded task. Reads nothing else of it, because every create needs this.
 pub fn extract_of(bytes: &[u8]) -> Extract {
+    extract_as(bytes, true)
+}
+
+/// Without `is_tracking`, a list of schedules has the kind of its first entry, as in release 0.2.0.
+pub(crate) fn extract_as(bytes: &[u8], is_tracking: bool) -> Extract {
     let Ok(TaskV1 { id, definition, .. }) = decode(WHAT, TASK_V1, bytes) else {
         return Extract::default();
     };
     let id = id.into_owned();
     let sections = &definition.sections;
     let namespace = id.other_namespace();
-    let is_periodic = !matches!(definition.schedule, ScheduleV1::Once { .. } | ScheduleV1::After { .. });
+    let is_periodic = !matches!(definition.schedule, ScheduleV1::Once { .. } | ScheduleV1::After { .. })
+        || (is_tracking && sections.has(ALSO));
     let flow: Option<String> = sections.get(WHAT, FLOW).unwrap_or_default();
     let owner: Option<String> = sections.get(WHAT, OWNER).unwrap_or_default();
     let labels: Option<Vec<(String, String)>> = sections.get(WHAT, LABELS).unwrap_or_default();

@@ -47,6 +47,8 @@ fn gone() -> Outcome {
         reason: Reason::Gone,
         is_sent: true,
         at_ms: 4,
+        edits: 0,
+        has_reported_doubt: false,
     }
 }
 
@@ -78,20 +80,7 @@ fn state_with_every_field() -> TaskState {
             ),
             live(7, Phase::Queued { at_ms: 7 }),
         ],
-        outcomes: vec![Outcome {
-            revision: 1,
-            fire: FireKey {
-                due_ms: 1,
-                trigger: Trigger::Manual,
-                number: 2,
-            },
-            count: 1,
-            attempts: 3,
-            verdict: Verdict::Failed,
-            reason: Reason::Http(500),
-            is_sent: true,
-            at_ms: 4,
-        }],
+        outcomes: vec![failed_outcome()],
         attempts: vec![AttemptRecord {
             fire: FireKey::scheduled(5),
             number: 1,
@@ -479,4 +468,23 @@ fn an_exclusion_of_the_first_release_follows_the_zone_in_the_expression() {
         [exclusion("Asia/Shanghai")]
     );
     assert!(has_rezoned_exclusion(&old));
+}
+
+fn failed_outcome() -> Outcome {
+    Outcome {
+        revision: 1,
+        fire: FireKey {
+            due_ms: 1,
+            trigger: Trigger::Manual,
+            number: 2,
+        },
+        count: 1,
+        attempts: 3,
+        verdict: Verdict::Failed,
+        reason: Reason::Http(500),
+        is_sent: true,
+        at_ms: 4,
+        edits: 0,
+        has_reported_doubt: false,
+    }
 }

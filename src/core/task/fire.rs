@@ -54,6 +54,10 @@ impl Trigger {
         self.is_replay() || self == Self::Result
     }
 
+    pub(crate) fn is_redrive(self) -> bool {
+        matches!(self, Self::Redrive(_))
+    }
+
     /// Whether it repeats a due time of the past. Such fires have a limit of their own.
     pub fn is_replay(self) -> bool {
         matches!(self, Self::Backfill | Self::Redrive(_))
@@ -70,17 +74,50 @@ pub struct FireKey {
     pub number: u32,
 }
 
+/// Identifies a run within its task, as its id does: a redrive is the same run. Stored: frozen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunRef {
+    pub(crate) due_ms: u64,
+    origin: Origin,
+}
+
+impl RunRef {
+    pub(crate) fn revision(self) -> u32 {
+        self.origin.revision
+    }
+
+    pub(crate) fn is_scheduled(self) -> bool {
+        self.origin.beside.is_none()
+    }
+
+    pub(crate) fn is_backfill(self) -> bool {
+        matches!(self.origin.beside, Some((2, _)))
+    }
+
+    /// The `webhook-id`.
+    pub fn id(self, task: TaskKey) -> FireId {
+        FireId::new(task, self.origin.revision, self.due_ms, self.origin.beside)
+    }
+}
+
 impl FireKey {
     /// The id of the fire: the same for each of its attempts, and different from that of every other fire. A redrive has the id of
     /// the failed fire, so that a target that has handled it after all ignores the redrive.
     pub fn id(&self, task: TaskKey, revision: u32) -> FireId {
-        let Origin { revision, beside } = self.origin(revision);
-        FireId::new(task, revision, self.due_ms, beside)
+        self.run(revision).id(task)
+    }
+
+    /// `revision` is the one in its id.
+    pub fn run(&self, revision: u32) -> RunRef {
+        RunRef {
+            due_ms: self.due_ms,
+            origin: self.origin(revision),
+        }
     }
 
     /// Whether it is a backfill, or the redrive of one.
     pub fn is_backfill(&self) -> bool {
-        matches!(self.origin(0).beside, Some((2, _)))
+        self.run(0).is_backfill()
     }
 
     pub(super) fn origin(&self, revision: u32) -> Origin {

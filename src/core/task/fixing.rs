@@ -26,7 +26,7 @@ impl TaskState {
             _ => None,
         });
         let new = Fixed {
-            revision: fire.origin(self.revision).revision,
+            revision: fire.origin(self.tracking.id_revision(self.revision)).revision,
             last_success_ms: self.last_success_ms(),
             calendar_ms: queued_ms.unwrap_or(fire.due_ms),
         };

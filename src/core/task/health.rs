@@ -3,6 +3,7 @@
 use crate::reason::Reason;
 use crate::secondary_index;
 use crate::task::{Life, LiveFire, Outcome, Phase, TaskState, Trigger, Verdict};
+use xcron_types::limits::{HISTORY_FIRES_MIN, HISTORY_MS};
 use xcron_types::tasks::Health;
 
 impl TaskState {
@@ -41,6 +42,15 @@ impl TaskState {
 
     pub fn is_recurring(&self) -> bool {
         self.extract.labels.contains(&secondary_index::periodic())
+    }
+
+    /// How many outcomes it keeps however old they are.
+    pub fn history_min(&self) -> usize {
+        if self.is_recurring() && self.extract.history.ms == HISTORY_MS {
+            HISTORY_FIRES_MIN
+        } else {
+            0
+        }
     }
 
     /// The runs that wait for their next attempt. A notification of `on_result` is not a run.

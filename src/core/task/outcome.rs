@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::reason::Reason;
-use crate::task::fire::FireKey;
+use crate::task::fire::{FireKey, RunRef};
+use crate::widened;
 use xcron_types::task::Verdict;
 
 /// A set of verdicts. The bits are stored.
@@ -38,6 +39,7 @@ impl FromIterator<Verdict> for Verdicts {
 pub const GONE: u16 = 410;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Stored", into = "Stored")]
 pub struct Outcome {
     /// The fire; for several skipped due times the first one.
     pub fire: FireKey,
@@ -52,9 +54,70 @@ pub struct Outcome {
     pub is_sent: bool,
     /// When it became final, in milliseconds since the Unix epoch.
     pub at_ms: u64,
+    /// How far the revision in its id is behind `revision`.
+    pub edits: u32,
+    /// Its job has reported that it may have done some or all of its work.
+    pub has_reported_doubt: bool,
+}
+
+/// Frozen. Releases before 0.3.0 have a `u32` and a `bool` for the two widened fields.
+type Stored = (FireKey, u64, u64, u16, Verdict, Reason, u8, u64);
+
+impl From<Outcome> for Stored {
+    fn from(own: Outcome) -> Self {
+        let revision = widened::join(own.revision, own.edits);
+        let flags = u8::from(own.is_sent) | u8::from(own.has_reported_doubt) << 1;
+        (
+            own.fire,
+            revision,
+            own.count,
+            own.attempts,
+            own.verdict,
+            own.reason,
+            flags,
+            own.at_ms,
+        )
+    }
+}
+
+impl From<Stored> for Outcome {
+    fn from((fire, revision, count, attempts, verdict, reason, flags, at_ms): Stored) -> Self {
+        let (revision, edits) = widened::split(revision);
+        Self {
+            fire,
+            revision,
+            count,
+            attempts,
+            verdict,
+            reason,
+            is_sent: flags & 1 != 0,
+            at_ms,
+            edits,
+            has_reported_doubt: flags & 2 != 0,
+        }
+    }
 }
 
 impl Outcome {
+    /// The revision in its `webhook-id`.
+    pub fn id_revision(&self) -> u32 {
+        self.revision.saturating_sub(self.edits)
+    }
+
+    pub fn run(&self) -> RunRef {
+        self.fire.run(self.id_revision())
+    }
+
+    /// Whether its job may have done its work, or still be doing it.
+    pub fn is_in_doubt(&self) -> bool {
+        self.has_reported_doubt || self.reason == Reason::HeartbeatLost
+    }
+
+    /// Whether it stands for the open failures that were too old or too many to keep.
+    pub fn is_count(&self) -> bool {
+        self.verdict == Verdict::Failed && self.attempts == 0
+    }
+
     /// The HTTP status of the last attempt, if it had one.
     pub fn http_status(&self) -> Option<u16> {
         match (self.verdict, self.reason) {

@@ -7,12 +7,13 @@ use crate::target::Target;
 use crate::task::alerted::Alerted;
 use crate::task::detail::AttemptKey;
 use crate::task::extract::Extract;
-use crate::task::fire::{FireKey, LiveFire, Phase, Trigger};
+use crate::task::fire::{FireKey, LiveFire, RunRef, Trigger};
 use crate::task::history::{AttemptRecord, HistoryPages};
 use crate::task::job::TaskJobs;
 use crate::task::lifecycle::Lifecycle;
 use crate::task::outcome::Outcome;
 use crate::task::templated::Templated;
+use crate::task::tracking::Tracking;
 use xcron_types::task::Verdict;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,9 +86,9 @@ pub struct Answered {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskState {
     pub target: Target,
-    /// Revision of the definition. Part of the identity of every fire.
+    /// Revision of the definition.
     pub revision: u32,
-    /// How many earlier revisions have the same schedule. Their fires go on in this one, so the reports of their attempts count.
+    /// How many earlier revisions have fires that go on in this one, so that the reports of their attempts count.
     pub carried: u32,
     pub life: Life,
     /// The schedule's next due time without an outcome, in milliseconds since the Unix epoch.
@@ -105,7 +106,7 @@ pub struct TaskState {
     /// The outcomes of the schedule's due times.
     pub counts: Counts,
     pub extract: Extract,
-    /// The newest failed fires, oldest first; at most `FAILED_KEPT`.
+    /// The open failures, oldest first: at most `FAILED_KEPT`, and a count of older ones (`failures.rs`).
     pub failed: Vec<Outcome>,
     /// Number of fires that the schedule has not started.
     pub manual_fires: u32,
@@ -139,6 +140,7 @@ pub struct TaskState {
     /// The next due time allows for each change of the task's calendar up to this instant.
     pub calendar_ms: u64,
     pub templated: Templated,
+    pub tracking: Tracking,
 }
 
 impl TaskState {
@@ -178,6 +180,7 @@ impl TaskState {
             alerted: Alerted::default(),
             calendar_ms: 0,
             templated: Templated::default(),
+            tracking: Tracking::default(),
         }
     }
 
@@ -236,28 +239,21 @@ impl TaskState {
         self.live.iter().filter(|live| live.fire.trigger.is_replay()).count()
     }
 
-    /// Whether a pause holds this fire. Manual and claimed fires continue.
-    pub fn is_held(&self, live: &LiveFire) -> bool {
-        self.pause.is_some() && live.fire.trigger == Trigger::Schedule && matches!(live.phase, Phase::Retrying { .. })
+    /// The revision in the id of a fire that has no outcome.
+    pub fn id_revision(&self, fire: FireKey) -> u32 {
+        self.tracking
+            .id_revision(self.jobs.get(fire).map_or(self.revision, |job| job.revision))
+    }
+
+    /// The run of a fire that has no outcome.
+    pub fn run(&self, fire: FireKey) -> RunRef {
+        fire.run(self.id_revision(fire))
     }
 
     /// The number of the next fire that the schedule does not start.
     pub fn next_number(&mut self) -> u32 {
         self.manual_fires = self.manual_fires.saturating_add(1);
         self.manual_fires
-    }
-
-    /// The fire of the schedule for which all later ones wait, if they do.
-    pub fn first_in_line(&self) -> Option<FireKey> {
-        let mut fires = self.live.iter().map(|live| live.fire);
-        let first = fires.find(|fire| fire.trigger == Trigger::Schedule);
-        first.filter(|_| self.extract.is_queued)
-    }
-
-    /// Whether a pause, an earlier fire or a running job holds this one.
-    pub fn must_stay(&self, live: &LiveFire) -> bool {
-        let is_later = |first: FireKey| live.fire.trigger == Trigger::Schedule && live.fire != first;
-        self.is_held(live) || self.first_in_line().is_some_and(is_later) || self.is_behind_job(live)
     }
 
     /// The answer to the write with this key, if the write was done.

@@ -93,6 +93,7 @@ fn rule_sections(v: &Visit, channels: &[&str]) -> Vec<Section> {
             v.t("There is no success for"),
         )
         .example("26h"),
+        Field::new("lost", "when.lost", Kind::Flag, v.t("A run is lost")),
         Field::new("skipped", "when.skipped", Kind::Flag, v.t("A run is skipped")),
     ];
     let mut send = vec![Field::new("digest", "digest", Kind::Text, v.t("At most one message every")).example("1m")];
@@ -186,7 +187,7 @@ pub(crate) async fn rule(v: Arc<Visit>) -> PageResult {
     match v.fields.given("edit") {
         _ if v.is_post => {}
         Some(name) => {
-            let stored = v.scoped(v.api.get_alert(name)).await?.definition;
+            let stored = v.scoped(v.api.get_alert_rule(name)).await?.definition;
             form.fill(
                 &serde_json::to_string(&stored).expect("plain structs always encode"),
                 &v.times,
@@ -200,7 +201,10 @@ pub(crate) async fn rule(v: Arc<Visit>) -> PageResult {
                 },
             );
         }
-        None => form.suggest("failed", "1"),
+        None => {
+            form.suggest("failed", "1");
+            form.suggest("lost", "on");
+        }
     }
     match &channels[..] {
         [] => {
@@ -219,7 +223,7 @@ pub(crate) async fn save_rule(v: Arc<Visit>) -> PageResult {
         None => free_name(
             &v,
             "name",
-            v.scoped(v.api.list_alerts())
+            v.scoped(v.api.list_alert_rules())
                 .await?
                 .alerts
                 .into_iter()

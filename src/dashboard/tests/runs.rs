@@ -31,6 +31,7 @@ async fn page_with(path: &str, mut attempt: Value) -> String {
     let explanation = json!({"text": [], "next": [], "notes": []});
     let host = FakeHost::new(&[
         ("/t/fires", 200, &history.to_string()),
+        ("/v1/fires", 200, r#"{"fires":[]}"#),
         ("/t/explain", 200, &explanation.to_string()),
         ("/v1/tasks/t", 200, &task().to_string()),
     ]);

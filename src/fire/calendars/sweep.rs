@@ -7,7 +7,7 @@ use xcron_core::apply::View;
 use xcron_core::calendar::{CalendarId, catch_up};
 use xcron_core::op::calendar::{CalendarOp, Move, SeenCalendar};
 use xcron_core::task::{Task, TaskState};
-use xcron_storage::store::StoreError;
+use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::TaskKey;
 
 /// Tasks that are computed without yielding to the runs on this thread.
@@ -24,14 +24,10 @@ impl Sweeps {
     /// Makes one step for each calendar. Returns whether any pass is unfinished.
     pub(super) async fn advance(&mut self, leader: &Leader, calendars: Vec<SeenCalendar>) -> Result<bool, StoreError> {
         let (store, mut positions) = (leader.group.store(), std::mem::take(&mut self.next));
-        let is_behind = |seen: SeenCalendar| {
-            Ok::<_, StoreError>(
-                store.facet_count(seen.id.users())? != store.facet_count(seen.id.users_as_of(seen.since_ms))?,
-            )
-        };
+
         self.has_left_any = false;
         for seen in calendars {
-            if !is_behind(seen)? {
+            if !is_behind(store, seen)? {
                 continue;
             }
             let turn = leader.turn.lock().await;
@@ -49,7 +45,7 @@ impl Sweeps {
             drop(turn);
             match next {
                 Some(next) => drop(self.next.insert(seen.id, next)),
-                None => self.has_left_any |= is_behind(seen)?,
+                None => self.has_left_any |= is_behind(store, seen)?,
             }
         }
         Ok(!self.next.is_empty())
@@ -59,6 +55,10 @@ impl Sweeps {
     pub(super) fn has_left_any(&self) -> bool {
         self.has_left_any
     }
+}
+
+pub(super) fn is_behind(store: &GroupStore, seen: SeenCalendar) -> Result<bool, StoreError> {
+    Ok(store.facet_count(seen.id.users())? != store.facet_count(seen.id.users_as_of(seen.since_ms))?)
 }
 
 async fn move_of(leader: &Leader, seen: SeenCalendar, key: TaskKey) -> Result<Option<Move>, StoreError> {

@@ -45,6 +45,8 @@ impl Dispatcher {
                 .lock()
                 .note_response(target, task.id.namespace(), response);
         }
+        // No time passes on the test clock, or retries would come at other times in each test.
+        let took = self.0.parts.clock.frozen().map_or(took, |_| Duration::ZERO);
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         Ended {
             answer,

@@ -11,7 +11,9 @@ use xcron_core::flow::flow_key_of;
 use xcron_core::form::result_body;
 use xcron_core::op::{AttemptResult, Settle};
 use xcron_core::retry::{RetryPolicy, TargetAnswer};
-use xcron_core::task::{Captured, FireKey, JobTerms, Method, Overlap, Success, Task, TaskState, Trigger};
+use xcron_core::task::{
+    Captured, FireKey, JobTerms, Method, Misfire, MisfirePolicy, Overlap, Success, Task, TaskState, Trigger,
+};
 use xcron_core::template;
 use xcron_types::id::TaskId;
 
@@ -87,7 +89,7 @@ impl Fired {
             headers: self.headers.clone(),
             body: self.body.clone(),
             task_id: self.id.clone(),
-            fire_id: attempt.fire.id(fire.key, self.state.revision),
+            fire_id: self.state.run(attempt.fire).id(fire.key),
             due_ms: attempt.fire.due_ms,
             trigger: attempt.fire.trigger,
             attempt: attempt.attempt,
@@ -105,6 +107,13 @@ impl Fired {
     pub(super) fn may_wait(&self, settled: &Settled) -> bool {
         let is_plain = self.rules.timetable.is_none() && self.on_result.is_none() && !self.at_most_once;
         is_plain && settled.job.is_none() && settled.settle.result == AttemptResult::Delivered
+    }
+
+    /// Whether the misfire policy would skip this attempt if it were later. While a clock is held, it may be.
+    pub(super) fn depends_on_time(&self, attempt: DueAttempt) -> bool {
+        let Misfire { policy, grace_ms } = self.rules.misfire;
+        let is_new = self.state.live.iter().all(|live| live.fire != attempt.fire);
+        is_new && (grace_ms.is_some() || (self.rules.timetable.is_some() && policy != MisfirePolicy::All))
     }
 
     pub(super) fn flow_key(&self) -> String {

@@ -8,6 +8,7 @@ use xcron_cluster::raft::Group;
 use xcron_cluster::router::jobs::JobHost;
 use xcron_core::apply::{DueEntry, TimerKind, View, timers_of};
 use xcron_core::due::DueAttempt;
+use xcron_core::job::ruling::decide_release;
 use xcron_core::job::{JobDefaults, JobWatch, decide_overdue, reason_of};
 use xcron_core::op::job::{JobOp, JobTicket};
 use xcron_core::op::{Op, Reply};
@@ -32,6 +33,7 @@ impl Dispatcher {
         let ticket = JobTicket {
             key: fire.key,
             revision: task.state.revision,
+            edits: task.state.revision - task.state.id_revision(attempt.fire),
             fire: attempt.fire,
             attempt: attempt.attempt,
             expected_ms: attempt.expected_ms,
@@ -53,7 +55,12 @@ impl Dispatcher {
         let store = group.store();
         // Without its lease, this node refuses reports.
         if let (true, Some(state), Some(task)) = (group.may_act(), store.state(key)?, store.task(key)?) {
-            for op in decide_overdue(&TaskView { task, state }, watch, self.defaults(group)) {
+            let view = TaskView { task, state };
+            if let Some(op) = decide_release(&view, watch) {
+                // If it fails, the entry stays in the index.
+                let _ = group.propose_waiting(&Op::Tracking(Box::new(op))).await;
+            }
+            for op in decide_overdue(&view, watch, self.defaults(group)) {
                 if let Ok(Reply::Done) = group.propose_waiting(&Op::Job(Box::new(op.clone()))).await {
                     self.recorded(group, &op);
                 }
@@ -141,7 +148,13 @@ impl JobHost for Dispatcher {
                     tell((*key, *fire), fire.due_ms, (stamp.at_ms, Some(Reason::Cancelled)));
                 }
             }
-            JobOp::Accept { .. } | JobOp::Heartbeat { .. } | JobOp::Late { .. } | JobOp::Extend { .. } => {}
+            // It may have ended a run that was waiting for its rerun.
+            JobOp::Late { key, attempt, report } => tell(
+                (*key, attempt.fire),
+                attempt.fire.due_ms,
+                (report.at_ms, reason_of(report)),
+            ),
+            JobOp::Accept { .. } | JobOp::Heartbeat { .. } | JobOp::Extend { .. } => {}
         }
     }
 }

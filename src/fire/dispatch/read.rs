@@ -123,6 +123,9 @@ impl Dispatcher {
                 .map_or_else(|| put_back(fire, &task.state), Then::Defer);
             return Step::Done(Made::nothing(then));
         };
+        if task.depends_on_time(attempt) && self.0.parts.trusted_clock.hold().is_some() {
+            return Step::Done(Made::nothing(Then::Requeue));
+        }
         // If each missed due time is fired, there may be another after this one.
         let is_each = task.rules.misfire.policy == MisfirePolicy::All;
         let is_last = due.attempts.len() == 1 && due.waits_until_ms.is_none() && !is_each;

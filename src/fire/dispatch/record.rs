@@ -23,7 +23,7 @@ use xcron_core::schedule::Timetable;
 use xcron_core::secondary_index::Facet;
 use xcron_core::task::{FireKey, GONE, LiveFire, Outcome, TaskState, Trigger};
 use xcron_runtime::events::Event;
-use xcron_types::id::TaskKey;
+use xcron_types::id::{FireId, TaskKey};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::limits::FAILED_TASKS_MAX;
 
@@ -116,16 +116,9 @@ impl Dispatcher {
     pub(super) fn unknown(&self, fire: Queued, task: &Fired, claimed: &LiveFire) -> Settle {
         let claimed = DueAttempt::of(claimed, &task.state);
         let at_ms = self.0.parts.trusted_clock.best_ms();
-        let result = if task.at_most_once {
-            AttemptResult::Unknown
-        } else {
-            // An update has made the task at least once since the claim.
-            AttemptResult::Retry {
-                at_ms: at_ms.max(claimed.not_before_ms),
-            }
-        };
+        // Also if an edit has made the task at least once since: the run was promised one request at most.
         let settle = Settle {
-            result,
+            result: AttemptResult::Unknown,
             is_sent: true,
             ..report_of(fire, task, claimed, Reason::Unknown, at_ms)
         };
@@ -162,7 +155,7 @@ impl Dispatcher {
         let target = Url::parse(&task.url).map(|url| url.origin().ascii_serialization());
         tracing::warn!(
             task = task.id.as_str(),
-            fire = fire_id(settle),
+            fire = fire_id(task, settle).to_string(),
             due = rfc3339_ms(settle.of.fire.due_ms),
             target = target.as_deref().unwrap_or_default(),
             reason = %settle.reason.name(),
@@ -325,16 +318,16 @@ pub(super) fn is_acceptance(answer: &TargetAnswer) -> bool {
 }
 
 /// The `webhook-id` of the fire.
-fn fire_id(Settle { of, .. }: &Settle) -> String {
-    of.fire.id(of.key, of.revision).to_string()
+fn fire_id(task: &Fired, Settle { of, .. }: &Settle) -> FireId {
+    task.state.run(of.fire).id(of.key)
 }
 
 fn log_span(task: &Fired, settle: &Settle) {
     tracing::debug!(
         target: "xcron::spans",
         task = task.id.as_str(),
-        fire = fire_id(settle),
-        traceparent = traceparent(settle.of.fire.id(settle.of.key, settle.of.revision), settle.attempt),
+        fire = fire_id(task, settle).to_string(),
+        traceparent = traceparent(fire_id(task, settle), settle.attempt),
         due = rfc3339_ms(settle.of.fire.due_ms),
         attempt = settle.attempt,
         reason = %settle.reason.name(),

@@ -100,6 +100,7 @@ mod tests {
                 heartbeat_ms: Some(1_500),
             },
             expire_ms: 6,
+            edits: 0,
         }
     }
 

@@ -215,8 +215,11 @@ impl Words {
             Rejection::UnknownCalendar(_) => {
                 ApiError::new(Code::UnknownCalendar, rejection.to_string()).about("schedule.calendar.name")
             }
-            Rejection::Covered => ApiError::new(Code::Covered, rejection.to_string()),
-            Rejection::NotFailed => ApiError::new(Code::NotFailed, rejection.to_string()),
+            Rejection::AlreadySent => ApiError::new(Code::AlreadySent, rejection.to_string()),
+            Rejection::Covered | Rejection::Narrower { .. } => ApiError::new(Code::Covered, rejection.to_string()),
+            Rejection::NotFailed | Rejection::Resolved(_) | Rejection::OnlyCounted => {
+                ApiError::new(Code::NotFailed, rejection.to_string())
+            }
             Rejection::Invalid(invalid) => invalid.clone().into(),
             Rejection::Busy { .. } => ApiError::new(Code::TooManyRequests, rejection.to_string()).retry_after(BUSY_MS),
         }

@@ -9,7 +9,7 @@ use crate::http::operation::{Operation, is_monitoring};
 use crate::http::shares::Tenant;
 
 /// The operations that read many tasks or runs for one response.
-pub(crate) const COLLECTING_CALLS: [&str; 9] = [
+pub(crate) const COLLECTING_CALLS: [&str; 10] = [
     "listTasks",
     "countTasks",
     "listFailed",
@@ -19,6 +19,7 @@ pub(crate) const COLLECTING_CALLS: [&str; 9] = [
     "export",
     "bulk",
     "redrive",
+    "resolveFires",
 ];
 
 /// Runs the handler, unless there is no room for its response.

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 /// The id of an operation, and its call in Python, TypeScript and Rust. `@` stands for the name in the path, and `$` for the body.
 /// Without a method of its own, Python and TypeScript use `request`.
-pub(super) const CALLS: [[&str; 4]; 60] = [
+pub(super) const CALLS: [[&str; 4]; 61] = [
     ["postTask", "create_task($)", "tasks.create($)", "create_task($)"],
     ["getTask", "get_task(@)", "tasks.get(@)", "get_task(@)"],
     ["putTask", "put_task(@, $)", "tasks.put(@, $)", "replace_task(@, $)"],
@@ -66,6 +66,7 @@ pub(super) const CALLS: [[&str; 4]; 60] = [
         "runs.failed().toArray()",
         "list_failed(&Default::default())",
     ],
+    ["resolveFires", "resolve($)", "runs.resolve($)", "resolve_fires($)"],
     ["redrive", "redrive($)", "runs.redrive($)", "redrive($)"],
     ["getStats", "", "", "stats(&Default::default())"],
     ["forecast", "", "", "forecast()"],

@@ -21,12 +21,12 @@ pub(super) const RESOURCES: [Resource; 12] = [
     resource(
         "tasks",
         "Tasks",
-        "postTask getTask putTask patchTask dropTask listTasks countTasks preview explain testCallback",
+        "postTask getTask putTask patchTask dropTask getDeletion listTasks countTasks preview explain testCallback",
     ),
     resource(
         "actions",
         "Task actions",
-        "runTask pauseTask resumeTask touchTask skipNext backfill cancelRun",
+        "runTask pauseTask resumeTask touchTask skipNext backfill cancelRun positionTask",
     ),
     resource(
         "callbacks",
@@ -36,7 +36,7 @@ pub(super) const RESOURCES: [Resource; 12] = [
     resource(
         "runs",
         "Runs",
-        "listRuns listFires listFailed redrive getStats forecast events",
+        "listRuns listFires getRequest listFailed redrive resolveFires getStats forecast events",
     ),
     resource(
         "batches",
@@ -62,7 +62,7 @@ pub(super) const RESOURCES: [Resource; 12] = [
     resource(
         "cluster",
         "Cluster",
-        "cluster activity init replicas drain removeNode verifyCluster resumeFiring acceptClock export exportLimits backup completeBackup",
+        "cluster activity init replicas drain removeNode verifyCluster resumeFiring acceptClock raiseGenerations export exportLimits backup completeBackup",
     ),
     resource(
         "node",

@@ -25,6 +25,8 @@ fn fire(task: &str, team: &str) -> Event {
             reason: Reason::Http(200),
             is_sent: true,
             at_ms: NOW_MS,
+            edits: 0,
+            has_reported_doubt: false,
         },
     }
 }

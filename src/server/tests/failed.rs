@@ -15,6 +15,7 @@ pub(super) fn failures(pages: &[Vec<TaskView>], (from, before_ms): (DueCursor, u
             labels: view.state.extract.labels.clone(),
             target: view.state.target,
             origin: xcron_core::origin::origin_text(&view.task.definition.callback.url),
+            is_redriven: false,
         };
         view.state.failed.iter().map(fire).collect::<Vec<_>>()
     };
@@ -48,6 +49,8 @@ fn failed(id: &str, at_ms: u64) -> TaskView {
         reason: Reason::Http(503),
         is_sent: true,
         at_ms,
+        edits: 0,
+        has_reported_doubt: false,
     }];
     failed
 }

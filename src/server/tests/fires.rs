@@ -19,6 +19,8 @@ pub(super) fn fires(before: u64, limit: usize) -> Fires {
             reason: Reason::Http(500),
             is_sent: true,
             at_ms: fire.due_ms + 30,
+            edits: 0,
+            has_reported_doubt: false,
         };
         let attempt = AttemptRecord {
             fire,

@@ -12,6 +12,10 @@ use xcron_types::jobs::ReportResponse;
 struct FakeJobs;
 
 impl JobCalls for FakeJobs {
+    fn raise_generations(&self, _: u64) -> BoxFuture<'_, CallResult<()>> {
+        Box::pin(async { Ok(()) })
+    }
+
     fn report(&self, _: JobTicket, _: StoredReport) -> BoxFuture<'_, CallResult<ReportResponse>> {
         Box::pin(std::future::ready(Ok(ReportResponse::default())))
     }

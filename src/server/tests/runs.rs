@@ -37,6 +37,8 @@ impl RunCalls for FakeRuns {
                 reason: Reason::Http(500),
                 is_sent: true,
                 at_ms: NOW_MS - 500,
+                edits: 0,
+                has_reported_doubt: false,
             }),
         };
         let found = FoundRuns {

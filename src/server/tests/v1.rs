@@ -32,6 +32,8 @@ fn stored() -> TaskView {
         reason,
         is_sent,
         at_ms: NOW_MS + 1,
+        edits: 0,
+        has_reported_doubt: false,
     };
     let live = |after_ms, trigger, phase| LiveFire {
         fire: FireKey {

@@ -21,6 +21,7 @@ use crate::{ApiState, Shared};
 use xcron_cluster::router::Consistency;
 use xcron_core::intent::{Condition, Intent, When, dues_to_backfill};
 use xcron_types::id::TaskId;
+use xcron_types::imports::TaskPosition;
 use xcron_types::json::{self, Invalid, Timestamp, malformed, must_be};
 use xcron_types::limits::{REPLAYS_MAX, REQUEST_BYTES_MAX};
 use xcron_types::problem::Code;
@@ -34,6 +35,7 @@ pub(super) fn routes() -> Routes {
         .route(&PAUSE, pause)
         .route(&RESUME, resume)
         .route(&RUN, run)
+        .route(&POSITION, position)
         .route(&TOUCH, touch)
         .route(&SKIP_NEXT, skip_next)
         .route(&BACKFILL, backfill)
@@ -128,6 +130,28 @@ async fn touch(State(api): Shared, Action(target, request): Action<TouchRequest,
     target.apply(&api, "touched", Intent::Touch(when), words).await
 }
 
+static POSITION: Operation = Operation {
+    id: "positionTask",
+    summary: "Continue an exported task",
+    description: "For imports: sets the next run, without replacing a later one as a touch would. It has no effect once the task has had a \
+                  due time, or was touched.",
+    problems: &[WRITES, ACTIONS, &[Code::Firing, Code::Past]],
+    examples: &[r#"{"next_due_at":"2100-01-01T08:00:00Z"}"#],
+    ..Operation::post("/v1/tasks/{id}/position")
+};
+
+async fn position(State(api): Shared, Action(target, request): Action<TaskPosition, true>) -> ActionResult {
+    let intent = Intent::Position {
+        due_ms: request.next_due_at.as_millis(),
+        restarts_since_ms: request.restarts_since.map(Timestamp::as_millis),
+    };
+    let words = Words {
+        instant: "next_due_at",
+        ..words("rescheduled")
+    };
+    target.apply(&api, "positioned", intent, words).await
+}
+
 static SKIP_NEXT: Operation = Operation {
     id: "skipNext",
     summary: "Skip the next run",
@@ -164,6 +188,9 @@ async fn backfill(
         return Err(ApiError::new(Code::BadSchedule, message));
     }
     let (from_ms, to_ms) = (range.from.as_millis(), range.to.as_millis().min(api.clock.wall_ms()));
+    // The schedule has yet to run its next due time, however late that is.
+    let ahead_ms = view.state.next_due_ms.filter(|_| view.state.pause.is_none());
+    let to_ms = to_ms.min(ahead_ms.unwrap_or(to_ms));
     let (mut task, mut revision) = (view.task, view.state.revision);
     attach_calendar(&api, target.limit, id.namespace(), &mut task.definition.bounds).await?;
     let search = move || dues_to_backfill(&task, from_ms, to_ms).map_err(|why| ApiError::new(Code::BadSchedule, why));

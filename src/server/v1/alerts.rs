@@ -15,9 +15,12 @@ use xcron_core::alert::rows::KeptMessage;
 use xcron_core::channel::notification;
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::flow::{flow_key, parts_of};
-use xcron_core::form::rule::{read, show};
+use xcron_core::form::rule::{read_rule, show_rule};
+use xcron_core::release::Feature;
 use xcron_core::rule::Rule;
-use xcron_types::alerts::{Alert, AlertDefinition, AlertList, AlertMessageList, ListedMessage, Removed};
+use xcron_types::alerts::{
+    AlertConditions, AlertList, AlertMessageList, AlertRule, AlertRuleDefinition, ListedMessage, Removed,
+};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
@@ -50,7 +53,11 @@ static LIST: Operation = Operation {
     ..Operation::get("/v1/alerts")
 };
 
-async fn list(State(api): Shared, context: Context, namespace: Namespace) -> Result<Json<AlertList>, ApiError> {
+async fn list(
+    State(api): Shared,
+    context: Context,
+    namespace: Namespace,
+) -> Result<Json<AlertList<AlertConditions>>, ApiError> {
     let directory = fresh(&api, context.limit).await?;
     let alerts = directory.rules_of(namespace.as_str());
     Ok(Json(AlertList {
@@ -70,7 +77,7 @@ async fn get(
     context: Context,
     Path(RuleName(name)): Path<RuleName>,
     namespace: Namespace,
-) -> Result<Json<Alert>, ApiError> {
+) -> Result<Json<AlertRule>, ApiError> {
     let directory = fresh(&api, context.limit).await?;
     Ok(Json(public(&name, find(&directory, &flow_key(&namespace, &name))?)))
 }
@@ -93,9 +100,12 @@ async fn put(
     State(api): Shared,
     editor: Editor,
     Path(RuleName(name)): Path<RuleName>,
-    Json(definition): Json<AlertDefinition>,
-) -> Result<Extended<Json<Alert>, Change>, ApiError> {
-    let mut rule = read(definition, api.clock.wall_ms())?;
+    Json(definition): Json<AlertRuleDefinition>,
+) -> Result<Extended<Json<AlertRule>, Change>, ApiError> {
+    // A request that works before and after an upgrade must work during it.
+    let may_have_lost = definition.when.is_some() || api.tasks.supports(Feature::Tracking);
+    let mut rule = read_rule(definition, api.clock.wall_ms())?;
+    rule.when.lost &= may_have_lost;
     let (directory, key) = (newest(&api, editor.limit).await?, flow_key(&editor.namespace, &name));
     rule.created_ms = directory.rules.get(&key).unwrap_or(&rule).created_ms;
     let mut shown = public(&name, &rule);
@@ -189,10 +199,10 @@ fn find<'d>(directory: &'d Directory, key: &str) -> Result<&'d Rule, ApiError> {
     })
 }
 
-fn public(name: &str, rule: &Rule) -> Alert {
-    Alert {
+fn public(name: &str, rule: &Rule) -> AlertRule {
+    AlertRule {
         name: name.to_owned(),
-        definition: show(rule),
+        definition: show_rule(rule),
         created_at: Timestamp::from_millis(rule.created_ms),
         unconfirmed_groups: Vec::new(),
     }

@@ -4,19 +4,23 @@ use axum::extract::State;
 use hyper::Uri;
 
 use crate::auth::url_visibility::Sight;
-use crate::http::call::{timed_out, within};
+use crate::http::call::{self, timed_out, within};
 use crate::http::error::read_error;
-use crate::http::{ApiError, Context, Json, Operation, Page, Query, READS, Routes, TaskInPath, next_page};
+use crate::http::{
+    ApiError, Context, Incoming, Input, Json, Operation, Page, Query, READS, Routes, Signature, TaskInPath, next_page,
+};
 use crate::v1::page_tokens::PageTokens;
 use crate::v1::paging::{due_text, incomplete, read_due, target};
+use crate::v1::writes::task_id;
 use crate::{ApiState, Shared};
 use xcron_cluster::router::details::{NEWEST, OpenFire};
-use xcron_cluster::router::{self, DueCursor, EndedFire};
+use xcron_cluster::router::{self, Consistency, DueCursor, EndedFire};
 use xcron_core::form::{details, show};
 use xcron_core::secondary_index;
 use xcron_core::target::Target;
-use xcron_core::task::{AttemptRecord, Phase};
+use xcron_core::task::{AttemptRecord, Phase, Verdict};
 use xcron_types::common::{Label, PageQuery};
+use xcron_types::failures::{OpenQuery, TrackedOutcome};
 use xcron_types::fires::{Attempt, FailedFilter, FailedFire, FailedPage, Fire, FireInProgress, FirePage};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::Timestamp;
@@ -43,7 +47,7 @@ async fn history(
     sight: Sight,
     TaskInPath(id): TaskInPath,
     Query(page): Query<PageQuery>,
-) -> Result<Page<Json<FirePage>>, ApiError> {
+) -> Result<Page<Json<FirePage<TrackedOutcome>>>, ApiError> {
     let tokens = PageTokens::new(&api, format!("{:x} {id}", api.cluster.id()));
     let before = match page.token() {
         Some(token) => tokens.read(token, |before| before.parse().ok())?,
@@ -52,13 +56,16 @@ async fn history(
     let found = within(limit, api.tasks.history(id.clone(), before, page.size())).await;
     let found = found.ok_or_else(|| timed_out(limit, "could not read the history", "retry"))?;
     let found = found.map_err(|failed| read_error(failed, "id"))?;
+    let state = call::show(&api, limit, id.clone(), Consistency::Linearizable, "id")
+        .await?
+        .state;
     let log = |attempts: &[AttemptRecord]| {
         let shown = |attempt| details::attempt(attempt, found.detail(attempt), sight);
         attempts.iter().map(shown).collect()
     };
     let open = |fire: &OpenFire| in_progress(fire, &id, log(&fire.attempts));
     let fire = |fire: &EndedFire| Fire {
-        outcome: show::outcome(&fire.outcome, id.key()),
+        outcome: show::tracked_outcome(&fire.outcome, id.key(), &state),
         log: log(&fire.attempts),
     };
     let page = FirePage {
@@ -89,7 +96,7 @@ fn in_progress(OpenFire { live, revision, .. }: &OpenFire, id: &TaskId, log: Vec
 static FAILED: Operation = Operation {
     id: "listFailed",
     summary: "List failed runs",
-    description: "The failed runs of all tasks, in the order in which they failed.",
+    description: "The failed runs of all tasks that are neither redriven nor resolved, in the order in which they failed.",
     problems: &[READS],
     ..Operation::get("/v1/fires")
 };
@@ -98,28 +105,58 @@ async fn failed(
     State(api): Shared,
     Context { limit, .. }: Context,
     uri: Uri,
-    namespace: Namespace,
+    Namespaces(namespace, may_see_all): Namespaces,
     Query(filter): Query<FailedFilter>,
+    Query(open): Query<OpenQuery>,
     Query(page): Query<PageQuery>,
-) -> Result<Page<Json<FailedPage>>, ApiError> {
+) -> Result<Page<Json<FailedPage<TrackedOutcome>>>, ApiError> {
     let wanted = Wanted::new(namespace, &filter)?;
     let tokens = wanted.tokens(&api);
     let from = match page.token() {
         Some(token) => tokens.read(token, read_due)?,
         None => DueCursor::at(wanted.since_ms),
     };
-    let found = within(
-        limit,
-        api.tasks.failures_of(&wanted.namespace, from, u64::MAX, page.size()),
-    )
-    .await;
-    let found = found.ok_or_else(|| timed_out(limit, "could not read the failed runs", "retry"))?;
-    let fires = found.fires.iter().filter(|fire| wanted.includes(fire));
+    let is_everywhere = may_see_all && open.all_namespaces == Some(true);
+    let found = if let Some(task) = &open.task {
+        match call::show(
+            &api,
+            limit,
+            task_id("task", task, &wanted.namespace)?,
+            Consistency::Linearizable,
+            "task",
+        )
+        .await
+        {
+            Err(error) if error.code == Code::TaskNotFound => router::Failures::default(),
+            view => router::Failures {
+                fires: router::FailedFire::all_of(&view?)
+                    .filter(|fire| fire.outcome.at_ms >= wanted.since_ms)
+                    .collect(),
+                ..router::Failures::default()
+            },
+        }
+    } else {
+        let reading = if is_everywhere {
+            api.tasks.failures(from, u64::MAX, page.size())
+        } else {
+            api.tasks.failures_of(&wanted.namespace, from, u64::MAX, page.size())
+        };
+        let found = within(limit, reading).await;
+        found.ok_or_else(|| timed_out(limit, "could not read the failed runs", "retry"))?
+    };
+    let is_listed = |fire: &router::FailedFire| {
+        open.open == Some(true)
+            || (fire.outcome.verdict == Verdict::Failed && !fire.outcome.is_count() && !fire.is_redriven)
+    };
+    let fires = found
+        .fires
+        .iter()
+        .filter(|fire| (wanted.includes(fire) || (is_everywhere && wanted.matches(fire))) && is_listed(fire));
     let fires = fires.map(|fire| FailedFire {
         task: fire.task.id().to_owned(),
         namespace: fire.task.namespace().to_owned(),
         target: fire.origin.clone(),
-        outcome: show::outcome(&fire.outcome, fire.task.key()),
+        outcome: show::open_failure(&fire.outcome, fire.task.key(), fire.is_redriven),
     });
     let page = FailedPage {
         fires: fires.collect(),
@@ -128,6 +165,22 @@ async fn failed(
     };
     let link = page.next_page_token.as_ref().map(|token| next_page(&uri, token));
     Ok(Page(Json(page), link))
+}
+
+/// The request's namespace, and whether that is only the default of a request that may see all.
+struct Namespaces(Namespace, bool);
+
+impl Input for Namespaces {
+    fn describe(signature: &mut Signature) {
+        Namespace::describe(signature);
+    }
+
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        Ok(Self(
+            Namespace::extract(request).await?,
+            Option::<Namespace>::extract(request).await?.is_none(),
+        ))
+    }
 }
 
 /// A checked filter of failed runs. Page tokens depend on its `Debug` output, so its name and fields are frozen.
@@ -152,8 +205,11 @@ impl Wanted {
     }
 
     pub(super) fn includes(&self, fire: &router::FailedFire) -> bool {
-        self.namespace.as_str() == fire.task.namespace()
-            && self.labels.iter().all(|label| fire.labels.contains(label))
+        self.namespace.as_str() == fire.task.namespace() && self.matches(fire)
+    }
+
+    fn matches(&self, fire: &router::FailedFire) -> bool {
+        self.labels.iter().all(|label| fire.labels.contains(label))
             && self.target.is_none_or(|target| target == fire.target)
     }
 

@@ -21,16 +21,18 @@ use xcron_cluster::router::jobs::{CancelRuns, JobCalls};
 use xcron_cluster::router::{Failed, NotDone};
 use xcron_core::intent::Condition;
 use xcron_core::op::job::JobTicket;
+use xcron_core::op::tracking::ReportSender;
 use xcron_core::task::{Definition, HIDDEN, StoredReport};
 use xcron_fire::deliver::ReportTo;
 use xcron_fire::jobs::ReportUrls;
 use xcron_runtime::clock::Clock;
-use xcron_types::id::FireId;
+use xcron_types::id::{FireId, TaskKey};
 use xcron_types::instant::rfc3339_ms;
-use xcron_types::jobs::{CancelRunRequest, ReportRequest, ReportResponse, ReportStatus};
+use xcron_types::jobs::{CancelRunRequest, ClaimResponse, ClaimedReport, ReportStatus};
 use xcron_types::json::{self, malformed, must_be};
 use xcron_types::limits::{
-    JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX, REPORT_BYTES_MAX, REPORTS_PER_SECOND_MAX, REQUEST_BYTES_MAX,
+    CLAIMANT_BYTES_MAX, JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX, REPORT_BYTES_MAX, REPORTS_PER_SECOND_MAX,
+    REQUEST_BYTES_MAX,
 };
 use xcron_types::problem::Code;
 use xcron_types::tasks::TaskRevision;
@@ -53,6 +55,10 @@ impl Jobs {
             has_public_url,
             rate: RequestRate::new(per_second, clock),
         }
+    }
+
+    pub(crate) fn calls(&self) -> &dyn JobCalls {
+        self.calls.as_ref()
     }
 
     pub(super) fn report_to(&self, ticket: &JobTicket) -> ReportTo {
@@ -164,7 +170,7 @@ async fn report(
     State(api): Shared,
     Path(Token(token)): Path<Token>,
     UnreadReport(request): UnreadReport,
-) -> Result<Json<ReportResponse>, ApiError> {
+) -> Result<Json<ClaimResponse>, ApiError> {
     let result = pass_on(&api, &token, request).await;
     api.metrics.job_reports.inc(match &result {
         Ok(response) if response.late => "late",
@@ -182,23 +188,27 @@ async fn report(
 }
 
 /// Checks the URL before it reads the body, so that a forged one costs nothing but its signature.
-async fn pass_on(api: &ApiState, token: &str, mut request: Incoming) -> Result<ReportResponse, ApiError> {
+async fn pass_on(api: &ApiState, token: &str, mut request: Incoming) -> Result<ClaimResponse, ApiError> {
     let (jobs, limit) = (&api.jobs, request.context.limit);
     let forged = || ApiError::new(Code::BadReportUrl, "this cluster has not signed this report URL");
-    let ticket = (jobs.urls.open_restored(token, || jobs.calls.restored_ms())).ok_or_else(forged)?;
+    let own = jobs.urls.open(token);
+    let ticket = own
+        .or_else(|| jobs.urls.open_restored(token, || jobs.calls.restored_ms()))
+        .ok_or_else(forged)?;
     if api.clock.wall_ms() > ticket.expire_ms {
         let message = format!("the report URL expired at {}", rfc3339_ms(ticket.expire_ms));
         return Err(ApiError::new(Code::ReportUrlExpired, message));
     }
-    let report = checked(json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?, token)?;
+    let given = json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?;
+    let (sender, report) = (sender_of(&given, own.is_none())?, checked(given, token)?);
     // A flood of heartbeats must not keep the outcome out.
-    let sender = format!(
+    let job = format!(
         "{} {} {}",
         ticket.fire_id(),
         ticket.attempt,
         report.has_succeeded.is_some()
     );
-    if jobs.rate.take(&RequestClient::Token(sender.into())).is_err() {
+    if jobs.rate.take(&RequestClient::Token(job.into())).is_err() {
         let limit = format_args!("the limit of {REPORTS_PER_SECOND_MAX} reports per second for one job");
         return Err(ApiError::limit_reached(limit, 1_000));
     }
@@ -206,9 +216,18 @@ async fn pass_on(api: &ApiState, token: &str, mut request: Incoming) -> Result<R
         "the report may or may not have been stored",
         "It is safe to send it again",
     );
-    match within(limit, jobs.calls.report(ticket, report)).await {
+    let stored = async {
+        if sender != ReportSender::default() {
+            let response = jobs.calls.report_by(sender, ticket, report.clone()).await?;
+            if response.is_some() || sender.claimant.is_some() || sender.is_in_doubt {
+                return Ok(response);
+            }
+        }
+        Ok(Some(ClaimResponse::new(jobs.calls.report(ticket, report).await?, None)))
+    };
+    match within(limit, stored).await {
         None => Err(timed_out(limit, unknown, advice)),
-        Some(Ok(response)) => Ok(response),
+        Some(Ok(response)) => response.ok_or_else(|| ApiError::malformed("`claimant` and `in_doubt` are not supported until every node is upgraded: send the report without them")),
         Some(Err(Failed::NotDone(NotDone::TooMany { limit, retry_after_ms }))) => {
             Err(ApiError::limit_reached(limit, retry_after_ms))
         }
@@ -220,8 +239,37 @@ async fn pass_on(api: &ApiState, token: &str, mut request: Incoming) -> Result<R
     }
 }
 
+fn sender_of(report: &ClaimedReport, is_from_before_restore: bool) -> Result<ReportSender, ApiError> {
+    let is_valid = |text: &String| {
+        (1..=CLAIMANT_BYTES_MAX).contains(&text.len())
+            && text
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
+    };
+    if !report.claimant.as_ref().is_none_or(is_valid) {
+        return Err(must_be(
+            "claimant",
+            format_args!("1 to {CLAIMANT_BYTES_MAX} letters, digits, `_` and `-`"),
+        )
+        .into());
+    }
+    let is_in_doubt = report.in_doubt == Some(true);
+    if is_in_doubt && report.status != ReportStatus::Failed {
+        return Err(malformed("`in_doubt` is allowed only with the status `failed`").into());
+    }
+    let claimant = report
+        .claimant
+        .as_ref()
+        .map(|text| u128::from_be_bytes(TaskKey::of(text.as_bytes()).0));
+    Ok(ReportSender {
+        claimant,
+        is_in_doubt,
+        is_from_before_restore,
+    })
+}
+
 /// A job that prints its environment must not show `token` to everyone who reads an alert.
-fn checked(request: ReportRequest, token: &str) -> Result<StoredReport, ApiError> {
+fn checked(request: ClaimedReport, token: &str) -> Result<StoredReport, ApiError> {
     let has_succeeded = match request.status {
         ReportStatus::Running if request.output.is_some() => {
             return Err(malformed("`output` is allowed only with the status `succeeded` or `failed`").into());
@@ -275,7 +323,7 @@ struct UnreadReport(Incoming);
 
 impl Input for UnreadReport {
     fn describe(signature: &mut Signature) {
-        signature.body::<ReportRequest>(true);
+        signature.body::<ClaimedReport>(true);
     }
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {

@@ -21,6 +21,7 @@ use xcron_core::secondary_index::{self, Facet, FoundBy, label as label_hash};
 use xcron_core::target::Target;
 use xcron_core::task::{Definition, Life, TaskView};
 use xcron_types::common::PageQuery;
+use xcron_types::failures::TrackedOutcome;
 use xcron_types::id::{GroupId, Namespace, TaskId, TaskKey};
 use xcron_types::json::{Timestamp, one_of};
 use xcron_types::limits::{DETAILED_TASKS_MAX, LIST_PAGE_BYTES_MAX, NAME_CHARS_MAX};
@@ -231,7 +232,7 @@ async fn stored(api: &ApiState, filter: &Filter, mut from: Cursor, page_size: us
 fn encode(
     mut page: StoredPage,
     tokens: &PageTokens<'_>,
-    mut show: impl FnMut(&TaskView) -> Result<tasks::Task, ApiError>,
+    mut show: impl FnMut(&TaskView) -> Result<tasks::Task<TrackedOutcome>, ApiError>,
 ) -> Result<(Vec<u8>, Option<String>), ApiError> {
     const START: &[u8] = br#"{"tasks":["#;
     let mut json = START.to_vec();

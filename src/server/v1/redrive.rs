@@ -1,4 +1,4 @@
-//! `POST /v1/fires:redrive`: sends failed runs again, by id or by filter.
+//! `POST /v1/fires:redrive` and `:resolve`: sends open failures again or closes them, by id or by filter.
 
 use std::time::Duration;
 
@@ -13,9 +13,11 @@ use crate::v1::writes::{request_key, task_id, words};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{DueCursor, FailedFire, Missing};
 use xcron_core::intent::{Condition, Intent};
+use xcron_types::failures::{ResolveRequest, ResolveResponse};
 use xcron_types::fires::{FailedFilter, FireRef, RedriveRequest, RedriveResponse, RefusedFire};
 use xcron_types::id::{FireId, Namespace, TaskId};
-use xcron_types::limits::REDRIVES_MAX;
+use xcron_types::json::must_be;
+use xcron_types::limits::{NOTE_CHARS_MAX, REDRIVES_MAX};
 use xcron_types::problem::Code;
 
 /// The default of `limit`.
@@ -26,7 +28,7 @@ const AT_ONCE: usize = 32;
 const SEARCH_TIME: Duration = Duration::from_secs(1);
 
 pub(super) fn routes() -> Routes {
-    Routes::default().route(&REDRIVE, redrive)
+    Routes::default().route(&REDRIVE, redrive).route(&RESOLVE, resolve)
 }
 
 static REDRIVE: Operation = Operation {
@@ -53,10 +55,56 @@ async fn redrive(
     namespace: Namespace,
     Json(request): Json<RedriveRequest>,
 ) -> Result<Json<RedriveResponse>, ApiError> {
-    let is_dry_run = request.dry_run == Some(true);
-    let selection = within(limit, select(&api, namespace, request)).await;
+    act(&api, (limit, key), namespace, request, None).await.map(Json)
+}
+
+static RESOLVE: Operation = Operation {
+    id: "resolveFires",
+    summary: "Resolve open failures",
+    description: "Closes open failures without sending anything, because their work was done in another way or is not needed. They \
+                  cannot be redriven afterwards. Each run succeeds or is refused on its own.",
+    problems: &[&[Code::Unknown]],
+    examples: &[r#"{"since":"2026-01-01T00:00:00Z","note":"cleared by hand","dry_run":true}"#],
+    ..Operation::post("/v1/fires:resolve")
+};
+
+async fn resolve(
+    State(api): Shared,
+    Context { limit, .. }: Context,
+    IdempotencyKey(key): IdempotencyKey,
+    namespace: Namespace,
+    Json(request): Json<ResolveRequest>,
+) -> Result<Json<ResolveResponse>, ApiError> {
+    let (request, note) = request.into_parts();
+    if note.trim().is_empty() || note.chars().count() > NOTE_CHARS_MAX {
+        return Err(must_be(
+            "note",
+            format_args!("1 to {NOTE_CHARS_MAX} characters that say why no redrive is needed"),
+        )
+        .into());
+    }
+    Ok(Json(
+        act(&api, (limit, key), namespace, request, Some(note)).await?.into(),
+    ))
+}
+
+/// Resolves the selected runs with `note`, or else redrives them.
+async fn act(
+    api: &ApiState,
+    (limit, key): (Option<Duration>, Option<u128>),
+    namespace: Namespace,
+    request: RedriveRequest,
+    note: Option<String>,
+) -> Result<RedriveResponse, ApiError> {
+    let (is_dry_run, has_filter) = (request.dry_run == Some(true), request.fires.is_none());
+    let (name, done) = if note.is_some() {
+        ("resolve", "resolved")
+    } else {
+        ("redrive", "redriven")
+    };
+    let selection = within(limit, select(api, namespace, request, note.is_some())).await;
     let selection = selection.ok_or_else(|| timed_out(limit, "could not read the failed runs", "retry"))??;
-    let words = words("redriven");
+    let words = words(done);
     let writes = selection.fires.into_iter().map(async |(task, id)| {
         let fire = FireRef {
             task: task.id().to_owned(),
@@ -66,8 +114,11 @@ async fn redrive(
             return (fire, None);
         }
         // Each run is a write of its own, with a key of its own.
-        let key = request_key(key, "redrive", Condition::None, fire.fire_id.as_bytes());
-        let written = write(&api, limit, key, task, Intent::Redrive(id), &words).await;
+        let key = request_key(key, name, Condition::None, fire.fire_id.as_bytes());
+        let intent = note
+            .clone()
+            .map_or(Intent::Redrive(id), |note| Intent::Resolve(id, note));
+        let written = write(api, limit, key, task, intent, &words).await;
         (fire, written.err())
     });
     let mut response = RedriveResponse {
@@ -78,16 +129,24 @@ async fn redrive(
     for (fire, error) in stream::iter(writes).buffered(AT_ONCE).collect::<Vec<_>>().await {
         match error {
             None => response.fires.push(fire),
+            // A run with a wider window does its work.
+            Some(error) if has_filter && error.code == Code::Covered => {}
             Some(ApiError {
                 code, message: detail, ..
             }) => response.refused.push(RefusedFire { fire, code, detail }),
         }
     }
     response.redriven = if is_dry_run { 0 } else { response.fires.len() };
-    Ok(Json(response))
+    Ok(response)
 }
 
-async fn select(api: &ApiState, namespace: Namespace, request: RedriveRequest) -> Result<Selection, ApiError> {
+/// `has_counts`: also the counts of failures that are no longer kept.
+async fn select(
+    api: &ApiState,
+    namespace: Namespace,
+    request: RedriveRequest,
+    has_counts: bool,
+) -> Result<Selection, ApiError> {
     let RedriveRequest {
         fires,
         since,
@@ -110,7 +169,7 @@ async fn select(api: &ApiState, namespace: Namespace, request: RedriveRequest) -
                 target,
             };
             let limit = limit.and_then(|limit| limit.0.try_into().ok()).unwrap_or(LIMIT_DEFAULT);
-            by_filter(api, &Wanted::new(namespace, &filter)?, limit, page_token).await
+            by_filter(api, &Wanted::new(namespace, &filter)?, limit, page_token, has_counts).await
         }
         _ => Err(ApiError::malformed("`fires` or `since` is required, but not both")),
     }
@@ -138,15 +197,19 @@ async fn by_filter(
     wanted: &Wanted,
     limit: usize,
     token: Option<String>,
+    has_counts: bool,
 ) -> Result<Selection, ApiError> {
     let tokens = wanted.tokens(api);
     // Runs that fail from now on are left out. Otherwise the pages would never end while the target is down.
     let (from, before_ms) = match token {
         Some(token) => tokens.read(&token, read_position)?,
-        None => (DueCursor::at(wanted.since_ms), api.clock.wall_ms()),
+        None => (
+            DueCursor::at(wanted.since_ms),
+            api.clock.wall_ms() + u64::from(api.test_clock.is_some()),
+        ),
     };
     let id = |fire: &FailedFire| {
-        let id = fire.outcome.fire.id(fire.task.key(), fire.outcome.revision);
+        let id = fire.outcome.run().id(fire.task.key());
         (fire.task.clone(), id)
     };
     let (began, mut next, mut found) = (api.clock.monotonic(), Some(from), Selection::default());
@@ -158,7 +221,10 @@ async fn by_filter(
     {
         let left = limit - found.fires.len();
         let page = api.tasks.failures_of(&wanted.namespace, from, before_ms, left).await;
-        let matching = page.fires.iter().filter(|fire| wanted.includes(fire));
+        let matching = page
+            .fires
+            .iter()
+            .filter(|fire| wanted.includes(fire) && !fire.is_redriven && (has_counts || !fire.outcome.is_count()));
         found.fires.extend(matching.map(id));
         (found.missing, next) = (page.missing, page.next);
     }

@@ -95,7 +95,13 @@ fn selection(namespace: &Namespace, filter: &RunFilter) -> Result<RunSelection, 
 
 fn show(ListedRun { summary, stage, .. }: ListedRun, sight: Sight, now_ms: u64) -> Run {
     let (fire, revision, attempts, outcome, progress) = match stage {
-        RunStage::Finished(outcome) => (outcome.fire, outcome.revision, outcome.attempts, Some(outcome), None),
+        RunStage::Finished(outcome) => (
+            outcome.fire,
+            outcome.id_revision(),
+            outcome.attempts,
+            Some(outcome),
+            None,
+        ),
         RunStage::InProgress {
             live,
             revision,

@@ -1,7 +1,7 @@
 //! Finds the run that a request to run a task has started.
 //!
-//! The task remembers the time of the write under its idempotency key, and a manual run is due at that time. So a repeated request
-//! finds the same run.
+//! The task remembers the run under the request's idempotency key, so a repeated request finds the same one. Beside a node of release
+//! 0.2.0 it remembers only the time of the write, at which the run is due.
 
 use std::time::Duration;
 
@@ -37,14 +37,17 @@ pub(super) async fn find(
         .iter()
         .map(|write| (write.request, write.at_ms))
         .collect();
-    let live = state.live.iter().map(|live| (live.fire, state.revision));
-    let runs = live.chain(state.outcomes.iter().map(|ended| (ended.fire, ended.revision)));
-    Ok(
-        started_by(key, &writes, runs.collect()).map(|(fire, revision)| StartedRun {
+    let live = state.live.iter().map(|live| (live.fire, state.id_revision(live.fire)));
+    let runs = live.chain(state.outcomes.iter().map(|ended| (ended.fire, ended.id_revision())));
+    let known = runs
+        .clone()
+        .find(|(fire, _)| state.tracking.manual_runs.contains(&(key, fire.number)));
+    Ok(known
+        .or_else(|| started_by(key, &writes, runs.collect()))
+        .map(|(fire, revision)| StartedRun {
             fire_id: fire.id(task, revision).to_string(),
             due_at: Timestamp::from_millis(fire.due_ms),
-        }),
-    )
+        }))
 }
 
 /// `writes` has keys and times, oldest first. Runs that were started in one millisecond are numbered in that order.

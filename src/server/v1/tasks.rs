@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::extract::State;
 
 use crate::auth::url_visibility::Sight;
-use crate::http::call::{self, random_id, write};
+use crate::http::call::{self, random_id, random_key, write};
 use crate::http::{
     ApiError, Conditions, Context, DEFINITIONS, IdempotencyKey, IfMatch, Incoming, Input, Json, JsonBytes, Operation,
     Query, QueryFirst, READS, Routes, Signature, Tagged, TaskInPath, Upserted, WRITES,
@@ -15,9 +15,12 @@ use crate::v1::writes::{id_from_key, key_reused, location, request_key, schedule
 use crate::{ApiState, Shared};
 use arming::ArmingOptions;
 use sizes::SizeLimits;
+use xcron_cluster::router::Consistency;
 use xcron_core::form::read;
 use xcron_core::intent::{Condition, Intent, Written};
 use xcron_core::release::Feature;
+use xcron_core::task::TaskView;
+use xcron_types::failures::{DeleteQuery, EditQuery, OpenRuns, TrackedOutcome};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::problem::Code;
 use xcron_types::task::{Definition, DefinitionPatch, NewTask};
@@ -25,6 +28,7 @@ use xcron_types::tasks::{ReadQuery, Task, TaskDeleted, TaskRevision, WriteQuery,
 
 mod arming;
 mod dry_run;
+mod inspect;
 mod running;
 mod sizes;
 pub(super) mod view;
@@ -36,6 +40,8 @@ pub(super) fn routes() -> Routes {
         .route(&REPLACE, replace)
         .route(&UPDATE, update)
         .route(&DELETE, delete)
+        .route(&inspect::REQUEST, inspect::request)
+        .route(&inspect::DELETION, inspect::deletion)
 }
 
 /// The problems of a write with a precondition.
@@ -97,7 +103,7 @@ async fn get(
     sight: Sight,
     TaskInPath(id): TaskInPath,
     QueryFirst(query): QueryFirst<ReadQuery>,
-) -> Result<Tagged<Json<Task>>, ApiError> {
+) -> Result<Tagged<Json<Task<TrackedOutcome>>>, ApiError> {
     let consistency = query.consistency.unwrap_or_default();
     let stored = call::show(&api, context.limit, id, consistency, "id").await?;
     let task = view::described(&stored, sight, query.describe)?;
@@ -117,7 +123,7 @@ static REPLACE: Operation = Operation {
 async fn replace(
     State(api): Shared,
     Conditions(condition): Conditions,
-    mut options: WriteOptions,
+    EditOptions(mut options, open_runs): EditOptions,
     arming: ArmingOptions,
     sizes: SizeLimits,
     body: JsonBytes<Definition>,
@@ -137,7 +143,7 @@ async fn replace(
     } else {
         condition
     };
-    change(&api, options, id, arming.intent(definition, condition)).await
+    change(&api, options, open_runs, id, arming.intent(definition, condition)).await
 }
 
 static UPDATE: Operation = Operation {
@@ -153,7 +159,7 @@ static UPDATE: Operation = Operation {
 async fn update(
     State(api): Shared,
     IfMatch(condition): IfMatch,
-    mut options: WriteOptions,
+    EditOptions(mut options, open_runs): EditOptions,
     body: JsonBytes<DefinitionPatch>,
     TaskInPath(id): TaskInPath,
 ) -> Result<Tagged<Json<WriteResponse>>, ApiError> {
@@ -161,7 +167,7 @@ async fn update(
     let patch = read::check_patch(&body.bytes, id.namespace())?;
     api.jobs.check_patch(&patch)?;
     drop(body);
-    let Tagged(revision, response) = change(&api, options, id, Intent::Patch(patch, condition)).await?;
+    let Tagged(revision, response) = change(&api, options, open_runs, id, Intent::Patch(patch, condition)).await?;
     Ok(Tagged(revision, Json(response.body)))
 }
 
@@ -170,7 +176,7 @@ static DELETE: Operation = Operation {
     summary: "Delete a task",
     description: "After the response, no attempt starts. `fired` says whether the delete came before the callback. Repeating \
                   the request gives the same response until the task's retention ends.",
-    problems: &[WRITES, CONDITIONS, &[Code::BadSchedule]],
+    problems: &[WRITES, CONDITIONS, &[Code::BadSchedule, Code::AlreadySent]],
     ..Operation::delete("/v1/tasks/{id}")
 };
 
@@ -179,9 +185,14 @@ async fn delete(
     context: Context,
     TaskInPath(id): TaskInPath,
     IfMatch(condition): IfMatch,
+    Query(query): Query<DeleteQuery>,
     IdempotencyKey(key): IdempotencyKey,
 ) -> Result<Tagged<Json<TaskDeleted>>, ApiError> {
-    let (key, intent) = (request_key(key, "DELETE", condition, &[]), Intent::Delete(condition));
+    let (name, intent) = match query.if_unsent {
+        Some(true) => ("DELETE if unsent", Intent::DeleteIfUnsent(condition)),
+        _ => ("DELETE", Intent::Delete(condition)),
+    };
+    let key = request_key(key, name, condition, &[]);
     let Written { revision, fired, .. } = write(&api, context.limit, key, id, intent, &words("deleted")).await?;
     Ok(Tagged(revision, Json(TaskDeleted { deleted: true, fired })))
 }
@@ -209,13 +220,34 @@ impl Input for WriteOptions {
     }
 }
 
+struct EditOptions(WriteOptions, Option<OpenRuns>);
+
+impl Input for EditOptions {
+    fn describe(signature: &mut Signature) {
+        WriteOptions::describe(signature);
+        Query::<EditQuery>::describe(signature);
+    }
+
+    async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
+        Ok(Self(
+            WriteOptions::extract(request).await?,
+            Query::<EditQuery>::extract(request).await?.0.open_runs,
+        ))
+    }
+}
+
 /// Applies a replace or an update, or explains it in a dry run.
 async fn change(
     api: &ApiState,
     WriteOptions { limit, key, is_dry_run }: WriteOptions,
+    open_runs: Option<OpenRuns>,
     id: TaskId,
     intent: Intent,
 ) -> Result<Tagged<Upserted<WriteResponse>>, ApiError> {
+    let intent = match open_runs {
+        Some(choice) => Intent::WithOpenRuns(Box::new(intent), choice),
+        None => intent,
+    };
     if is_dry_run {
         return Box::pin(dry_run::explain(
             api,
@@ -227,9 +259,32 @@ async fn change(
         ))
         .await;
     }
-    let (notes, burst) = (schedule_notes(&intent), Note::of(api, &id, &intent));
-    let written = write(api, limit, key, id.clone(), intent, &words("updated")).await?;
+    let (mut notes, burst) = (schedule_notes(intent.bare()), Note::of(api, &id, intent.bare()));
+    // Restarts come in floods, and are for one-shots.
+    let may_have_notes = !matches!(intent.bare(), Intent::Arm(_, _, arming) if arming.restarts);
+    let key = key.unwrap_or_else(|| random_key(api.entropy.as_ref()));
+    let written = write(api, limit, Some(key), id.clone(), intent, &words("updated")).await?;
+    if may_have_notes && !written.is_new && written.revision > 1 {
+        notes.extend(Box::pin(edit_notes(api, limit, &id, key)).await);
+    }
     Ok(response(&id, written, [notes, burst.texts(api, &id).await].concat()))
+}
+
+/// What the edit with this key has done to runs.
+async fn edit_notes(api: &ApiState, limit: Option<Duration>, id: &TaskId, key: u128) -> Vec<String> {
+    match call::show(api, limit, id.clone(), Consistency::Linearizable, "id").await {
+        Ok(TaskView { state, .. })
+            if state
+                .answer_to(key)
+                .is_some_and(|answer| answer.revision == state.revision) =>
+        {
+            state.tracking.notes.clone()
+        }
+        Err(error) if error.code != Code::TaskNotFound => vec![
+            "The edit is done, but its effect on runs could not be read: check the task's open failures.".to_owned(),
+        ],
+        _ => Vec::new(),
+    }
 }
 
 fn response(

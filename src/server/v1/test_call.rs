@@ -244,7 +244,11 @@ fn compose(
 ) -> (Attempt, Extras) {
     // No task has this key, so no run has the same id, and a report changes nothing.
     let key = random_id(api, namespace).key();
-    let (fire_id, task, due_ms) = (fire.id(key, 1), &view.task.id, fire.due_ms);
+    let (fire_id, task, due_ms) = (
+        fire.id(key, JobTicket::TEST_REVISION).of_test(),
+        &view.task.id,
+        fire.due_ms,
+    );
     // A receiver that fences refuses a lower one than it has seen.
     let generation = view
         .state
@@ -272,7 +276,8 @@ fn compose(
     let report_to = callback.completion().map(JobTerms::from).map(|terms| {
         Box::new(api.jobs.report_to(&JobTicket {
             key,
-            revision: 1,
+            revision: JobTicket::TEST_REVISION,
+            edits: 0,
             fire,
             attempt: 1,
             expected_ms: due_ms,

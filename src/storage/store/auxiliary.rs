@@ -1,6 +1,6 @@
 //! Reads the auxiliary rows of a group. They share the table of the indexes, so that they need no new files.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 
@@ -9,14 +9,23 @@ use crate::store::group::GroupStore;
 use crate::store::key::{self, Table};
 use crate::store::kv::{Row, Scanned};
 use xcron_core::apply::View;
-use xcron_core::auxiliary::{AuxKey, AuxRow, Recording};
+use xcron_core::auxiliary::{AuxKey, AuxRow, GroupTracking, Recording};
 
 impl GroupStore {
     /// Whether the group is known to have applied an operation that release 0.1.0 cannot read.
     pub fn is_recording(&self) -> bool {
-        self.was_recording.load(Ordering::Relaxed) || {
-            let is_found = matches!(self.auxiliary(&Recording::key([], self.home())), Ok(Some(_)));
-            self.was_recording.fetch_or(is_found, Ordering::Relaxed) || is_found
+        self.has_marker::<Recording>(&self.was_recording)
+    }
+
+    /// The same for release 0.2.0.
+    pub fn has_started_tracking(&self) -> bool {
+        self.has_marker::<GroupTracking>(&self.was_tracking)
+    }
+
+    fn has_marker<R: AuxRow>(&self, was_found: &AtomicBool) -> bool {
+        was_found.load(Ordering::Relaxed) || {
+            let is_found = matches!(self.auxiliary(&R::key([], self.home())), Ok(Some(_)));
+            was_found.fetch_or(is_found, Ordering::Relaxed) || is_found
         }
     }
 

@@ -49,6 +49,8 @@ pub struct GroupStore {
     low_water_ms: AtomicU64,
     /// Set once the row of `Recording` was found. It is never removed.
     pub(super) was_recording: AtomicBool,
+    /// Likewise.
+    pub(super) was_tracking: AtomicBool,
     prepared: Prepared,
 }
 
@@ -98,6 +100,7 @@ impl GroupStore {
             header_keys: HeaderKeys::default(),
             low_water_ms: AtomicU64::new(at_ms),
             was_recording: AtomicBool::new(false),
+            was_tracking: AtomicBool::new(false),
             prepared: Prepared::default(),
             mark: Mutex::new(Mark {
                 at_ms,

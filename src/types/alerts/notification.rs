@@ -45,7 +45,7 @@ pub struct NotifiedCount {
 /// Something that happened to a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NotifiedEvent {
-    /// `failed`, `skipped`, `late`, `running_longer_than`, `no_success_for`, `recovered` or `calendar_expires`.
+    /// `failed`, `skipped`, `lost`, `late`, `running_longer_than`, `no_success_for`, `recovered` or `calendar_expires`.
     pub kind: String,
     /// When it happened.
     pub at: Timestamp,
@@ -65,7 +65,7 @@ pub struct NotifiedEvent {
     pub attempts: Option<u16>,
     /// The reason for its outcome, such as `http_500`. Null while it has none.
     pub reason: Option<String>,
-    /// How many runs the event covers. More than 1 only for skipped runs.
+    /// How many runs the event covers. More than 1 only for skipped and lost runs.
     pub runs: u64,
     /// The task's consecutive failed runs.
     pub consecutive_failures: u32,

@@ -142,6 +142,9 @@ codes! {
     NotFailed: 409 "not_failed" "Failed run not found"
         "The task has no failed run with this id, or the run was already redriven."
         "`GET /v1/fires` lists the failed runs that can be redriven.";
+    AlreadySent: 409 "already_sent" "Callback may have been sent"
+        "The delete had `if_unsent`, and the callback was or may have been sent. The task goes on with any retries."
+        "Let the receiver decide, or delete the task without `if_unsent`.";
     NodeAlone: 409 "node_alone" "No node can take over"
         "No other node can hold this node's groups."
         "Add a node first, or stop this one with a signal.";

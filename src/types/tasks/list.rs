@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::common::{Label, MissingGroup, Page};
 use crate::explain::TextLanguage;
+use crate::failures::TrackedOutcome;
 use crate::json::{Bounded, Timestamp};
 use crate::limits::{LISTED_OUTCOMES_MAX, NAME_CHARS_MAX, SORTED_TASKS_MAX, TASK_ID_BYTES_MAX, URL_BYTES_MAX};
 use crate::named_enum;
@@ -186,6 +187,7 @@ pub struct TaskCounts {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TaskPage {
     /// The tasks.
+    #[schemars(with = "Vec<Task<TrackedOutcome>>")]
     pub tasks: Vec<Task>,
     /// The `page_token` of the next page; null on the last one.
     pub next_page_token: Option<String>,

@@ -154,6 +154,8 @@ async fn send(messenger: &NetworkMessenger, definition: &Value) -> Sent {
                 "账本 is locked <!channel> @all\r\n.\r\nBcc: eve@a.test\r\n{}",
                 "\u{1}\"".repeat(200)
             ),
+            is_prominent: false,
+            open_failures: 0,
         }));
     }
     let message = AlertMessage {

@@ -79,7 +79,7 @@ impl Definition {
             Body::Plain => {}
             Body::Batch => callback["batch"] = json!({}),
             Body::Window => {
-                (callback["template"], callback["body"]) = (json!(true), json!({"from": "{{last_success}}"}))
+                (callback["template"], callback["body"]) = (json!(true), json!({"from": "{{last_success}}"}));
             }
         }
         if self.story == Story::Clearing {

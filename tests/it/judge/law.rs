@@ -174,7 +174,8 @@ impl Law<'_> {
                 "overlap" => self.play.report.script.settings.overlap != "skip",
                 reason => matches!(reason, "misfire" | "grace" | "unknown"),
             };
-            if self.is_failure(outcome) || is_lost && self.is_owed(outcome) {
+            let is_needless = outcome.reason == "updated" && self.is_covered(outcome);
+            if self.is_failure(outcome) && !is_needless || is_lost && self.is_owed(outcome) {
                 *owed.entry(&outcome.reason).or_default() += 1;
             }
         }
@@ -208,24 +209,29 @@ impl Law<'_> {
             let is_settled = outcome.id.is_some() && (is_resolved || self.is_known_as_done(outcome));
             return is_settled.then_some(Fault::StillOpen);
         }
+        (!is_resolved && !self.is_covered(outcome)).then_some(Fault::NotOpen)
+    }
+
+    fn is_covered(&self, outcome: &Outcome) -> bool {
         let covers = |seen: &Seen| {
             seen.due == outcome.due
+                || self.play.report.script.story == Story::Order && seen.due > outcome.due
                 || seen
                     .from
                     .is_some_and(|from| from < outcome.due && outcome.due < seen.due)
         };
-        let is_covered = self
-            .play
+        self.play
             .seen
             .values()
-            .any(|seen| !seen.done_by.is_empty() && covers(seen));
-        (!is_resolved && !is_covered).then_some(Fault::NotOpen)
+            .any(|seen| !seen.done_by.is_empty() && covers(seen))
     }
 
     /// Whether the operator or the task's policy has allowed a run to end in this way.
     fn has_cause(&self, outcome: &Outcome) -> bool {
         match outcome.reason.as_str() {
             "paused" | "asked" | "deleted" => false,
+            // A redrive is dropped when another run has done its work.
+            "cancelled" if outcome.trigger == "redrive" && self.is_covered(outcome) => true,
             reason @ ("cancelled" | "updated") => self.play.expected.endings.contains(&(outcome.at, reason)),
             // Nobody is told of this skip, and a backfill never costs a scheduled run.
             "overlap" if self.play.report.script.settings.overlap == "skip" => {

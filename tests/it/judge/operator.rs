@@ -109,14 +109,11 @@ impl Play {
             .next_tick()
             .await
             .ok_or(json!({"detail": "there is no next run"}))?;
-        // A paused task still shows the first due time that has passed in its pause.
-        let is_ahead = |tick: &i64| self.definition.has(*tick) && !self.expected.is_holiday(*tick);
+        // A paused task shows the first due time that has passed in its pause, of which the operator's plan knows nothing.
         let has_passed = next <= self.tick() && self.report.script.story != Story::Order;
-        let next = if has_passed {
-            (self.tick() + 1..i64::MAX).find(is_ahead).expect("it recurs")
-        } else {
-            next
-        };
+        if has_passed && self.expected.paused_since.is_some() {
+            return Err(json!({"detail": "the next run is in the past"}));
+        }
         self.log(format_args!("the next run is t{next}"));
         let response = match to {
             Some(to) => self.act("touch", json!({"at": time_of(to).to_string()})).await?,
@@ -161,7 +158,8 @@ impl Play {
         if is_moved && !is_noted && self.changes_today(old, new) {
             self.fail(Fault::NotNoted, "today has two runs now, or none".to_owned());
         }
-        if is_moved && is_order {
+        // A one-shot whose schedule is sent with a change is due at that time again.
+        if is_order && (is_moved || self.next_tick().await == Some(new.first)) {
             (self.expected.touch, self.expected.waivers) = Default::default();
         } else if is_moved || edit == Edit::Exclude {
             self.follow_new_schedule(is_moved || is_noted).await;
@@ -239,7 +237,10 @@ impl Play {
 
     async fn settle_oldest(&mut self, path: &str, mut body: Value) -> Response {
         let open = self.api.open_failures().await;
-        let oldest = open.first().ok_or(json!({"detail": "no failure is open"}))?;
+        let oldest = open
+            .iter()
+            .find(|open| open["redriving"] != true)
+            .ok_or(json!({"detail": "no failure is open"}))?;
         body["fires"] = json!([{"task": "story", "fire_id": oldest["fire_id"]}]);
         let response = self.api.post(path, &body).await?;
         if response["resolved"] == 1 {

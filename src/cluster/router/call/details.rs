@@ -1,7 +1,7 @@
 //! Asks the leader of a task's group for its history in full.
 
 use crate::router::call::{Router, unavailable};
-use crate::router::details::{DetailsCall, DetailsReply, History};
+use crate::router::details::{DeletedAt, DetailsCall, DetailsReply, History};
 use crate::router::wire::{GroupCall, GroupReply};
 use crate::router::{CallResult, Consistency, Failed};
 use xcron_core::intent::Rejection;
@@ -32,6 +32,17 @@ impl Router {
         {
             Ok(GroupReply::Details(DetailsReply::Unreachable(failed))) => failed,
             _ => None,
+        }
+    }
+
+    pub(super) async fn deletion(&self, id: TaskId) -> CallResult<Option<DeletedAt>> {
+        let group = self.group_of(&id);
+        match self
+            .search(group, &GroupCall::Details(DetailsCall::Deletion(id)))
+            .await?
+        {
+            GroupReply::Details(DetailsReply::Deletion(found)) => Ok(found),
+            _ => Err(Failed::Unknown),
         }
     }
 

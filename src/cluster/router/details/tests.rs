@@ -54,6 +54,8 @@ fn ended(due_ms: u64, at_ms: u64) -> EndedFire {
         reason: Reason::JobFailed,
         is_sent: true,
         at_ms,
+        edits: 0,
+        has_reported_doubt: false,
     };
     EndedFire {
         outcome,

@@ -7,45 +7,93 @@ use crate::raft::Group;
 use crate::router::jobs::{CancelRuns, JobsCall, JobsReply};
 use crate::router::read::{READS_MAX, look_up};
 use crate::router::refusal::Refusal;
-use crate::router::replica::Replicas;
+use crate::router::replica::{OLDER_RELEASE, Replicas};
 use xcron_core::apply::View;
 use xcron_core::intent::Rejection;
-use xcron_core::job::{decide_cancel, decide_report, response};
+use xcron_core::job::ruling::decide_claimed;
+use xcron_core::job::{decide_cancel, response};
 use xcron_core::op::job::{JobOp, JobTicket};
+use xcron_core::op::tracking::{ReportSender, RuledReport, TrackingOp};
 use xcron_core::op::{Op, Reply, Stamp};
-use xcron_core::task::{AttemptDetail, AttemptKey, StoredReport, TaskState, TaskView};
-use xcron_types::jobs::ReportResponse;
+use xcron_core::task::{AttemptDetail, AttemptKey, StoredReport, TaskView};
+use xcron_types::id::GroupId;
+use xcron_types::jobs::ClaimResponse;
 use xcron_types::limits::{JOB_MESSAGE_BYTES_MAX, JOB_OUTPUT_BYTES_MAX};
 
 /// Replaces the output of a job while the disk's reserve is in use.
 const NO_ROOM: &str = "[output dropped: the disk was nearly full]";
+/// How long the runs of a group are held up for a new generation.
+const DRAIN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 const TOO_MANY_RACES: &str = "too many concurrent updates; retry";
 
 impl Replicas {
     pub(super) async fn jobs(&self, call: &JobsCall) -> Result<JobsReply, Refusal> {
         match call {
-            JobsCall::Report(reported) => {
-                let ReportResponse { cancel, late } = self.report(&reported.0, &reported.1).await?;
-                Ok(JobsReply::Reported { cancel, late })
-            }
+            JobsCall::Report(reported) => self.report(ReportSender::default(), &reported.0, &reported.1).await,
+            JobsCall::ReportBy(sender, reported) => self.report(*sender, &reported.0, &reported.1).await,
+            JobsCall::RaiseGeneration(group, least) => self.raise_generation(*group, *least).await,
             JobsCall::Cancel(request) => self.cancel_runs(request).await.map(JobsReply::Cancelled),
         }
     }
 
-    async fn report(&self, ticket: &JobTicket, report: &StoredReport) -> Result<ReportResponse, Refusal> {
+    async fn raise_generation(&self, id: GroupId, least: u64) -> Result<JobsReply, Refusal> {
+        let group = self.led(id)?;
+        if group.generation() < least {
+            if !group.store().has_started_tracking() && !self.0.hints.must_start_tracking(&group) {
+                return Err(Refusal::Failed(OLDER_RELEASE.into()));
+            }
+            self.propose(&group, &Op::Tracking(Box::new(TrackingOp::RaiseGeneration(least))))
+                .await?;
+            group
+                .lead_anew(DRAIN_TIMEOUT)
+                .await
+                .map_err(|error| Refusal::Failed(error.to_string()))?;
+            if group.generation() < least {
+                return Err(Refusal::Unknown);
+            }
+        }
+        Ok(JobsReply::Raised)
+    }
+
+    async fn report(
+        &self,
+        sender: ReportSender,
+        ticket: &JobTicket,
+        report: &StoredReport,
+    ) -> Result<JobsReply, Refusal> {
         let group = self.led(self.0.groups.group_of(ticket.key))?;
+        let is_tracked = group.store().has_started_tracking() || self.0.hints.must_start_tracking(&group);
+        if !is_tracked && sender != ReportSender::default() {
+            return Ok(JobsReply::Untracked);
+        }
         let mut is_settled = false;
-        for _ in 0..READS_MAX {
-            let state = group.store().state(ticket.key)?;
-            let answer = response(state.as_ref(), ticket, report);
-            if let Some(op) = self.report_op(&group, state, ticket, report)? {
-                if self.propose_job(&group, op).await? {
-                    return Ok(answer);
+        // An adoption and a claim take a round each.
+        for _ in 0..READS_MAX + 2 {
+            let (op, response) = self.report_op(&group, (*ticket, sender), report)?;
+            let holds = match op {
+                Some(op) if is_tracked => {
+                    let job = op.job.clone();
+                    let tracked = Op::Tracking(Box::new(TrackingOp::Report(Box::new(op))));
+                    let is_done = self.propose(&group, &tracked).await? == Reply::Done;
+                    if let Some(job) = job.filter(|_| is_done) {
+                        self.0.jobs.recorded(&group, &job);
+                    }
+                    is_done
                 }
-            } else if is_settled {
-                return Ok(answer);
-            } else {
-                self.barrier(&group).await?;
+                Some(RuledReport { job: Some(job), .. }) => self.propose_job(&group, job).await?,
+                _ if is_settled => true,
+                _ => self.barrier(&group).await.map(|()| false)?,
+            };
+            if let Some(ClaimResponse {
+                cancel, late, fence, ..
+            }) = response.filter(|_| holds)
+            {
+                return Ok(
+                    fence.map_or(JobsReply::Reported { cancel, late }, |fence| JobsReply::Fenced {
+                        late,
+                        fence,
+                    }),
+                );
             }
             is_settled = true;
         }
@@ -55,13 +103,25 @@ impl Replicas {
     fn report_op(
         &self,
         group: &Group,
-        state: Option<TaskState>,
-        ticket: &JobTicket,
+        (ticket, sender): (JobTicket, ReportSender),
         given: &StoredReport,
-    ) -> Result<Option<JobOp>, Refusal> {
+    ) -> Result<(Option<RuledReport>, Option<ClaimResponse>), Refusal> {
         let (host, store) = (&self.0.jobs, group.store());
-        let (Some(state), Some(task)) = (state, store.task(ticket.key)?) else {
-            return Ok(None);
+        let (state, task) = match (store.state(ticket.key)?, store.task(ticket.key)?) {
+            (Some(state), Some(task)) => (state, task),
+            // Its task was created after the backup. Nothing says that its work is unwanted.
+            (None, _) if sender.is_from_before_restore => {
+                if let Some(has_succeeded) = given.has_succeeded {
+                    tracing::warn!(fire = %ticket.fire_id(), has_succeeded, "a job has ended whose task is not in the restored backup");
+                }
+                return Ok((None, Some(ClaimResponse::default())));
+            }
+            (state, _) => {
+                return Ok((
+                    None,
+                    Some(ClaimResponse::new(response(state.as_ref(), &ticket, given), None)),
+                ));
+            }
         };
         let has_room = given.output.is_empty() || self.0.space.takes_more();
         let output = if has_room { &given.output } else { NO_ROOM };
@@ -76,7 +136,14 @@ impl Replicas {
                 .row::<AttemptDetail>(&attempt.row(ticket.key))?
                 .and_then(|kept| kept.late_report))
         };
-        decide_report(&TaskView { task, state }, *ticket, report, host.defaults(group), kept)
+        decide_claimed(
+            &TaskView { task, state },
+            (ticket, sender),
+            &report,
+            host.defaults(group),
+            kept,
+        )
+        .map(|decided| (decided.op, decided.response))
     }
 
     async fn cancel_runs(&self, request: &CancelRuns) -> Result<Option<u32>, Refusal> {

@@ -43,7 +43,9 @@ impl Replicas {
         is_open: impl Fn(usize) -> bool,
         waits_until: &mut Option<Duration>,
     ) -> Bars {
-        let is_delete = |place: &usize| matches!(writes[*place].1.intent, Intent::Delete(_)) && is_open(*place);
+        let is_delete = |place: &usize| {
+            matches!(writes[*place].1.intent, Intent::Delete(_) | Intent::DeleteIfUnsent(_)) && is_open(*place)
+        };
         let mut open: Vec<usize> = (0..writes.len()).filter(is_delete).collect();
         // Only a delete needs the generation. If the leadership has ended, no operation with generation 0 is applied.
         let generation = || {

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use crate::raft::{Group, Groups};
 use crate::router::LeaderHints;
+use futures_util::future::join_all;
 use xcron_core::apply::View;
 use xcron_core::auxiliary::{AuxKey, AuxRow, Recording};
 use xcron_core::op::runs::{RemoveCounts, RemoveRuns, RunsOp};
+use xcron_core::op::tracking::TrackingOp;
 use xcron_core::op::{Op, Reply};
 use xcron_core::runs::{HOUR_MS, HourCounts, ListUsage, RunRow, RunUsage, namespace_of, namespace_prefix};
 use xcron_core::task::Verdict;
@@ -81,6 +83,15 @@ pub(in crate::router) async fn keep_runs(groups: &Groups, hints: &dyn LeaderHint
         } else {
             POLL_INTERVAL
         })
+        .await;
+        let starting = groups
+            .with_tasks()
+            .filter(|group| hints.must_start_tracking(group) && group.may_act());
+        join_all(starting.map(|group| async move {
+            let start = Op::Tracking(Box::new(TrackingOp::Start));
+            // If it fails, the next round finds the group again.
+            drop(tokio::time::timeout(PROPOSAL_DEADLINE, group.propose_waiting(&start)).await);
+        }))
         .await;
         let now = clock.monotonic();
         let is_due = |group: &Group| next_look.get(&group.id()).is_none_or(|at| *at <= now) && group.may_act();

@@ -156,7 +156,7 @@ fn live_runs(
         };
         let stage = RunStage::InProgress {
             live: *live,
-            revision: job.map_or(state.revision, |job| job.revision),
+            revision: state.id_revision(live.fire),
             progress: job.and_then(|job| job.progress),
         };
         if let Some(mut summary) = RunSummary::new(state, fire, task.as_ref(), &text) {

@@ -192,6 +192,8 @@ fn full_message(message: FireId, fire: FireKey) -> AlertMessage {
         consecutive_failures: 12,
         elapsed_ms: Some(13),
         excerpt: "e".to_owned(),
+        is_prominent: false,
+        open_failures: 0,
     });
     AlertMessage {
         id: message,

@@ -36,6 +36,8 @@ fn failure(task: &str, target: &str, excerpt: &str) -> AlertEvent {
         consecutive_failures: 2,
         elapsed_ms: None,
         excerpt: excerpt.to_owned(),
+        is_prominent: false,
+        open_failures: 0,
     }
 }
 
@@ -68,7 +70,7 @@ fn a_failure_names_the_task_its_local_time_the_reason_the_response_and_the_run()
          Target: ledger:8080\n\
          | ledger is locked\n\
          | by job J-771\n\
-         https://xcron.example/tasks/clearing?namespace=billing#run-{ID}\n\
+         https://xcron.example/tasks/clearing/runs/{ID}?namespace=billing\n\
          Alert rule failures, namespace billing"
     );
     assert_eq!(render(&failed, ChannelKind::Slack, Some(DASHBOARD)).text, wanted);
@@ -105,7 +107,7 @@ fn a_digest_accounts_for_every_event_in_the_smallest_message() {
         "xcron: 1000 failed\n",
         "\n900 failed at host-0: http_500\n1 failed at host-900: http_500\n",
         "\n81 with other targets or reasons\n\nt0 failed\n",
-        "/tasks/t0?",
+        "/tasks/t0/runs/",
     ] {
         assert!(text.contains(part), "{part:?} in {text}");
     }

@@ -76,7 +76,9 @@ impl<V: View> Decider<'_, V> {
     fn restart(&self, definition: &Definition, arming: Arming, state: &TaskState) -> Decided<V> {
         let old = self.task(state)?;
         let definition = &without_hidden(definition, Some(&old.definition))?;
-        let was_countdown = matches!(old.definition.schedule, Schedule::After { .. });
+        // An import makes an instant of a countdown.
+        let was_countdown = matches!(old.definition.schedule, Schedule::After { .. })
+            || state.lifecycle.series_since_ms(state.next_due_ms).is_some();
         // What is due within a moment would be sent before this is committed.
         let is_due = |start_ms| start_ms <= self.at.now_ms + TOUCH_BEFORE_MS && state.pause.is_none();
         let is_waiting = was_countdown && state.next_start_ms().is_some_and(|start_ms| !is_due(start_ms));

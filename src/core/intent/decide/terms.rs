@@ -10,6 +10,7 @@ use crate::intent::decide::{Decider, Decision, Undecided, written};
 use crate::intent::{Intent, Rejection};
 use crate::op::Op;
 use crate::op::calendar::{CalendarOp, SeenCalendar, Terms};
+use crate::op::tracking::TrackingOp;
 use crate::task::{Definition, Outset, TaskState};
 
 impl<V: View> Decider<'_, V> {
@@ -17,12 +18,18 @@ impl<V: View> Decider<'_, V> {
     pub(super) fn catch_up(&self, state: &TaskState) -> Result<Option<Decision>, Undecided<V::Error>> {
         let is_independent = matches!(
             self.request.intent,
-            Intent::Create(_) | Intent::Delete(_) | Intent::Run | Intent::Redrive(_)
+            Intent::Create(_)
+                | Intent::Delete(_)
+                | Intent::DeleteIfUnsent(_)
+                | Intent::Resolve(..)
+                | Intent::Run
+                | Intent::Redrive(_)
         );
         let Some(id) = state.extract.calendar.filter(|_| !is_independent) else {
             return Ok(None);
         };
-        let Ok(Some(timetable)) = self.task(state)?.timetable() else {
+        let task = self.task(state)?;
+        let Ok(Some(timetable)) = task.timetable() else {
             return Ok(None);
         };
         let Some(since_ms) = timetable.business().map(|business| business.calendar.since_ms) else {
@@ -30,13 +37,15 @@ impl<V: View> Decider<'_, V> {
         };
         let seen = SeenCalendar { id, since_ms };
         self.calendar.set(Some(seen));
-        Ok(catch_up(self.key, &timetable, state, self.expire_ms()).map(|moved| {
-            let op = CalendarOp::Move {
-                seen,
-                moves: vec![moved],
-            };
-            Decision::Propose(Op::Calendar(Box::new(op)), written(state.revision))
-        }))
+        Ok(
+            catch_up(self.key, &timetable, state, self.finished_expire_ms(&task, state)).map(|moved| {
+                let op = CalendarOp::Move {
+                    seen,
+                    moves: vec![moved],
+                };
+                Decision::Propose(Op::Calendar(Box::new(op)), written(state.revision))
+            }),
+        )
     }
 
     /// The definition with its calendar attached. Only a task that names a deleted calendar already may go on using it.
@@ -64,7 +73,7 @@ impl<V: View> Decider<'_, V> {
     }
 
     fn outset(&self) -> Option<&Outset> {
-        match &self.request.intent {
+        match self.request.intent.bare() {
             Intent::Create(definition) | Intent::Put(definition, _) | Intent::Arm(definition, ..) => {
                 definition.outset.as_deref()
             }
@@ -98,6 +107,7 @@ impl<V: View> Decider<'_, V> {
         };
         let sets_due = match &op {
             Op::Resume(_) | Op::SkipNext(_) | Op::Touch(_) => true,
+            Op::Tracking(op) => matches!(**op, TrackingOp::Postpone { .. }),
             Op::Amend(_) => false,
             op => op.task().is_some(),
         };

@@ -265,10 +265,12 @@ fn a_replacement_does_not_fire_a_due_again() {
             reason: Reason::Http(200),
             is_sent: true,
             at_ms: 0,
+            edits: 0,
+            has_reported_doubt: false,
         });
     };
-    // Another schedule with the same due times.
-    let other = cron("0 */1 * * *", "http://y/");
+    // Another schedule with the same next due times.
+    let other = cron("0 * * 1-11 *", "http://y/");
     let put = || Intent::Put(other.clone(), Condition::None);
     let stored = has(hourly(), 1_002 * HOUR);
     assert_eq!(due_of(&proposed(&stored, put())), 1_001 * HOUR);
@@ -462,6 +464,8 @@ fn a_touch_never_fires_the_same_due_twice() {
             reason: Reason::Http(200),
             is_sent: true,
             at_ms: fired_ms + 9,
+            edits: 0,
+            has_reported_doubt: false,
         });
     });
     assert_eq!(due_of(&proposed(&stored, touch(fired_ms))), fired_ms + 1);

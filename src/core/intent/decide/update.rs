@@ -64,6 +64,7 @@ impl<V: View> Decider<'_, V> {
         let may_amend = state.next_due_ms.is_none() && (is_redriven || !state.failed.is_empty());
         match self.due_after_update(definition, &old, state, is_named) {
             Err(Undecided::Rejected(Rejection::Finished)) if may_amend => Ok(self.amend(&revised(old, definition))),
+            Ok(due) if self.keeps_runs(&old, due, state)? => self.change_schedule(old, definition, due, state),
             due => self.replace(old, definition, due?, state),
         }
     }
@@ -75,7 +76,12 @@ impl<V: View> Decider<'_, V> {
             revision: task.revision,
             target: target_in(task.id.other_namespace(), &task.definition.callback.url),
             stamp: self.stamp(),
-            expire_ms: self.expire_ms().max(self.at.now_ms + FAILED_MS_MAX),
+            expire_ms: self.at.now_ms.saturating_add(
+                task.definition
+                    .retention_ms
+                    .unwrap_or(self.at.retention_ms)
+                    .max(FAILED_MS_MAX),
+            ),
         };
         Decision::Propose(Op::Amend(amend), written(task.revision))
     }
@@ -89,7 +95,7 @@ impl<V: View> Decider<'_, V> {
         state: &TaskState,
         is_named: bool,
     ) -> Result<(u64, Option<Seen>), Undecided<V::Error>> {
-        let stays = (&definition.schedule, &definition.bounds) == (&old.definition.schedule, &old.definition.bounds);
+        let stays = self.is_same_schedule(definition, old)?;
         let begins_again = is_named
             && match definition.schedule {
                 Schedule::After { .. } => true,
@@ -132,9 +138,8 @@ impl<V: View> Decider<'_, V> {
         old: &Task,
         state: &TaskState,
     ) -> Result<(u64, Option<Seen>), Undecided<V::Error>> {
-        let Definition { schedule, bounds, .. } = definition;
-        let runs_max = u64::from(bounds.runs_max);
-        let stays = (schedule, bounds) == (&old.definition.schedule, &old.definition.bounds);
+        let runs_max = u64::from(definition.bounds.runs_max);
+        let stays = self.is_same_schedule(definition, old)?;
         let counts_on = runs_max != 0 && stays;
         if counts_on && state.begun >= runs_max {
             return Err(Rejection::Finished.into());

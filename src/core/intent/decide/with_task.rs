@@ -2,17 +2,25 @@
 //! definition.
 
 use crate::apply::View;
-use crate::intent::decide::{Decided, Decider, Decision, is_past, written};
+use crate::form::invalid::malformed;
+use crate::intent::decide::{Decided, Decider, Decision, Undecided, is_past, written};
 use crate::intent::{Intent, Rejection, When, dues_to_backfill};
+use crate::op::tracking::TrackingOp;
 use crate::op::{Backfill, Op, Pause, Redrive, Resume, Run, SkipNext, Touch};
-use crate::task::{FireKey, Life, TaskState};
+use crate::reason::Reason;
+use crate::spent::unspent;
+use crate::task::{FireKey, Life, Outcome, TaskState, Trigger};
 use crate::template::uses_last_success;
+use xcron_types::failures::ResolvedBy;
 use xcron_types::id::FireId;
 use xcron_types::limits::{LIVE_FIRES_MAX, REPLAYS_MAX, TOUCH_BEFORE_MS};
 
+/// How far ahead the due times that a touch passes over are counted as skipped.
+const COUNTED_AHEAD_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
+
 impl<V: View> Decider<'_, V> {
     pub(super) fn with_task(&self, state: &TaskState) -> Decided<V> {
-        match &self.request.intent {
+        match self.request.intent.bare() {
             Intent::Create(definition) => self.create_again(definition, state),
             Intent::Put(definition, condition) => self.put(definition, *condition, state),
             Intent::Arm(definition, condition, arming) => self.arm(definition, *condition, *arming, state),
@@ -21,6 +29,13 @@ impl<V: View> Decider<'_, V> {
             Intent::Pause { until_ms, note } => self.pause(*until_ms, note, state),
             Intent::Resume => self.resume(state),
             Intent::Run => self.run(state),
+            Intent::Position {
+                due_ms,
+                restarts_since_ms,
+            } => self.position(*due_ms, *restarts_since_ms, state),
+            Intent::DeleteIfUnsent(condition) => self.delete_if_unsent(*condition, state),
+            Intent::Resolve(fire, note) => self.resolve(*fire, note, state),
+            Intent::WithOpenRuns(..) => Err(Rejection::Invalid(malformed("`open_runs` is given twice")).into()),
             Intent::Touch(when) => self.touch(*when, state),
             Intent::Backfill { from_ms, to_ms } => self.backfill(*from_ms, *to_ms, state),
             Intent::Redrive(fire) => self.redrive(*fire, state),
@@ -54,7 +69,7 @@ impl<V: View> Decider<'_, V> {
             revision: state.revision,
             passed: self.passed_of(state)?,
             stamp: self.stamp(),
-            expire_ms: self.expire_ms(),
+            expire_ms: self.finished_expire_ms(&self.task(state)?, state),
         });
         Ok(Decision::Propose(op, written(state.revision)))
     }
@@ -87,22 +102,44 @@ impl<V: View> Decider<'_, V> {
         };
         // Two fires for the same due time would have the same id.
         let due_ms = due_ms.max(state.latest_due_ms().map_or(0, |fired_ms| fired_ms + 1));
-        // An earlier revision's fires have other ids.
+        // A due time that an edit has cancelled is free again.
         let is_taken = |due_ms: u64| {
             let fire = FireKey::scheduled(due_ms);
             let mut ended = state.outcomes.iter();
-            ended.any(|ended| (ended.revision, ended.fire) == (state.revision, fire))
+            ended.any(|ended| ended.run() == state.run(fire) && ended.reason != Reason::Updated)
         };
         let mut nearest = due_ms..=due_ms.saturating_add(state.outcomes.len() as u64);
         let due_ms = nearest.find(|due_ms| !is_taken(*due_ms)).unwrap_or(due_ms);
-        let op = Op::Touch(Touch {
+        let touch = Touch {
             key: self.key,
             revision: state.revision,
             expected_ms,
             due_ms,
             stamp: self.stamp(),
-        });
+        };
+        let op = match self.passed_over(expected_ms.max(state.moved_from_ms), due_ms, state)? {
+            Some((from_ms, count)) => Op::Tracking(Box::new(TrackingOp::Postpone { touch, from_ms, count })),
+            None => Op::Touch(touch),
+        };
         Ok(Decision::Propose(op, written(state.revision)))
+    }
+
+    /// The first of the due times between two instants, and their number.
+    fn passed_over(
+        &self,
+        after_ms: u64,
+        before_ms: u64,
+        state: &TaskState,
+    ) -> Result<Option<(u64, u64)>, Undecided<V::Error>> {
+        if !state.is_recurring() || !self.is_tracking()? {
+            return Ok(None);
+        }
+        // Counting takes time, and a touch may go a century ahead.
+        let end_ms = before_ms.min(self.at.now_ms.saturating_add(COUNTED_AHEAD_MS));
+        Ok(self.task(state)?.timetable().ok().flatten().and_then(|timetable| {
+            let from_ms = timetable.next_between(after_ms, end_ms)?;
+            Some((from_ms, timetable.missed(from_ms, end_ms - 1).skipped + 1))
+        }))
     }
 
     /// The due times from `from_ms` on and before `to_ms` once more. Those that the schedule has yet to fire are left out: their
@@ -126,14 +163,82 @@ impl<V: View> Decider<'_, V> {
         Ok(Decision::Propose(op, written(state.revision)))
     }
 
-    fn redrive(&self, fire: FireId, state: &TaskState) -> Decided<V> {
-        let key = self.key;
-        let mut failed = state.failed.iter();
-        let failed = failed.find(|failed| failed.fire.id(key, failed.revision) == fire);
-        let failed = failed.ok_or(Rejection::NotFailed)?;
-        let is_covered = !failed.fire.is_backfill() && state.last_success_ms() >= Some(failed.fire.due_ms);
-        if state.extract.is_template && is_covered && uses_last_success(&self.task(state)?.definition.callback) {
-            return Err(Rejection::Covered.into());
+    fn position(&self, due_ms: u64, restarts_since_ms: Option<u64>, state: &TaskState) -> Decided<V> {
+        let is_there = state.next_due_ms == Some(due_ms)
+            && state.lifecycle.series_since_ms(state.next_due_ms) == restarts_since_ms;
+        // A repeated import must not undo what has happened since the first.
+        if is_there || state.dues_past > 0 || state.is_touched || state.life != Life::Pending {
+            return Ok(Decision::Already(written(state.revision)));
+        }
+        if due_ms <= self.at.now_ms {
+            return Err(self.past().into());
+        }
+        if state
+            .next_start_ms()
+            .is_some_and(|start_ms| start_ms <= self.at.now_ms + TOUCH_BEFORE_MS)
+            && state.pause.is_none()
+        {
+            return Err(Rejection::Firing.into());
+        }
+        let op = TrackingOp::Position {
+            key: self.key,
+            expected_ms: state.next_due_ms,
+            due_ms,
+            restarts_since_ms,
+        };
+        Ok(Decision::Propose(Op::Tracking(Box::new(op)), written(state.revision)))
+    }
+
+    fn open_failure(&self, id: FireId, state: &TaskState) -> Result<Outcome, Rejection> {
+        let resolved = || {
+            state
+                .tracking
+                .resolutions
+                .iter()
+                .find(|known| known.run.id(self.key) == id)
+        };
+        let failed = state.failed.iter().find(|failed| failed.run().id(self.key) == id);
+        failed.copied().ok_or_else(|| match resolved().map(|known| known.by) {
+            Some(ResolvedBy::LaterRun) if state.extract.is_template => Rejection::Covered,
+            Some(ResolvedBy::Redrive) | None => Rejection::NotFailed,
+            Some(by) => Rejection::Resolved(by),
+        })
+    }
+
+    fn resolve(&self, id: FireId, note: &str, state: &TaskState) -> Decided<V> {
+        let op = TrackingOp::Resolve {
+            key: self.key,
+            run: self.open_failure(id, state)?.run(),
+            note: note.to_owned(),
+            stamp: self.stamp(),
+        };
+        Ok(Decision::Propose(Op::Tracking(Box::new(op)), written(state.revision)))
+    }
+
+    fn redrive(&self, id: FireId, state: &TaskState) -> Decided<V> {
+        let (key, failed) = (self.key, self.open_failure(id, state)?);
+        if failed.is_count() {
+            return Err(Rejection::OnlyCounted.into());
+        }
+        if state.extract.is_template
+            && !failed.fire.is_backfill()
+            && uses_last_success(&self.task(state)?.definition.callback)
+        {
+            if state.last_success_ms() >= Some(failed.fire.due_ms) {
+                return Err(Rejection::Covered.into());
+            }
+            let undone = state
+                .failed
+                .iter()
+                .map(|other| other.fire)
+                .chain(state.live.iter().map(|live| live.fire));
+            let windows = undone.filter(|fire| !fire.is_backfill() && fire.trigger != Trigger::Result);
+            if let Some(due_ms) = windows.map(|fire| fire.due_ms).max()
+                && due_ms > failed.fire.due_ms
+                && self.is_tracking()?
+            {
+                return Err(Rejection::Narrower { due_ms }.into());
+            }
         }
         room_for(1, state)?;
         let op = Op::Redrive(Redrive {
@@ -162,10 +267,15 @@ impl<V: View> Decider<'_, V> {
             revision: state.revision,
             passed,
             expected_ms,
-            next_due_ms: timetable
-                .and_then(|timetable| timetable.following(expected_ms.max(state.moved_from_ms), state.begun)),
+            next_due_ms: timetable.and_then(|timetable| {
+                unspent(
+                    &timetable,
+                    state,
+                    timetable.following(expected_ms.max(state.moved_from_ms), state.begun),
+                )
+            }),
             stamp: self.stamp(),
-            expire_ms: self.expire_ms(),
+            expire_ms: self.finished_expire_ms(&task, state),
         });
         Ok(Decision::Propose(op, written(state.revision)))
     }

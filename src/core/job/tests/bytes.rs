@@ -27,6 +27,7 @@ fn the_operations_of_receivers_are_frozen() {
         next_due_ms: Some(6),
         terms: TERMS,
         expire_ms: 7,
+        edits: 0,
     };
     let of_ticket = &[&KEY.0[..], &[2, 3, 0, 0, 4, 5, 0, 0, 0, 1, 6, 20, 1, 21, 7]].concat();
     let report = || StoredReport {

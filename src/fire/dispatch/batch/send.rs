@@ -42,7 +42,7 @@ struct Checked {
 
 impl Member {
     pub(super) fn new(begun: Begun, task: Box<Fired>, attempt: DueAttempt, then: Then) -> Self {
-        let id = attempt.fire.id(begun.fire.key, task.state.revision);
+        let id = task.state.run(attempt.fire).id(begun.fire.key);
         Self {
             begun,
             task,

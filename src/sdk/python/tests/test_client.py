@@ -143,7 +143,7 @@ def test_if_unsent_deletes_only_what_was_not_sent(client, retrying, later):
 @pytest.mark.parametrize(("open_runs", "verdicts"), [("keep", []), ("cancel", ["cancelled"])])
 def test_an_edit_keeps_or_cancels_open_runs(client, retrying, method, open_runs, verdicts):
     getattr(client, method)("a", open_runs=open_runs, **retrying | {"schedule": {"cron": "0 1 29 2 *"}})
-    assert [run["verdict"] for run in client.task_history("a")] == verdicts
+    assert [run["verdict"] for run in client.task_history("a") if run["attempts"]] == verdicts
 
 
 def test_an_open_failure_is_resolved(client, sink):

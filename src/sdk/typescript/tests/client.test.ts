@@ -132,7 +132,8 @@ test.each([
 ] as const)("an edit can %s open runs", async (openRuns, ended) => {
   await retrying();
   await xcron.tasks.patch("t", { schedule: { cron: "0 1 29 2 *" } }, { openRuns });
-  expect(await xcron.tasks.history("t").toArray()).toMatchObject(ended);
+  const history = await xcron.tasks.history("t").toArray();
+  expect(history.filter((run) => run.attempts > 0)).toMatchObject(ended);
 });
 
 test("an open failure is resolved", async () => {

@@ -12,6 +12,7 @@ use crate::v1::tasks::view;
 use xcron_cluster::router::details::NEWEST;
 use xcron_core::form::show;
 use xcron_core::task::{Outcome, TaskView};
+use xcron_types::failures::TrackedOutcome;
 use xcron_types::tasks::{ListDetails, Task};
 
 /// A history needs its group's leader, and the list does not. After this time, the remaining tasks keep the outcomes of their state.
@@ -44,10 +45,13 @@ pub(super) fn task(
     outcomes: Option<Vec<Outcome>>,
     details: ListDetails,
     sight: Sight,
-) -> Result<Task, ApiError> {
+) -> Result<Task<TrackedOutcome>, ApiError> {
     let (mut task, key) = (view::described(stored, sight, details.describe)?, stored.task.id.key());
     if let Some(outcomes) = outcomes {
-        task.outcomes = outcomes.iter().map(|outcome| show::outcome(outcome, key)).collect();
+        task.outcomes = outcomes
+            .iter()
+            .map(|outcome| show::tracked_outcome(outcome, key, &stored.state))
+            .collect();
     }
     let surplus = wanted(details).map_or(0, |wanted| task.outcomes.len().saturating_sub(wanted));
     task.outcomes.drain(..surplus);

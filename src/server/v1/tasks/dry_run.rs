@@ -10,12 +10,14 @@ use crate::http::search::{bounded, searched};
 use crate::http::{ApiError, Tagged, Upserted};
 use crate::v1::directory::fresh;
 use crate::v1::explain::explanation;
+use crate::v1::tasks::inspect::rendered;
 use crate::v1::writes::words;
 use xcron_cluster::router::{Consistency, Failed};
+use xcron_core::form;
 use xcron_core::intent::{self, Condition, Intent, Rejection, rehearse_with};
-use xcron_core::task::{BodyForm, Definition, FireKey, HIDDEN, TaskView, secret};
-use xcron_core::{form, template};
-use xcron_types::explain::{RenderedRequest, TaskDiff};
+use xcron_core::release::Feature;
+use xcron_core::task::{Definition, FireKey, TaskView};
+use xcron_types::explain::TaskDiff;
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::language::Language;
 use xcron_types::problem::Code;
@@ -48,7 +50,7 @@ pub(super) async fn explain(
     };
     let rejected = |rejection| words(done).error(Failed::Rejected(rejection));
     if stored.is_none()
-        && let Intent::Arm(definition, _, arming) = &request.intent
+        && let Intent::Arm(definition, _, arming) = request.intent.bare()
         && !arming.revives
     {
         // A read does not tell a deleted id from a free one. A write for revision 0, which no task has, does, and changes nothing.
@@ -63,14 +65,7 @@ pub(super) async fn explain(
             None => return Err(read_error(Failed::Unknown, "id")),
         }
     }
-    let has_calendar = |definition: &Definition| definition.bounds.calendar.is_some();
-    let may_need_calendar = match &request.intent {
-        Intent::Create(definition) | Intent::Put(definition, _) | Intent::Arm(definition, ..) => {
-            has_calendar(definition)
-        }
-        _ => true,
-    } || stored.as_ref().is_some_and(|view| has_calendar(&view.task.definition));
-    let directory = if may_need_calendar {
+    let directory = if may_need_calendar(&request.intent, stored.as_ref()) {
         fresh(api, limit).await?
     } else {
         Arc::default()
@@ -85,6 +80,9 @@ pub(super) async fn explain(
     let mut view = view.ok_or_else(|| rejected(Rejection::NotFound))?;
     directory.attach_calendar(namespace, &mut view.task.definition.bounds);
     let mut body = WriteResponse::from(explanation(api, &view, id.as_ref(), Vec::new(), Language::English).await?);
+    if old.as_ref().is_some_and(|old| old.revision != view.state.revision) {
+        body.notes.extend(edit_notes(api, &view));
+    }
     body.diff = old.and_then(|old| {
         let changes = form::show::changes(&old.definition, &view.task.definition).ok()?;
         Some(TaskDiff {
@@ -97,22 +95,24 @@ pub(super) async fn explain(
         .definition
         .callback
         .is_template()
-        .then(|| rendered(view, now_ms));
+        .then(|| rendered(&view, FireKey::scheduled(view.state.next_due_ms.unwrap_or(now_ms))));
     Ok(Tagged(0, Upserted { body, location: None }))
 }
 
-/// The request of the next run, or of one that is started now.
-fn rendered(TaskView { task, state }: TaskView, now_ms: u64) -> RenderedRequest {
-    let callback = template::render(&task, &state, FireKey::scheduled(state.next_due_ms.unwrap_or(now_ms)));
-    let shown = |(name, value): &(String, String)| {
-        (
-            name.clone(),
-            if callback.is_secret(name) { HIDDEN } else { value }.to_owned(),
-        )
+fn may_need_calendar(intent: &Intent, stored: Option<&TaskView>) -> bool {
+    let has_calendar = |definition: &Definition| definition.bounds.calendar.is_some();
+    let (Intent::Create(new) | Intent::Put(new, _) | Intent::Arm(new, ..)) = intent.bare() else {
+        return true;
     };
-    RenderedRequest {
-        url: secret::masked(&callback.url),
-        headers: callback.headers.iter().map(shown).collect(),
-        body: (callback.form != BodyForm::Bytes).then(|| String::from_utf8_lossy(&callback.body).into_owned()),
+    has_calendar(new) || stored.is_some_and(|view| has_calendar(&view.task.definition))
+}
+
+fn edit_notes(api: &ApiState, TaskView { state, .. }: &TaskView) -> Vec<String> {
+    if api.tasks.supports(Feature::Tracking) || (state.live.is_empty() && state.tracking.notes.is_empty()) {
+        return state.tracking.notes.clone();
     }
+    vec![
+        "Until every node is upgraded, an edit gives open runs a new webhook-id, and a new schedule cancels them all."
+            .to_owned(),
+    ]
 }

@@ -9,7 +9,7 @@ use xcron_types::json::Timestamp;
 pub(crate) fn jobs(state: &TaskState, key: TaskKey, sight: Sight) -> Vec<RunningJob> {
     let at = Timestamp::from_millis;
     let show = |(live, job): (&LiveFire, &LongJob)| RunningJob {
-        fire_id: job.fire.id(key, job.revision).to_string(),
+        fire_id: state.run(job.fire).id(key).to_string(),
         due_at: at(job.fire.due_ms),
         trigger: job.fire.trigger.into(),
         run: live.run,

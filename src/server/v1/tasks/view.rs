@@ -7,11 +7,12 @@ use xcron_core::form::show;
 use xcron_core::schedule::Seed;
 use xcron_core::task::{Life, LiveFire, Phase, TaskView};
 use xcron_types::explain::TextLanguage;
+use xcron_types::failures::TrackedOutcome;
 use xcron_types::json::Timestamp;
 use xcron_types::problem::Code;
 use xcron_types::tasks::{ClaimedRun, Pause, QueuedRun, RetryingRun, RunCounts, Task, TaskStatus};
 
-pub(crate) fn task(TaskView { task, state }: &TaskView, sight: Sight) -> Result<Task, ApiError> {
+pub(crate) fn task(TaskView { task, state }: &TaskView, sight: Sight) -> Result<Task<TrackedOutcome>, ApiError> {
     let definition = show::public(&task.definition, |url| sight.url(url)).map_err(|error| {
         ApiError::new(
             Code::Unavailable,
@@ -49,13 +50,21 @@ pub(crate) fn task(TaskView { task, state }: &TaskView, sight: Sight) -> Result<
         retrying: state.live.iter().filter_map(retrying).collect(),
         claimed: state.live.iter().rev().find_map(claimed),
         running: crate::v1::tasks::running::jobs(state, key, sight),
-        outcomes: state.outcomes.iter().map(|ended| show::outcome(ended, key)).collect(),
+        outcomes: state
+            .outcomes
+            .iter()
+            .map(|ended| show::tracked_outcome(ended, key, state))
+            .collect(),
         schedule_text: Vec::new(),
     })
 }
 
 /// The same with its schedule in words, if a language is given.
-pub(crate) fn described(stored: &TaskView, sight: Sight, language: Option<TextLanguage>) -> Result<Task, ApiError> {
+pub(crate) fn described(
+    stored: &TaskView,
+    sight: Sight,
+    language: Option<TextLanguage>,
+) -> Result<Task<TrackedOutcome>, ApiError> {
     let (own, mut task) = (&stored.task, task(stored, sight)?);
     if let Some(language) = language {
         let (definition, seed) = (&own.definition, Seed::of(own.id.key()));

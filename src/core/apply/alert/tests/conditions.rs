@@ -73,6 +73,8 @@ fn an_event_describes_its_run_and_quotes_the_response() {
         consecutive_failures: 1,
         elapsed_ms: None,
         excerpt: "ledger is locked".to_owned(),
+        is_prominent: false,
+        open_failures: 0,
     };
     assert_eq!(take_events(&mut group).samples, [wanted]);
 }

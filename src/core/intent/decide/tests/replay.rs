@@ -45,6 +45,8 @@ fn a_failed_fire_is_found_by_its_id() {
         reason: Reason::Http(500),
         is_sent: true,
         at_ms: HOUR,
+        edits: 0,
+        has_reported_doubt: false,
     };
     // The URL was corrected since then.
     let stored = but(has(hourly(), 1_001 * HOUR), |state| {
@@ -80,6 +82,8 @@ fn a_skipped_due_time_does_not_hold_back_a_new_schedule() {
             reason: Reason::Asked,
             is_sent: false,
             at_ms: NOW,
+            edits: 0,
+            has_reported_doubt: false,
         });
     });
     let put = Intent::Put(cron("*/5 * * * *", "http://x/"), Condition::None);

@@ -97,7 +97,11 @@ def _work(handler: JobHandler, job: Job, loop: _Loop) -> ReportRequest:
     try:
         job.raise_if_cancelled()
         threading.Thread(target=job._pulse.beat, name="xcron-heartbeat", daemon=True).start()
-        if isinstance(output := _resolve(handler(job), loop, job._pulse.cancelled), str):
+        output = _resolve(handler(job), loop, job._pulse.cancelled)
+        if job.cancelled:
+            # It may have returned early, and a late success would close the run's failure.
+            return {"status": "failed", "in_doubt": True, "message": "returned after it was cancelled"}
+        if isinstance(output, str):
             return {"status": "succeeded", "output": clip(output, OUTPUT_BYTES_MAX, keep_end=True)}
     except (JobCancelledError, asyncio.CancelledError, futures.CancelledError):
         return {"status": "failed", "message": "cancelled"}

@@ -477,6 +477,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/cluster/generations:raise": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Raise the generations for an import
+         * @description A receiver refuses a lower `xcron-generation` than it has seen. This derives all of them from the clock, as a restore does. Each group holds its runs for up to a second, until none is in flight. It is safe to repeat.
+         */
+        post: operations["raiseGenerations"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/cluster/init": {
         parameters: {
             query?: never;
@@ -687,7 +707,7 @@ export interface paths {
         };
         /**
          * List failed runs
-         * @description The failed runs of all tasks, in the order in which they failed.
+         * @description The failed runs of all tasks that are neither redriven nor resolved, in the order in which they failed.
          */
         get: operations["listFailed"];
         put?: never;
@@ -712,6 +732,26 @@ export interface paths {
          * @description Sends failed runs again with their original `webhook-id`. Each run succeeds or is refused on its own.
          */
         post: operations["redrive"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/fires:resolve": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Resolve open failures
+         * @description Closes open failures without sending anything, because their work was done in another way or is not needed. They cannot be redriven afterwards. Each run succeeds or is refused on its own.
+         */
+        post: operations["resolveFires"];
         delete?: never;
         options?: never;
         head?: never;
@@ -1117,6 +1157,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/tasks/{id}/deletion": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Show when a task was deleted
+         * @description And whether its callback came first. It is known until the task's id is free again.
+         */
+        get: operations["getDeletion"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/tasks/{id}/explain": {
         parameters: {
             query?: never;
@@ -1171,6 +1231,46 @@ export interface paths {
          * @description A recurring task skips the runs that are due during the pause. A one-shot and pending retries wait until it ends.
          */
         post: operations["pauseTask"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks/{id}/position": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Continue an exported task
+         * @description For imports: sets the next run, without replacing a later one as a touch would. It has no effect once the task has had a due time, or was touched.
+         */
+        post: operations["positionTask"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks/{id}/request": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Show the request of a run
+         * @description The task's present callback, with the values that its placeholders have for this run, and without secrets. A redrive sends exactly this. `last_success` is known only for runs that are in progress or open failures.
+         */
+        get: operations["getRequest"];
+        put?: never;
+        post?: never;
         delete?: never;
         options?: never;
         head?: never;
@@ -1593,7 +1693,7 @@ export interface components {
             name: string;
             /** @description Groups that have not confirmed the change of a rule, and use the old rules until they have a leader. Omitted if there are none. */
             unconfirmed_groups?: number[];
-            /** @description The events that it reports. Default: `{"failed":{}}`. */
+            /** @description The events that it reports. Default: `{"failed":{},"lost":true}`. */
             when?: components["schemas"]["AlertWhen"] | null;
         };
         /** @description Which events of which tasks are sent to which channels. */
@@ -1608,7 +1708,7 @@ export interface components {
             digest?: string | null;
             /** @description The tasks that it watches. Default: all tasks of the namespace. */
             match?: components["schemas"]["AlertMatch"];
-            /** @description The events that it reports. Default: `{"failed":{}}`. */
+            /** @description The events that it reports. Default: `{"failed":{},"lost":true}`. */
             when?: components["schemas"]["AlertWhen"] | null;
         };
         /** @description The alert rules of a namespace. */
@@ -1664,6 +1764,8 @@ export interface components {
              * @example 1h30m
              */
             late?: string | null;
+            /** @description A run was skipped although neither a client nor the task's own policy asked for that, or an edit has cancelled it. */
+            lost?: boolean;
             /**
              * @description A recurring task has had no delivered run for this long, from `1s` to `365d`.
              * @example 90s
@@ -2289,6 +2391,10 @@ export interface components {
             directory?: components["schemas"]["GroupStatus"] | null;
             /** @description The groups that hold tasks. */
             groups: components["schemas"]["GroupStatus"][];
+            /** @description The name of each node that has one, by node id. A node that was replaced has the same name as its successor. */
+            names?: {
+                [key: string]: string;
+            };
             /** @description The nodes that gossip knows. */
             nodes: components["schemas"]["NodeStatus"][];
             /** @description What is wrong, most severe first. Empty if the cluster is healthy. */
@@ -2585,14 +2691,24 @@ export interface components {
             fire_id: string | null;
             /** @description The status of the last response, or `null` if there was none. */
             http_status: number | null;
+            /** @description Its job may have done some or all of its work. Check that before a redrive. Absent if false. */
+            in_doubt?: boolean;
             /** @description The task's namespace. */
             namespace: string;
+            /** @description It is an open failure: its work is not done, and nobody has resolved it. Absent if false. */
+            open?: boolean;
             /** @description Why, such as `http_200`, `timeout` or `misfire`. */
             reason: string;
+            /** @description Its redrive has no outcome yet. Absent if false. */
+            redriving?: boolean;
+            /** @description Why it is no longer open. A task keeps its latest 32 resolutions. */
+            resolution?: components["schemas"]["FailureResolution"] | null;
             /** @description The revision of the task that ran. */
             revision: number;
             /** @description Whether any byte of the last attempt may have left the node. */
             sent: boolean;
+            /** @description Its job must stop, and has not reported that it has. Absent if false. */
+            stopping?: boolean;
             /** @description The scheme, host and port of the task's callback, to which a redrive goes. Absent from nodes of release 0.1.0. */
             target?: string | null;
             /** @description The task's id. */
@@ -2616,6 +2732,18 @@ export interface components {
          * @enum {string}
          */
         FailedVerdict: "failed";
+        /** @description What has closed a failure. */
+        FailureResolution: {
+            /**
+             * Format: date-time
+             * @description When it was closed.
+             */
+            at: string;
+            /** @description What did its work, or `person`. */
+            by: components["schemas"]["ResolvedBy"];
+            /** @description The person's note. */
+            note?: string | null;
+        };
         /** @description One value that a write would change. */
         FieldChange: {
             /** @description Its path, such as `schedule.cron`. */
@@ -2726,14 +2854,24 @@ export interface components {
             fire_id: string | null;
             /** @description The status of the last response, or `null` if there was none. */
             http_status: number | null;
+            /** @description Its job may have done some or all of its work. Check that before a redrive. Absent if false. */
+            in_doubt?: boolean;
             /** @description The latest attempts, oldest first. */
             log: components["schemas"]["Attempt"][];
+            /** @description It is an open failure: its work is not done, and nobody has resolved it. Absent if false. */
+            open?: boolean;
             /** @description Why, such as `http_200`, `timeout` or `misfire`. */
             reason: string;
+            /** @description Its redrive has no outcome yet. Absent if false. */
+            redriving?: boolean;
+            /** @description Why it is no longer open. A task keeps its latest 32 resolutions. */
+            resolution?: components["schemas"]["FailureResolution"] | null;
             /** @description The revision of the task that ran. */
             revision: number;
             /** @description Whether any byte of the last attempt may have left the node. */
             sent: boolean;
+            /** @description Its job must stop, and has not reported that it has. Absent if false. */
+            stopping?: boolean;
             /** @description What started the run. `result` is an `on_result` notification. */
             trigger: components["schemas"]["Trigger"];
             /** @description The final result. */
@@ -3165,13 +3303,13 @@ export interface components {
             excerpt: string;
             /** @description The `webhook-id` of the run. Null for `no_success_for`, as are the next four fields. */
             fire_id: string | null;
-            /** @description `failed`, `skipped`, `late`, `running_longer_than`, `no_success_for`, `recovered` or `calendar_expires`. */
+            /** @description `failed`, `skipped`, `lost`, `late`, `running_longer_than`, `no_success_for`, `recovered` or `calendar_expires`. */
             kind: string;
             /** @description The run in the dashboard. Null if the nodes have no `public_url`. */
             link: string | null;
             /** @description The reason for its outcome, such as `http_500`. Null while it has none. */
             reason: string | null;
-            /** @description How many runs the event covers. More than 1 only for skipped runs. */
+            /** @description How many runs the event covers. More than 1 only for skipped and lost runs. */
             runs: number;
             /** @description The scheme, host and port of its callback. */
             target: string;
@@ -3206,6 +3344,11 @@ export interface components {
             /** @description The verdicts to notify of. Default: `delivered`, `failed` and `skipped`. */
             when?: components["schemas"]["NotifyOn"][] | null;
         };
+        /**
+         * @description What an edit of a recurring task does to all of its open runs.
+         * @enum {string}
+         */
+        OpenRuns: "keep" | "cancel";
         /** @description A bulk operation. It exists only on the node that accepted it, until that node stops. */
         Operation: {
             /** @description What it does with each task. */
@@ -3293,7 +3436,7 @@ export interface components {
         OriginalTaskId: {
             task_id: string;
         };
-        /** @description How a run ended. */
+        /** @description How a run ended, and what has become of it since. */
         Outcome: {
             /**
              * Format: date-time
@@ -3315,12 +3458,22 @@ export interface components {
             fire_id: string | null;
             /** @description The status of the last response, or `null` if there was none. */
             http_status: number | null;
+            /** @description Its job may have done some or all of its work. Check that before a redrive. Absent if false. */
+            in_doubt?: boolean;
+            /** @description It is an open failure: its work is not done, and nobody has resolved it. Absent if false. */
+            open?: boolean;
             /** @description Why, such as `http_200`, `timeout` or `misfire`. */
             reason: string;
+            /** @description Its redrive has no outcome yet. Absent if false. */
+            redriving?: boolean;
+            /** @description Why it is no longer open. A task keeps its latest 32 resolutions. */
+            resolution?: components["schemas"]["FailureResolution"] | null;
             /** @description The revision of the task that ran. */
             revision: number;
             /** @description Whether any byte of the last attempt may have left the node. */
             sent: boolean;
+            /** @description Its job must stop, and has not reported that it has. Absent if false. */
+            stopping?: boolean;
             /** @description What started the run. `result` is an `on_result` notification. */
             trigger: components["schemas"]["Trigger"];
             /** @description The final result. */
@@ -3452,6 +3605,11 @@ export interface components {
             /** @description The maximum size of a task, including its URL, headers and body. */
             task_bytes: number | null;
         };
+        /** @description The result of raising the generations. */
+        RaisedGenerations: {
+            /** @description Every callback from now on has at least this `xcron-generation`. */
+            generation: number;
+        };
         /** @description Sends failed runs again: either those in `fires`, or those that match `since` and the other filters. */
         RedriveRequest: {
             /** @description Only list the runs that would be redriven. Defaults to `false`. */
@@ -3547,6 +3705,10 @@ export interface components {
         };
         /** @description A heartbeat of a long job, or its outcome. */
         ReportRequest: {
+            /** @description A random text that is the same in all reports of one execution. The first claimant may run the job; all others are told to cancel. */
+            claimant?: string | null;
+            /** @description With `failed`: some or all of the work may be done, so the job is not rerun automatically. */
+            in_doubt?: boolean | null;
             /** @description A line for people, of at most 1 KiB. If a heartbeat omits it, the last one stays. */
             message?: string | null;
             /** @description The job's output, at most 16 KiB. Not allowed in a heartbeat. */
@@ -3561,8 +3723,10 @@ export interface components {
         };
         /** @description The response to a report. */
         ReportResponse: {
-            /** @description The job should stop: its run was cancelled, or has exceeded its timeout. */
+            /** @description The job should stop, or not start: its run was cancelled, has exceeded its timeout, or belongs to another claimant. */
             cancel: boolean;
+            /** @description A fencing token for the winner of a claim. It rises with each claim of the task, also after a restore. */
+            fence?: number | null;
             /** @description The job had already ended in another way, which this report does not change. Absent if false. */
             late?: boolean;
         };
@@ -3593,6 +3757,49 @@ export interface components {
             /** @description The rate limit per token, or per address without a token. Null means unlimited. */
             requests_per_second: number | null;
         };
+        /** @description Closes open failures without sending anything: either those in `fires`, or those that match `since` and the other filters. */
+        ResolveRequest: {
+            /** @description Only list the runs that would be resolved. Defaults to `false`. */
+            dry_run?: boolean | null;
+            /** @description The runs to resolve. Cannot be combined with a filter. */
+            fires?: components["schemas"]["FireRef"][] | null;
+            /**
+             * @description Only runs of tasks that have this label.
+             * @example team=billing
+             */
+            label?: string | null;
+            /** @description The maximum number of runs for this request. Defaults to 100. */
+            limit?: number | null;
+            /** @description Why they need no redrive, such as who has done their work by hand. */
+            note: string;
+            /** @description The `next_page_token` of the previous response. */
+            page_token?: string | null;
+            /**
+             * Format: date-time
+             * @description Resolve the runs that failed at or after this time.
+             */
+            since?: string | null;
+            /** @description Only runs of tasks whose callback URL has this scheme, host and port. */
+            target?: string | null;
+        };
+        /** @description The result of resolving failures. */
+        ResolveResponse: {
+            /** @description The runs that were resolved, or in a dry run would be. */
+            fires: components["schemas"]["FireRef"][];
+            /** @description The groups whose runs could not be read. */
+            incomplete?: components["schemas"]["MissingGroup"][];
+            /** @description The `page_token` of the next request; null if no runs are left. */
+            next_page_token: string | null;
+            /** @description The runs that could not be resolved. */
+            refused: components["schemas"]["RefusedFire"][];
+            /** @description The number of failures resolved; 0 in a dry run. */
+            resolved: number;
+        };
+        /**
+         * @description What can close a failure.
+         * @enum {string}
+         */
+        ResolvedBy: "redrive" | "backfill" | "later_run" | "late_success" | "person";
         /** @description The body of the request to `callback.on_result.url`. */
         ResultNotification: {
             /**
@@ -4194,6 +4401,16 @@ export interface components {
             /** @description Whether the delete came before the callback. Absent if the task was deleted while the cluster had to stay compatible with release 0.1.0: treat that as `maybe`. */
             fired?: components["schemas"]["Fired"] | null;
         };
+        /** @description What is known of a deleted task until its id is free again. */
+        TaskDeletion: {
+            /**
+             * Format: date-time
+             * @description When it was deleted.
+             */
+            deleted_at: string;
+            /** @description Whether its callback came before the delete. Absent if release 0.1.0 has deleted it. */
+            fired?: components["schemas"]["Fired"] | null;
+        };
         /** @description How a write would change a task. */
         TaskDiff: {
             /** @description Empty if the write would change nothing. Secrets are compared too. */
@@ -4213,6 +4430,19 @@ export interface components {
             next_page_token: string | null;
             /** @description The tasks. */
             tasks: components["schemas"]["Task"][];
+        };
+        /** @description Where an exported task was in its schedule. */
+        TaskPosition: {
+            /**
+             * Format: date-time
+             * @description Its next run. The schedule goes on after it.
+             */
+            next_due_at: string;
+            /**
+             * Format: date-time
+             * @description The first restart of a debounce timer, from which `max_wait` counts.
+             */
+            restarts_since?: string | null;
         };
         /** @description A task's id and revision after a write. */
         TaskRevision: {
@@ -4806,7 +5036,13 @@ export interface operations {
     };
     readyz: {
         parameters: {
-            query?: never;
+            query?: {
+                /**
+                 * @description `cluster`, the default, needs a leader for every group. `node` is for load balancers and orchestrators: it ignores groups that have no leader for anybody, and fails on a new node until dead voters have been replaced.
+                 * @example node
+                 */
+                scope?: string;
+            };
             header?: never;
             path?: never;
             cookie?: never;
@@ -6229,6 +6465,50 @@ export interface operations {
             503: components["responses"]["Problem503"];
         };
     };
+    raiseGenerations: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RaisedGenerations"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     init: {
         parameters: {
             query?: never;
@@ -6289,7 +6569,7 @@ export interface operations {
             header?: never;
             path: {
                 /**
-                 * @description The node's id, as shown by `GET /v1/cluster`.
+                 * @description The node's id or name, as shown by `GET /v1/cluster`.
                  * @example a
                  */
                 id: string;
@@ -6356,7 +6636,7 @@ export interface operations {
             header?: never;
             path: {
                 /**
-                 * @description The node's id, as shown by `GET /v1/cluster`.
+                 * @description The node's id or name, as shown by `GET /v1/cluster`.
                  * @example a
                  */
                 id: string;
@@ -6854,6 +7134,21 @@ export interface operations {
                  */
                 target?: string;
                 /**
+                 * @description List all open failures: also runs that were cancelled or are being redriven, and the count of those that a task no longer keeps, which has `attempts` 0 and their number in `dues`. Defaults to `false`.
+                 * @example true
+                 */
+                open?: boolean;
+                /**
+                 * @description Only runs of this task, on one page.
+                 * @example clearing
+                 */
+                task?: string;
+                /**
+                 * @description Runs of every namespace, unless the request or its token names one. Defaults to `false`.
+                 * @example true
+                 */
+                all_namespaces?: boolean;
+                /**
                  * @description The maximum number of entries on the page. Defaults to 50.
                  * @example 2
                  */
@@ -6936,6 +7231,84 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["RedriveResponse"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    resolveFires: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ResolveRequest"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ResolveResponse"];
                 };
             };
             400: components["responses"]["Problem400"];
@@ -8470,6 +8843,8 @@ export interface operations {
                  * @example true
                  */
                 dry_run?: boolean;
+                /** @description By default a new schedule cancels the open runs whose due times it lacks, but no job. It has no effect on a one-shot. */
+                open_runs?: components["schemas"]["OpenRuns"];
                 /**
                  * @description Create the task even if its id is reserved by a deleted one. The revision goes on counting. Defaults to `false`.
                  * @example true
@@ -8651,6 +9026,11 @@ export interface operations {
                  * @example default
                  */
                 namespace?: string;
+                /**
+                 * @description Delete the task only if `fired` would be `no`. Otherwise it goes on with any retries. Defaults to `false`.
+                 * @example true
+                 */
+                if_unsent?: boolean;
             };
             header?: {
                 /**
@@ -8699,6 +9079,15 @@ export interface operations {
                 };
             };
             405: components["responses"]["Problem405"];
+            /** @description `already_sent`: Callback may have been sent */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
             /** @description `exists`: Task already exists; `outdated`: Revision mismatch */
             412: {
                 headers: {
@@ -8767,6 +9156,8 @@ export interface operations {
                  * @example true
                  */
                 dry_run?: boolean;
+                /** @description By default a new schedule cancels the open runs whose due times it lacks, but no job. It has no effect on a one-shot. */
+                open_runs?: components["schemas"]["OpenRuns"];
                 /**
                  * @description The namespace. Defaults to the token's namespace, or `default`.
                  * @example default
@@ -9138,6 +9529,70 @@ export interface operations {
             };
         };
     };
+    getDeletion: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TaskDeletion"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     explain: {
         parameters: {
             query?: {
@@ -9416,6 +9871,216 @@ export interface operations {
                 headers: {
                     /** @description How long to wait before a retry, in seconds. May be absent. */
                     "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    positionTask: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+            };
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["TaskPosition"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TaskRevision"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `firing`: Task is running */
+            409: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `past`: Time is in the past; `bad_schedule`: Invalid schedule */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_many_requests`: Too many requests; `quota_exceeded`: Quota exceeded */
+            429: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `disk_reserve`: Disk nearly full */
+            507: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    getRequest: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /** @description The run's `webhook-id`. Default: a manual run that starts now. */
+                fire_id?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RenderedRequest"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `not_failed`: Failed run not found */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
                     [name: string]: unknown;
                 };
                 content: {

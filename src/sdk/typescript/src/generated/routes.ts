@@ -18,6 +18,7 @@ export const UNSCOPED: readonly string[] = [
   "POST /v1/clock/accept",
   "POST /v1/clock/advance",
   "GET /v1/cluster",
+  "POST /v1/cluster/generations:raise",
   "POST /v1/cluster/init",
   "DELETE /v1/cluster/nodes/{id}",
   "POST /v1/cluster/nodes/{id}:drain",

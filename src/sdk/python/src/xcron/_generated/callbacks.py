@@ -32,7 +32,10 @@ class ReportResponse(TypedDict):
     """The response to a report."""
 
     cancel: bool
-    """The job should stop: its run was cancelled, or has exceeded its timeout."""
+    """The job should stop, or not start: its run was cancelled, has exceeded its timeout, or belongs to another
+    claimant."""
+    fence: NotRequired[int | None]
+    """A fencing token for the winner of a claim. It rises with each claim of the task, also after a restore."""
     late: NotRequired[bool]
     """The job had already ended in another way, which this report does not change. Absent if false."""
 
@@ -40,6 +43,11 @@ class ReportResponse(TypedDict):
 class ReportRequest(TypedDict):
     """A heartbeat of a long job, or its outcome."""
 
+    claimant: NotRequired[str | None]
+    """A random text that is the same in all reports of one execution. The first claimant may run the job; all others
+    are told to cancel."""
+    in_doubt: NotRequired[bool | None]
+    """With `failed`: some or all of the work may be done, so the job is not rerun automatically."""
     message: NotRequired[str | None]
     """A line for people, of at most 1 KiB. If a heartbeat omits it, the last one stays."""
     output: NotRequired[str | None]

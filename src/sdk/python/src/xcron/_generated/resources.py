@@ -123,6 +123,9 @@ class AlertWhen(TypedDict):
     """A run has failed."""
     late: NotRequired[str | timedelta | None]
     """A run starts more than this after its due time, from `1s` to `365d`."""
+    lost: NotRequired[bool]
+    """A run was skipped although neither a client nor the task's own policy asked for that, or an edit has cancelled
+    it."""
     no_success_for: NotRequired[str | timedelta | None]
     """A recurring task has had no delivered run for this long, from `1s` to `365d`."""
     running_longer_than: NotRequired[str | timedelta | None]
@@ -210,7 +213,7 @@ class Alert(TypedDict):
     """Groups that have not confirmed the change of a rule, and use the old rules until they have a leader. Omitted
     if there are none."""
     when: NotRequired[AlertWhen | None]
-    """The events that it reports. Default: `{"failed":{}}`."""
+    """The events that it reports. Default: `{"failed":{},"lost":true}`."""
 
 
 class AlertDefinition(TypedDict):
@@ -224,7 +227,7 @@ class AlertDefinition(TypedDict):
     match: NotRequired[AlertMatch]
     """The tasks that it watches. Default: all tasks of the namespace."""
     when: NotRequired[AlertWhen | None]
-    """The events that it reports. Default: `{"failed":{}}`."""
+    """The events that it reports. Default: `{"failed":{},"lost":true}`."""
 
 
 class ChannelList(TypedDict):

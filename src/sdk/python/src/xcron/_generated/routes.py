@@ -21,6 +21,7 @@ UNSCOPED = [
     "POST /v1/backup/complete",
     "POST /v1/clock/accept",
     "POST /v1/clock/advance",
+    "POST /v1/cluster/generations:raise",
     "POST /v1/cluster/init",
     "POST /v1/cluster/nodes/[^/]+:drain",
     "POST /v1/cluster/resume-firing",

@@ -4,6 +4,7 @@ from datetime import datetime
 from typing import Literal, NotRequired, TypeAlias, TypedDict
 
 from .tasks import (
+    FailureResolution,
     MissingGroup,
     Trigger,
     Verdict,
@@ -81,41 +82,6 @@ class AttemptReport(TypedDict):
     """The state that the job reported."""
 
 
-class FailedFire(TypedDict):
-    """A failed run."""
-
-    at: str
-    """When the outcome became final."""
-    attempts: int
-    """The number of attempts."""
-    cause: NotRequired[str | None]
-    """What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`."""
-    due_at: str
-    """When the run was due."""
-    dues: int
-    """How many consecutive due times this outcome covers. More than 1 only for skipped runs."""
-    fire_id: str | None
-    """The `webhook-id` of its callbacks, or `null` if there was no attempt."""
-    http_status: int | None
-    """The status of the last response, or `null` if there was none."""
-    namespace: str
-    """The task's namespace."""
-    reason: str
-    """Why, such as `http_200`, `timeout` or `misfire`."""
-    revision: int
-    """The revision of the task that ran."""
-    sent: bool
-    """Whether any byte of the last attempt may have left the node."""
-    target: NotRequired[str | None]
-    """The scheme, host and port of the task's callback, to which a redrive goes. Absent from nodes of release 0.1.0."""
-    task: str
-    """The task's id."""
-    trigger: Trigger
-    """What started the run. `result` is an `on_result` notification."""
-    verdict: Verdict
-    """The final result."""
-
-
 class FailedQuery(TypedDict):
     """The parameters of `GET /v1/fires`."""
 
@@ -127,6 +93,13 @@ class FailedQuery(TypedDict):
     """Only runs of tasks that have all of these labels."""
     target: NotRequired[str]
     """Only runs of tasks whose callback URL has this scheme, host and port."""
+    open: NotRequired[bool]
+    """List all open failures: also runs that were cancelled or are being redriven, and the count of those that a
+    task no longer keeps, which has `attempts` 0 and their number in `dues`. Defaults to `false`."""
+    task: NotRequired[str]
+    """Only runs of this task, on one page."""
+    all_namespaces: NotRequired[bool]
+    """Runs of every namespace, unless the request or its token names one. Defaults to `false`."""
     page_size: NotRequired[int]
     """The maximum number of entries on the page. Defaults to 50."""
 
@@ -214,6 +187,28 @@ class RedriveRequest(TypedDict):
     """Only runs of tasks whose callback URL has this scheme, host and port."""
 
 
+class ResolveRequest(TypedDict):
+    """Closes open failures without sending anything: either those in `fires`, or those that match `since` and the
+    other filters."""
+
+    dry_run: NotRequired[bool | None]
+    """Only list the runs that would be resolved. Defaults to `false`."""
+    fires: NotRequired[Sequence[FireRef] | None]
+    """The runs to resolve. Cannot be combined with a filter."""
+    label: NotRequired[str | None]
+    """Only runs of tasks that have this label."""
+    limit: NotRequired[int | None]
+    """The maximum number of runs for this request. Defaults to 100."""
+    note: str
+    """Why they need no redrive, such as who has done their work by hand."""
+    page_token: NotRequired[str | None]
+    """The `next_page_token` of the previous response."""
+    since: NotRequired[str | datetime | None]
+    """Resolve the runs that failed at or after this time."""
+    target: NotRequired[str | None]
+    """Only runs of tasks whose callback URL has this scheme, host and port."""
+
+
 class RedriveResponse(TypedDict):
     """The result of a redrive."""
 
@@ -227,6 +222,21 @@ class RedriveResponse(TypedDict):
     """The number of runs redriven; 0 in a dry run."""
     refused: list[RefusedFire]
     """The runs that could not be redriven."""
+
+
+class ResolveResponse(TypedDict):
+    """The result of resolving failures."""
+
+    fires: list[FireRef]
+    """The runs that were resolved, or in a dry run would be."""
+    incomplete: NotRequired[list[MissingGroup]]
+    """The groups whose runs could not be read."""
+    next_page_token: str | None
+    """The `page_token` of the next request; null if no runs are left."""
+    refused: list[RefusedFire]
+    """The runs that could not be resolved."""
+    resolved: int
+    """The number of failures resolved; 0 in a dry run."""
 
 
 class Attempt(TypedDict):
@@ -262,15 +272,49 @@ class Attempt(TypedDict):
     """How long it took, in milliseconds."""
 
 
-class FailedPage(TypedDict):
-    """A page of failed runs."""
+class FailedFire(TypedDict):
+    """A failed run."""
 
-    fires: list[FailedFire]
-    """The runs, in the order in which they failed."""
-    incomplete: NotRequired[list[MissingGroup]]
-    """The groups whose runs are missing from this page."""
-    next_page_token: str | None
-    """The `page_token` of the next page; null on the last one."""
+    at: str
+    """When the outcome became final."""
+    attempts: int
+    """The number of attempts."""
+    cause: NotRequired[str | None]
+    """What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`."""
+    due_at: str
+    """When the run was due."""
+    dues: int
+    """How many consecutive due times this outcome covers. More than 1 only for skipped runs."""
+    fire_id: str | None
+    """The `webhook-id` of its callbacks, or `null` if there was no attempt."""
+    http_status: int | None
+    """The status of the last response, or `null` if there was none."""
+    in_doubt: NotRequired[bool]
+    """Its job may have done some or all of its work. Check that before a redrive. Absent if false."""
+    namespace: str
+    """The task's namespace."""
+    open: NotRequired[bool]
+    """It is an open failure: its work is not done, and nobody has resolved it. Absent if false."""
+    reason: str
+    """Why, such as `http_200`, `timeout` or `misfire`."""
+    redriving: NotRequired[bool]
+    """Its redrive has no outcome yet. Absent if false."""
+    resolution: NotRequired[FailureResolution | None]
+    """Why it is no longer open. A task keeps its latest 32 resolutions."""
+    revision: int
+    """The revision of the task that ran."""
+    sent: bool
+    """Whether any byte of the last attempt may have left the node."""
+    stopping: NotRequired[bool]
+    """Its job must stop, and has not reported that it has. Absent if false."""
+    target: NotRequired[str | None]
+    """The scheme, host and port of the task's callback, to which a redrive goes. Absent from nodes of release 0.1.0."""
+    task: str
+    """The task's id."""
+    trigger: Trigger
+    """What started the run. `result` is an `on_result` notification."""
+    verdict: Verdict
+    """The final result."""
 
 
 class RunPage(TypedDict):
@@ -304,14 +348,24 @@ class Fire(TypedDict):
     """The `webhook-id` of its callbacks, or `null` if there was no attempt."""
     http_status: int | None
     """The status of the last response, or `null` if there was none."""
+    in_doubt: NotRequired[bool]
+    """Its job may have done some or all of its work. Check that before a redrive. Absent if false."""
     log: list[Attempt]
     """The latest attempts, oldest first."""
+    open: NotRequired[bool]
+    """It is an open failure: its work is not done, and nobody has resolved it. Absent if false."""
     reason: str
     """Why, such as `http_200`, `timeout` or `misfire`."""
+    redriving: NotRequired[bool]
+    """Its redrive has no outcome yet. Absent if false."""
+    resolution: NotRequired[FailureResolution | None]
+    """Why it is no longer open. A task keeps its latest 32 resolutions."""
     revision: int
     """The revision of the task that ran."""
     sent: bool
     """Whether any byte of the last attempt may have left the node."""
+    stopping: NotRequired[bool]
+    """Its job must stop, and has not reported that it has. Absent if false."""
     trigger: Trigger
     """What started the run. `result` is an `on_result` notification."""
     verdict: Verdict
@@ -335,6 +389,17 @@ class FireInProgress(TypedDict):
     """`running` or `retrying`."""
     trigger: Trigger
     """What started the run."""
+
+
+class FailedPage(TypedDict):
+    """A page of failed runs."""
+
+    fires: list[FailedFire]
+    """The runs, in the order in which they failed."""
+    incomplete: NotRequired[list[MissingGroup]]
+    """The groups whose runs are missing from this page."""
+    next_page_token: str | None
+    """The `page_token` of the next page; null on the last one."""
 
 
 class FirePage(TypedDict):

@@ -75,6 +75,8 @@ class RenderedRequest(TypedDict):
     """The URL."""
 
 
+ResolvedBy: TypeAlias = Literal["redrive", "backfill", "later_run", "late_success", "person"]
+"""What can close a failure."""
 FieldChange = TypedDict("FieldChange", {"field": str, "from": NotRequired[Any], "to": NotRequired[Any]})
 """One value that a write would change."""
 
@@ -216,6 +218,17 @@ class ExplainQuery(TypedDict):
     """The language of the text. Defaults to `en`."""
 
 
+class FailureResolution(TypedDict):
+    """What has closed a failure."""
+
+    at: str
+    """When it was closed."""
+    by: ResolvedBy
+    """What did its work, or `person`."""
+    note: NotRequired[str | None]
+    """The person's note."""
+
+
 class TaskDiff(TypedDict):
     """How a write would change a task."""
 
@@ -257,35 +270,6 @@ class RunningJob(TypedDict):
     """The run's number, as in its `xcron-run` header."""
     trigger: Trigger
     """What started the run."""
-
-
-class Outcome(TypedDict):
-    """How a run ended."""
-
-    at: str
-    """When the outcome became final."""
-    attempts: int
-    """The number of attempts."""
-    cause: NotRequired[str | None]
-    """What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`."""
-    due_at: str
-    """When the run was due."""
-    dues: int
-    """How many consecutive due times this outcome covers. More than 1 only for skipped runs."""
-    fire_id: str | None
-    """The `webhook-id` of its callbacks, or `null` if there was no attempt."""
-    http_status: int | None
-    """The status of the last response, or `null` if there was none."""
-    reason: str
-    """Why, such as `http_200`, `timeout` or `misfire`."""
-    revision: int
-    """The revision of the task that ran."""
-    sent: bool
-    """Whether any byte of the last attempt may have left the node."""
-    trigger: Trigger
-    """What started the run. `result` is an `on_result` notification."""
-    verdict: Verdict
-    """The final result."""
 
 
 class Problem(TypedDict):
@@ -358,6 +342,45 @@ class TaskQuery(TypedDict):
     """Fill `outcomes` with up to this many, from the history. A page then has at most 100 tasks."""
     describe: NotRequired[TextLanguage]
     """Add `schedule_text` in this language. A page then has at most 100 tasks."""
+
+
+class Outcome(TypedDict):
+    """How a run ended, and what has become of it since."""
+
+    at: str
+    """When the outcome became final."""
+    attempts: int
+    """The number of attempts."""
+    cause: NotRequired[str | None]
+    """What went wrong with TLS, the proxy or the OAuth token, such as `certificate_expired`."""
+    due_at: str
+    """When the run was due."""
+    dues: int
+    """How many consecutive due times this outcome covers. More than 1 only for skipped runs."""
+    fire_id: str | None
+    """The `webhook-id` of its callbacks, or `null` if there was no attempt."""
+    http_status: int | None
+    """The status of the last response, or `null` if there was none."""
+    in_doubt: NotRequired[bool]
+    """Its job may have done some or all of its work. Check that before a redrive. Absent if false."""
+    open: NotRequired[bool]
+    """It is an open failure: its work is not done, and nobody has resolved it. Absent if false."""
+    reason: str
+    """Why, such as `http_200`, `timeout` or `misfire`."""
+    redriving: NotRequired[bool]
+    """Its redrive has no outcome yet. Absent if false."""
+    resolution: NotRequired[FailureResolution | None]
+    """Why it is no longer open. A task keeps its latest 32 resolutions."""
+    revision: int
+    """The revision of the task that ran."""
+    sent: bool
+    """Whether any byte of the last attempt may have left the node."""
+    stopping: NotRequired[bool]
+    """Its job must stop, and has not reported that it has. Absent if false."""
+    trigger: Trigger
+    """What started the run. `result` is an `on_result` notification."""
+    verdict: Verdict
+    """The final result."""
 
 
 class Explanation(TypedDict):

@@ -1,0 +1,56 @@
+//! What an import does besides creating tasks, so that they go on where the exported ones were.
+
+use std::collections::BTreeMap;
+
+use futures_util::{StreamExt, stream};
+
+use crate::complain;
+use crate::import::parts::Part;
+use crate::import::requests::{self, Imported, SINGLE_AT_ONCE, within};
+use xcron_client::Client;
+use xcron_core::export::{Loss, PlannedTask};
+
+/// Without it the tasks are still imported: a team's token, or an older cluster, cannot do this.
+pub(super) async fn raise_generations(client: &Client) {
+    if let Err(error) = client.raise_generations().await
+        && error.status().is_some()
+    {
+        complain(&format!(
+            "warning: receivers that check xcron-generation may refuse these tasks until an operator calls \
+             POST /v1/cluster/generations:raise ({error})"
+        ));
+    }
+}
+
+/// Creates the tasks of a part. Those whose next run is not the exported one are added to its losses.
+pub(super) async fn create_tasks(client: &Client, part: &mut Part) -> anyhow::Result<Vec<Imported>> {
+    let planned: BTreeMap<_, _> = part
+        .tasks
+        .iter()
+        .filter(|(_, task)| task.position.is_some())
+        .cloned()
+        .collect();
+    let imported = requests::create_tasks(client, std::mem::take(&mut part.tasks)).await?;
+    let created = imported
+        .iter()
+        .filter_map(|(name, result)| planned.get_key_value(name).filter(|_| result.is_ok()));
+    let checked = stream::iter(created)
+        .map(async |(name, task)| (!is_positioned(client, task).await).then(|| (name.clone(), Loss::OtherNextRun)));
+    part.losses.extend(
+        checked
+            .buffered(SINGLE_AT_ONCE)
+            .collect::<Vec<_>>()
+            .await
+            .into_iter()
+            .flatten(),
+    );
+    Ok(imported)
+}
+
+async fn is_positioned(client: &Client, task: &PlannedTask) -> bool {
+    let Some(position) = &task.position else { return true };
+    // An older cluster lacks this route, and may have the right time anyway.
+    drop(within(task, client.position_task(&task.id, position)).await);
+    let found = within(task, client.get_task(&task.id)).await;
+    found.is_ok_and(|found| found.next_due_at == Some(position.next_due_at))
+}

@@ -1,0 +1,311 @@
+//! Keeps [`crate::task::tracking`] up to date, by comparing a task before and after each operation.
+//!
+//! Release 0.2.0 does none of this, and all replicas must write the same bytes. So a group begins with it at the first operation that
+//! 0.2.0 cannot read, which is proposed only when no such node is left.
+
+use crate::apply::write::{answered, is_done};
+use crate::apply::{Batch, View};
+use crate::auxiliary::{AuxKey, AuxRow, GroupTracking};
+use crate::op::job::JobOp;
+use crate::op::tracking::TrackingOp;
+use crate::op::{AttemptResult, Op, Reply};
+use crate::reason::Reason;
+use crate::secondary_index;
+use crate::task::lifecycle::Restarts;
+use crate::task::tracking::{Execution, ExecutionStatus, Tracking};
+use crate::task::{Life, LongJob, Outcome, TaskState};
+use xcron_types::failures::ResolvedBy;
+use xcron_types::id::TaskKey;
+use xcron_types::limits::{SPENT_DUES_MAX, STOPPING_SILENCE_MS};
+
+/// A spent due time is remembered for this long after it has passed, because a calendar may move its run that far.
+const SPENT_MS: u64 = 62 * 24 * 60 * 60 * 1_000;
+
+/// What an operation may change of a task. For a plain one it allocates nothing.
+pub(super) struct Before {
+    key: TaskKey,
+    revision: u32,
+    next_due_ms: Option<u64>,
+    moved_from_ms: u64,
+    outcomes: usize,
+    failed: Vec<Outcome>,
+    jobs: Vec<Execution>,
+}
+
+impl<V: View> Batch<'_, V> {
+    pub(super) fn start_tracking(&mut self) -> Result<(), V::Error> {
+        if !self.is_tracking()? {
+            self.put_row(GroupTracking::key([], self.view.home()), &GroupTracking::default())?;
+            self.is_tracking = Some(true);
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_tracking(&mut self) -> Result<bool, V::Error> {
+        if self.is_tracking.is_none() {
+            self.is_tracking = Some(self.view.is_tracking()?);
+        }
+        Ok(self.is_tracking == Some(true))
+    }
+
+    pub(super) fn group_tracking(&mut self) -> Result<(AuxKey, GroupTracking), V::Error> {
+        let key = GroupTracking::key([], self.view.home());
+        let row = self.row(&key)?;
+        Ok((key, row.unwrap_or_default()))
+    }
+
+    pub(super) fn tracking(&mut self, op: &TrackingOp) -> Result<Reply, V::Error> {
+        match *op {
+            TrackingOp::Start => {}
+            TrackingOp::RaiseGeneration(generation_min) => {
+                let (row, last) = self.group_tracking()?;
+                self.put_row(row, &GroupTracking { generation_min, ..last })?;
+            }
+            TrackingOp::Report(ref report) => return self.report(report),
+            TrackingOp::Release {
+                key,
+                at_ms,
+                not_before_ms,
+            } => {
+                let (touched, _) = self.touch(key)?;
+                let Some(state) = &mut touched.after else {
+                    return Ok(Reply::Changed);
+                };
+                state
+                    .tracking
+                    .edit_executions(|execution| release(execution, at_ms, not_before_ms));
+            }
+            TrackingOp::Resolve {
+                key,
+                run,
+                ref note,
+                stamp,
+            } => {
+                let is_open = |state: &&mut TaskState| {
+                    !is_done(state, stamp) && state.failed.iter().any(|failed| failed.run() == run)
+                };
+                let Some(state) = self.touch(key)?.0.after.as_mut().filter(is_open) else {
+                    return Ok(Reply::Changed);
+                };
+                state.resolve(run, ResolvedBy::Person, stamp.at_ms, note);
+                answered(state, stamp);
+            }
+            TrackingOp::Position {
+                key,
+                expected_ms,
+                due_ms,
+                restarts_since_ms,
+            } => {
+                let (touched, _) = self.touch(key)?;
+                let fits = |state: &&mut TaskState| state.life == Life::Pending && state.next_due_ms == expected_ms;
+                let Some(state) = touched.after.as_mut().filter(fits) else {
+                    return Ok(Reply::Changed);
+                };
+                position(state, due_ms, restarts_since_ms);
+                touched.is_cancelled |= state.claimed().is_none();
+            }
+            TrackingOp::Postpone {
+                ref touch,
+                from_ms,
+                count,
+            } => return self.touch_beyond(touch, from_ms, count),
+            TrackingOp::Reindex { key, revision } => {
+                let Some(state) = self.touch(key)?.0.live(revision).filter(|state| !state.is_recurring()) else {
+                    return Ok(Reply::Changed);
+                };
+                state.extract.labels.push(secondary_index::periodic());
+            }
+        }
+        Ok(Reply::Done)
+    }
+
+    /// `None` if nothing is tracked after this operation.
+    pub(super) fn before(&mut self, op: &Op<'_>) -> Result<Option<Before>, V::Error> {
+        let key = if let Op::Pause(pause) = op {
+            Some(pause.key)
+        } else {
+            op.ends_fires_of()
+        };
+        let Some(key) = key else { return Ok(None) };
+        if !self.is_tracking()? {
+            return Ok(None);
+        }
+        Ok(self.touch(key)?.0.after.as_ref().map(|state| Before {
+            key,
+            revision: state.revision,
+            next_due_ms: state.next_due_ms,
+            moved_from_ms: state.moved_from_ms,
+            outcomes: state.outcomes.len(),
+            failed: state.failed.clone(),
+            jobs: state
+                .jobs
+                .running()
+                .iter()
+                .map(|job| execution_of(state, job))
+                .collect(),
+        }))
+    }
+
+    pub(super) fn track(&mut self, op: &Op<'_>, before: &Before) -> Result<(), V::Error> {
+        let Some(state) = self.state_mut(before.key) else {
+            return Ok(());
+        };
+        if state.life == Life::Deleted {
+            state.tracking = Tracking::default();
+            return Ok(());
+        }
+        track_schedule(state, op.bare(), before);
+        track_jobs(state, op, before);
+        // The request of a run was in flight when it was cancelled.
+        if let Op::Attempted(settle, _) = op
+            && settle.result == AttemptResult::Delivered
+        {
+            let run = settle.of.fire.run(state.tracking.id_revision(settle.of.revision));
+            if state.failed.iter().any(|failed| failed.run() == run) {
+                self.late_success(before.key, run, (settle.at_ms, settle.reason), settle.expire_ms)?;
+            }
+        }
+        self.track_failures(before.key, &before.failed, before.outcomes)?;
+        if let Some(state) = self
+            .state_mut(before.key)
+            .filter(|state| !state.tracking.redriven.is_empty())
+        {
+            let live: Vec<_> = state.live.iter().map(|live| state.run(live.fire)).collect();
+            state
+                .tracking
+                .edit(|tracked| tracked.redriven.retain(|failed| live.contains(&failed.run())));
+        }
+        Ok(())
+    }
+}
+
+/// The execution of a running job, before any claim.
+pub(super) fn execution_of(state: &TaskState, job: &LongJob) -> Execution {
+    Execution {
+        run: state.run(job.fire),
+        fire: job.fire,
+        attempt: 0,
+        claim: None,
+        silence_ms: job.terms.heartbeat_ms.unwrap_or(STOPPING_SILENCE_MS),
+        deadline_ms: job.deadline_ms(),
+        is_in_doubt: false,
+        status: ExecutionStatus::Running,
+    }
+}
+
+fn position(state: &mut TaskState, due_ms: u64, restarts_since_ms: Option<u64>) {
+    let old_ms = state.next_due_ms.replace(due_ms);
+    state
+        .tracking
+        .edit(|tracked| tracked.spent_ms.extend(old_ms.filter(|old_ms| *old_ms < due_ms)));
+    state.is_touched |= old_ms != Some(due_ms);
+    state
+        .lifecycle
+        .set_series(restarts_since_ms.map(|since_ms| Restarts { since_ms, due_ms }));
+}
+
+fn release(execution: &mut Execution, at_ms: u64, not_before_ms: u64) {
+    let (until_ms, after) = match &mut execution.status {
+        ExecutionStatus::Resumed { until_ms } => (until_ms, ExecutionStatus::Silent),
+        ExecutionStatus::Stopping { until_ms, .. } => (until_ms, ExecutionStatus::Ended),
+        _ => return,
+    };
+    *until_ms = not_before_ms.max(*until_ms);
+    if *until_ms <= at_ms {
+        execution.status = after;
+    }
+}
+
+fn track_schedule(state: &mut TaskState, op: &Op<'_>, before: &Before) {
+    let (is_edited, has_advanced) = (
+        state.revision != before.revision,
+        state.next_due_ms != before.next_due_ms,
+    );
+    if is_edited {
+        let goes_on = state.carried > 0;
+        state.tracking.edit(|tracked| {
+            tracked.id_revision = goes_on.then(|| tracked.id_revision(before.revision));
+            tracked.notes = if let Op::ChangeSchedule(_, change) = op {
+                change.notes.clone()
+            } else {
+                Vec::new()
+            };
+        });
+    } else if has_advanced && state.is_recurring() {
+        let is_early = before.next_due_ms.is_some_and(|due_ms| due_ms < before.moved_from_ms)
+            && state.next_due_ms.is_none_or(|due_ms| due_ms > before.moved_from_ms);
+        let skipped = if let Op::SkipNext(skip) = op {
+            Some(skip.expected_ms)
+        } else {
+            None
+        };
+        let now_ms = state.outcomes.last().map_or(0, |outcome| outcome.at_ms);
+        state.tracking.edit(|tracked| {
+            tracked.shared_due = None;
+            tracked
+                .spent_ms
+                .retain(|due_ms| due_ms.saturating_add(SPENT_MS) > now_ms);
+            tracked
+                .spent_ms
+                .extend(skipped.into_iter().chain(is_early.then_some(before.moved_from_ms)));
+            tracked.spent_ms.sort_unstable();
+            tracked
+                .spent_ms
+                .drain(..tracked.spent_ms.len().saturating_sub(SPENT_DUES_MAX));
+        });
+    }
+}
+
+fn track_jobs(state: &mut TaskState, op: &Op<'_>, before: &Before) {
+    let at_ms = if let Op::Job(op) = op
+        && let JobOp::TimeOut { at_ms, .. } = **op
+    {
+        at_ms
+    } else {
+        state.outcomes.last().map_or(0, |outcome| outcome.at_ms)
+    };
+    for job in &before.jobs {
+        let ended = state.jobs.ended().iter().rfind(|ended| ended.fire == job.fire).copied();
+        let Some(ended) = ended.filter(|_| state.jobs.get(job.fire).is_none()) else {
+            continue;
+        };
+        let status = match ended.reason {
+            Reason::HeartbeatLost => ExecutionStatus::Silent,
+            Reason::JobTimeout | Reason::Cancelled | Reason::Updated | Reason::Gone => job.stopping(at_ms),
+            _ => ExecutionStatus::Ended,
+        };
+        state.tracking.edit(|tracked| {
+            let is_winner = |known: &mut Execution| known.fire == job.fire && known.status == ExecutionStatus::Running;
+            let claim = tracked
+                .executions
+                .extract_if(.., is_winner)
+                .next()
+                .and_then(|winner| winner.claim);
+            if claim.is_some() || status != ExecutionStatus::Ended {
+                tracked.add(Execution {
+                    attempt: ended.attempt,
+                    claim,
+                    is_in_doubt: status == ExecutionStatus::Silent,
+                    status,
+                    ..*job
+                });
+            }
+        });
+    }
+    let is_exclusive = state.extract.has_exclusive_jobs;
+    let is_new = |job: &&LongJob| is_exclusive && before.jobs.iter().all(|old| old.fire != job.fire);
+    if let Some(job) = state.jobs.running().iter().find(is_new) {
+        let (run, at_ms) = (state.run(job.fire), job.accepted_ms);
+        // Its own rerun may go to the same receiver: there the claim decides.
+        state.tracking.edit_executions(|execution| {
+            if execution.run != run {
+                execution.supersede(at_ms);
+            }
+        });
+    }
+    let holds_all =
+        (state.pause.is_some() && !state.live.is_empty()) || (is_exclusive && state.at_work().next().is_some());
+    if holds_all != state.tracking.holds_all {
+        state.tracking.edit(|tracked| tracked.holds_all = holds_all);
+    }
+}

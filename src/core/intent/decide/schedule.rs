@@ -1,0 +1,305 @@
+//! Decides what a new schedule does to the runs of the old one, and says so in notes (doc/decisions/029-updates.md).
+
+use std::iter::successors;
+
+use crate::apply::View;
+use crate::intent::decide::{Decided, Decider, Decision, Undecided, written};
+use crate::intent::{Intent, Rejection};
+use crate::op::tracking::{NextDue, ScheduleChange};
+use crate::op::{Op, Seen};
+use crate::schedule::{Timetable, local_time};
+use crate::spent::unspent;
+use crate::task::{Bounds, Definition, FireKey, LiveFire, Phase, Task, TaskState, Trigger};
+use xcron_types::failures::OpenRuns;
+
+const HOUR_MS: u64 = 3_600_000;
+/// The shortest day, when the clocks go forward.
+const DAY_MS_MIN: u64 = 23 * HOUR_MS;
+/// Two schedules with `max_runs` are the same if so many of their next due times are.
+const DUES_COMPARED: usize = 64;
+/// Cancelled runs that a note names.
+const RUNS_NAMED: usize = 5;
+
+impl<V: View> Decider<'_, V> {
+    /// Whether the schedule stays, however it is spelled.
+    pub(super) fn is_same_schedule(&self, new: &Definition, old: &Task) -> Result<bool, Undecided<V::Error>> {
+        let Definition { schedule, bounds, .. } = &old.definition;
+        if (&new.schedule, &new.bounds) == (schedule, bounds) {
+            return Ok(true);
+        }
+        if !schedule.is_periodic()
+            || *bounds
+                != (Bounds {
+                    dialect: bounds.dialect,
+                    ..new.bounds.clone()
+                })
+        {
+            return Ok(false);
+        }
+        let (Some(new), Ok(Some(old))) = (self.timetable(new, old)?, old.timetable()) else {
+            return Ok(false);
+        };
+        let dues = |table| dues_after(table, self.at.now_ms).take(DUES_COMPARED);
+        Ok(new == old || (bounds.runs_max != 0 && dues(&new).eq(dues(&old))))
+    }
+
+    /// Whether [`Self::change_schedule`] decides this edit. A one-shot that is due at another time starts anew instead.
+    pub(super) fn keeps_runs(
+        &self,
+        old: &Task,
+        (due_ms, seen): (u64, Option<Seen>),
+        state: &TaskState,
+    ) -> Result<bool, Undecided<V::Error>> {
+        let is_open =
+            state.next_due_ms == Some(due_ms) || state.live.iter().any(|live| live.fire == FireKey::scheduled(due_ms));
+        let applies = if old.definition.schedule.is_periodic() {
+            seen.is_none() || self.open_runs() == Some(OpenRuns::Cancel)
+        } else {
+            seen.is_none() && is_open
+        };
+        Ok(applies && self.is_tracking()?)
+    }
+
+    /// `first_ms` is the new schedule's first due time.
+    pub(super) fn change_schedule(
+        &self,
+        old: Task,
+        definition: &Definition,
+        (first_ms, stays): (u64, Option<Seen>),
+        state: &TaskState,
+    ) -> Decided<V> {
+        let passed = self.passed(&old, state)?;
+        let edit = ScheduleEdit {
+            old: old.timetable().ok().flatten(),
+            new: self.timetable(definition, &old)?,
+            first_ms,
+            state,
+            next_ms: passed.map_or(state.next_due_ms, |passed| passed.next_due_ms),
+            moved_from_ms: passed.map_or(state.moved_from_ms, |_| 0),
+            choice: self.open_runs().filter(|_| old.definition.schedule.is_periodic()),
+            has_jobs: old.definition.callback.completion().is_some(),
+            timezone: definition.timezone().or(old.definition.timezone()),
+            now_ms: self.at.now_ms,
+        };
+        let (next, due_ms) = edit
+            .next_due(stays.map_or(0, |_| state.begun))
+            .ok_or(Rejection::Finished)?;
+        // One from before a pause becomes a live fire too.
+        let held_ms = state
+            .next_due_ms
+            .filter(|next_ms| passed.is_some_and(|passed| *next_ms < passed.from_ms));
+        let opened_ms = edit.next_ms.filter(|_| matches!(next, NextDue::Opened { .. }));
+        let opened = held_ms.into_iter().chain(opened_ms).map(|due_ms| LiveFire {
+            fire: FireKey::scheduled(due_ms),
+            run: 0,
+            attempts: 0,
+            phase: Phase::Queued { at_ms: due_ms },
+        });
+        let open = state.live.iter().copied().chain(opened);
+        let cancelled: Vec<_> = open.filter(|live| !edit.keeps(live)).map(|live| live.fire).collect();
+        let notes = [
+            edit.note_cancelled(&cancelled),
+            edit.note_twice(due_ms, opened_ms),
+            edit.note_dropped(next, due_ms),
+        ];
+        let change = ScheduleChange {
+            delay_ms: self.delay_ms(definition),
+            next,
+            cancelled,
+            resets_runs: stays.is_none(),
+            notes: notes.into_iter().flatten().collect(),
+        };
+        let replace = self.replacement(old, definition, (due_ms, Some(Seen::of(state))), state)?;
+        let written = written(replace.revision);
+        Ok(Decision::Propose(
+            Op::ChangeSchedule(replace, Box::new(change)),
+            written,
+        ))
+    }
+
+    fn open_runs(&self) -> Option<OpenRuns> {
+        if let Intent::WithOpenRuns(_, choice) = self.request.intent {
+            Some(choice)
+        } else {
+            None
+        }
+    }
+
+    fn timetable(&self, definition: &Definition, old: &Task) -> Result<Option<Timetable>, Undecided<V::Error>> {
+        let timetable = self.with_calendar(definition)?.timetable(self.seed(), old.created_ms);
+        Ok(timetable.map_err(|error| Rejection::BadSchedule(error.to_string()))?)
+    }
+}
+
+/// Instants are in milliseconds since the Unix epoch.
+struct ScheduleEdit<'e> {
+    /// `None` for a one-shot.
+    old: Option<Timetable>,
+    new: Option<Timetable>,
+    first_ms: u64,
+    state: &'e TaskState,
+    /// Those of the state, after the due times that have passed during a pause.
+    next_ms: Option<u64>,
+    moved_from_ms: u64,
+    choice: Option<OpenRuns>,
+    has_jobs: bool,
+    timezone: Option<&'e str>,
+    now_ms: u64,
+}
+
+impl ScheduleEdit<'_> {
+    /// Whether the edit leaves a due time alone: the new schedule has it, or it was a client's choice and not the old schedule's.
+    fn leaves(&self, due_ms: u64) -> bool {
+        let has = |table: &Timetable| table.has(due_ms);
+        due_ms == self.first_ms
+            || self
+                .new
+                .as_ref()
+                .is_some_and(|new| has(new) || !self.old.as_ref().is_some_and(has))
+    }
+
+    fn keeps(&self, live: &LiveFire) -> bool {
+        let may_be_in_flight = self.has_jobs && live.at_ms() <= self.now_ms && !self.state.must_stay(live);
+        match self.choice {
+            // The only attempt of a claimed fire cannot be taken back.
+            _ if live.fire.trigger == Trigger::Result || live.is_claimed() => true,
+            Some(choice) => choice == OpenRuns::Keep,
+            None => {
+                let run = live.fire.run(0);
+                live.is_running()
+                    || may_be_in_flight
+                    || !(run.is_scheduled() || run.is_backfill())
+                    || self.leaves(live.fire.due_ms)
+            }
+        }
+    }
+
+    /// What becomes of the next due time, and the one after the edit. `None` if all of the new schedule's are spent.
+    fn next_due(&self, begun: u64) -> Option<(NextDue, u64)> {
+        let unspent = |due_ms| self.new.as_ref().map_or(due_ms, |new| unspent(new, self.state, due_ms));
+        let Some(next_ms) = self.next_ms else {
+            return Some((NextDue::Forgotten, unspent(Some(self.first_ms))?));
+        };
+        let (has_come, is_moved) = (next_ms <= self.now_ms, self.moved_from_ms != 0);
+        let is_left = self.leaves(if is_moved { self.moved_from_ms } else { next_ms })
+            && (self.new.is_some() || next_ms == self.first_ms);
+        let is_cancelled = has_come && self.choice == Some(OpenRuns::Cancel);
+        let following =
+            |after_ms: u64, begun| unspent(self.new.as_ref().and_then(|new| new.following(after_ms, begun)));
+        let first_ms = if is_cancelled && self.first_ms <= next_ms.max(self.moved_from_ms) {
+            following(self.now_ms.max(self.moved_from_ms), begun)
+        } else {
+            unspent(Some(self.first_ms))
+        };
+        if !is_cancelled && (first_ms == Some(next_ms) || (is_left && (has_come || is_moved))) {
+            let following_ms = following(next_ms.max(self.moved_from_ms), begun + 1);
+            return Some((NextDue::Shared { following_ms }, next_ms));
+        }
+        let next = if has_come {
+            let missed = self.old.as_ref().map_or(0, |old| {
+                old.missed(next_ms, self.now_ms.min(first_ms.unwrap_or(u64::MAX) - 1))
+                    .skipped
+            });
+            let missed_from_ms = self.old.as_ref().and_then(|old| old.next_after(next_ms)).unwrap_or(0);
+            NextDue::Opened { missed_from_ms, missed }
+        } else if is_left {
+            NextDue::Forgotten
+        } else {
+            NextDue::Cancelled
+        };
+        Some((next, first_ms?))
+    }
+
+    fn time(&self, at_ms: u64) -> String {
+        local_time(at_ms, self.timezone)
+    }
+
+    fn date(&self, at_ms: u64) -> String {
+        self.time(at_ms).chars().take("2000-01-01".len()).collect()
+    }
+
+    fn was_daily_or_rarer(&self) -> bool {
+        let is_rare = |old: &Timetable| {
+            old.next_after(self.now_ms)
+                .and_then(|due_ms| old.shortest_gap_ms(due_ms))
+                .is_none_or(|gap_ms| gap_ms >= DAY_MS_MIN)
+        };
+        self.old.as_ref().is_some_and(is_rare)
+    }
+
+    fn note_cancelled(&self, cancelled: &[FireKey]) -> Option<String> {
+        let times: Vec<_> = cancelled
+            .iter()
+            .take(RUNS_NAMED)
+            .map(|fire| self.time(fire.due_ms))
+            .collect();
+        let more = if cancelled.len() > RUNS_NAMED { ", ..." } else { "" };
+        let runs = if cancelled.len() == 1 {
+            "the open run".to_owned()
+        } else {
+            format!("{} open runs", cancelled.len())
+        };
+        (!cancelled.is_empty()).then(|| format!("This edit cancels {runs} due at {}{more}. A cancelled run is an open failure until you retry or resolve it.", times.join(", ")))
+    }
+
+    fn note_twice(&self, due_ms: u64, opened_ms: Option<u64>) -> Option<String> {
+        // Newer outcomes may have displaced that of the last due time.
+        let passed_ms = self
+            .old
+            .as_ref()
+            .filter(|_| self.state.dues_past > 0)
+            .and_then(|old| old.previous(self.now_ms + 1));
+        let earlier = self
+            .state
+            .latest_due_ms()
+            .max(opened_ms)
+            .max(passed_ms)
+            .into_iter()
+            .chain(self.state.tracking.spent_ms.iter().copied());
+        let later = self
+            .new
+            .as_ref()
+            .filter(|_| due_ms != TaskState::NO_DUE)
+            .and_then(|new| new.next_after(due_ms.max(self.moved_from_ms)));
+        let other_ms = earlier
+            .chain(later)
+            .find(|other_ms| *other_ms != due_ms && self.date(*other_ms) == self.date(due_ms))?;
+        let (first, second) = (self.time(other_ms.min(due_ms)), self.time(other_ms.max(due_ms)));
+        self.was_daily_or_rarer().then(|| {
+            format!(
+                "This edit gives one date two runs: at {first} and at {second}. If one is enough, skip the next run."
+            )
+        })
+    }
+
+    fn note_dropped(&self, next: NextDue, due_ms: u64) -> Option<String> {
+        let next_ms = self.next_ms.filter(|_| next == NextDue::Cancelled)?;
+        if self.moved_from_ms != 0 {
+            return Some(format!(
+                "This edit drops the run that was moved to {}.",
+                self.time(next_ms)
+            ));
+        }
+        let (date, from_ms) = (
+            self.date(next_ms),
+            self.now_ms.max(next_ms.saturating_sub(25 * HOUR_MS)),
+        );
+        // One look for each hour finds every date, however frequent the new schedule is.
+        let near = (0..50).filter_map(|hour| {
+            self.new
+                .as_ref()?
+                .next_between(from_ms + hour * HOUR_MS, from_ms + (hour + 1) * HOUR_MS + 1)
+        });
+        let is_dropped = self.was_daily_or_rarer() && !near.chain([due_ms]).any(|due_ms| self.date(due_ms) == date);
+        is_dropped.then(|| {
+            format!(
+                "This edit leaves {date} without a run: one was due at {}. If it is needed, run the task that day.",
+                self.time(next_ms)
+            )
+        })
+    }
+}
+
+fn dues_after(table: &Timetable, after_ms: u64) -> impl Iterator<Item = u64> {
+    successors(table.next_after(after_ms), |due_ms| table.next_after(*due_ms))
+}

@@ -1,0 +1,31 @@
+//! Due times that a client has skipped, or run early, before they came. No change of the schedule or the calendar brings one back.
+
+use std::iter::successors;
+
+use crate::reason::Reason;
+use crate::schedule::Timetable;
+use crate::task::TaskState;
+
+/// Whether this due time of `timetable` is spent.
+pub(crate) fn is_spent(timetable: &Timetable, state: &TaskState, due_ms: u64) -> bool {
+    spent(timetable, state).any(|spent_ms| spent_ms == due_ms)
+}
+
+/// `due_ms`, or else the first due time after it that is not spent.
+pub(crate) fn unspent(timetable: &Timetable, state: &TaskState, due_ms: Option<u64>) -> Option<u64> {
+    let spent: Vec<u64> = spent(timetable, state).collect();
+    let next = |due_ms: &u64| spent.contains(due_ms).then(|| timetable.next_after(*due_ms))?;
+    successors(due_ms, next).find(|due_ms| !spent.contains(due_ms))
+}
+
+fn spent(timetable: &Timetable, state: &TaskState) -> impl Iterator<Item = u64> {
+    // Release 0.2.0 has only the outcomes.
+    let skipped = state.outcomes.iter().filter(|ended| ended.reason == Reason::Asked);
+    let all = skipped
+        .map(|ended| ended.fire.due_ms)
+        .chain(state.tracking.spent_ms.iter().copied());
+    all.filter_map(|due_ms| match timetable.business() {
+        Some(business) if !timetable.has(due_ms) => business.moved_to_ms(due_ms),
+        _ => Some(due_ms),
+    })
+}

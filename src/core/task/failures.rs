@@ -1,0 +1,59 @@
+//! The open failures of a task: runs that have failed or that an edit has cancelled, and whose work nothing has done since.
+
+use crate::task::fire::RunRef;
+use crate::task::outcome::Outcome;
+use crate::task::state::TaskState;
+use crate::task::tracking::Resolution;
+use xcron_types::failures::ResolvedBy;
+use xcron_types::limits::FAILED_KEPT;
+use xcron_types::task::Verdict;
+
+impl TaskState {
+    /// Those that can be redriven or resolved, then those that are being redriven.
+    pub fn listed_failures(&self) -> impl Iterator<Item = &Outcome> {
+        self.failed.iter().chain(&self.tracking.redriven)
+    }
+
+    /// Their number, including those that are being redriven.
+    pub fn open_failures(&self) -> u64 {
+        let redriven = self.live.iter().filter(|live| live.fire.trigger.is_redrive());
+        self.failed.iter().map(|failed| failed.count).sum::<u64>() + redriven.count() as u64
+    }
+
+    /// Whether this outcome is of an open failure.
+    pub fn is_open_failure(&self, outcome: &Outcome) -> bool {
+        let redriven = self.live.iter().filter(|live| live.fire.trigger.is_redrive());
+        let mut open = self
+            .failed
+            .iter()
+            .map(Outcome::run)
+            .chain(redriven.map(|live| self.run(live.fire)));
+        outcome.is_undone() && open.any(|run| run == outcome.run())
+    }
+
+    /// Closes the failure of this run, now and if it fails again.
+    pub(crate) fn resolve(&mut self, run: RunRef, by: ResolvedBy, at_ms: u64, note: &str) {
+        self.failed
+            .retain(|failed| failed.run() != run || (failed.is_count() && by != ResolvedBy::Person));
+        self.tracking.edit(|tracked| {
+            if tracked.resolution(run).is_none() {
+                tracked.resolutions.push(Resolution {
+                    run,
+                    by,
+                    at_ms,
+                    note: note.to_owned(),
+                });
+                tracked
+                    .resolutions
+                    .drain(..tracked.resolutions.len().saturating_sub(FAILED_KEPT));
+            }
+        });
+    }
+}
+
+impl Outcome {
+    /// Whether its due time has come, and it was not delivered.
+    pub fn is_undone(&self) -> bool {
+        self.verdict != Verdict::Delivered && (self.attempts > 0 || self.fire.due_ms <= self.at_ms)
+    }
+}

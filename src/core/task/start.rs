@@ -1,0 +1,223 @@
+//! Decides whether a run may start. The due index and the dispatcher both ask here, for every trigger.
+
+use crate::task::fire::{FireKey, LiveFire, Phase, Trigger};
+use crate::task::state::TaskState;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Admission {
+    Start,
+    /// It waits for the end of the pause.
+    Paused,
+    /// It waits for a job that is running or stopping.
+    BehindJob,
+    /// It waits for an earlier run of the schedule.
+    BehindRun,
+    /// The next due time meets an open run. With `overlap: skip` it is skipped, and otherwise it starts.
+    Overlaps,
+}
+
+impl Admission {
+    pub(crate) fn waits(self) -> bool {
+        !matches!(self, Self::Start | Self::Overlaps)
+    }
+}
+
+impl TaskState {
+    /// What becomes of a run when its time comes. `None` stands for the schedule's next due time.
+    pub(crate) fn admission(&self, run: Option<&LiveFire>) -> Admission {
+        let trigger = run.map_or(Trigger::Schedule, |live| live.fire.trigger);
+        let (is_scheduled, holds_all) = (trigger == Trigger::Schedule, self.tracking.holds_all);
+        let is_under_way = run.is_some_and(|live| live.is_claimed() || live.is_running());
+        let is_queued = run.is_some_and(|live| matches!(live.phase, Phase::Queued { .. }));
+        let is_behind_job = match run {
+            None => self.waits_for_job(),
+            Some(live) => self.is_behind_job(live),
+        };
+        if is_scheduled && self.pause.is_some() && !is_under_way && (holds_all || !is_queued) {
+            Admission::Paused
+        } else if is_behind_job {
+            Admission::BehindJob
+        } else if is_scheduled
+            && self
+                .first_in_line()
+                .is_some_and(|first| run.is_none_or(|live| live.fire != first))
+        {
+            Admission::BehindRun
+        } else if run.is_none() && (self.at_work().chain(self.scheduled()).next()).is_some() {
+            Admission::Overlaps
+        } else {
+            Admission::Start
+        }
+    }
+
+    /// Whether a pause, an earlier fire or a job holds this one.
+    pub fn must_stay(&self, live: &LiveFire) -> bool {
+        self.admission(Some(live)).waits()
+    }
+
+    /// Whether a pause holds this fire. Manual and claimed fires continue.
+    pub fn is_held(&self, live: &LiveFire) -> bool {
+        self.admission(Some(live)) == Admission::Paused
+    }
+
+    /// The fire of the schedule for which all later ones wait, if they do.
+    pub fn first_in_line(&self) -> Option<FireKey> {
+        self.scheduled().next().filter(|_| self.extract.is_queued)
+    }
+
+    /// Whether the schedule's next due time waits for a job. It is never skipped for a backfill or a redrive.
+    pub fn waits_for_job(&self) -> bool {
+        let is_exclusive = self.extract.has_exclusive_jobs && self.tracking.holds_all;
+        self.at_work()
+            .any(|fire| self.extract.is_queued || (is_exclusive && fire.trigger.is_replay()))
+    }
+
+    /// Whether this fire waits for a job: for any if `overlap` allows only one, and always for an earlier execution of itself.
+    pub fn is_behind_job(&self, live: &LiveFire) -> bool {
+        if live.is_running() || live.is_claimed() || live.fire.trigger == Trigger::Result {
+            return false;
+        }
+        let is_exclusive = self.extract.has_exclusive_jobs
+            && (self.tracking.holds_all || self.extract.is_queued || live.fire.trigger != Trigger::Schedule);
+        (is_exclusive && self.at_work().next().is_some())
+            || self.tracking.holders().any(|holder| holder.run == self.run(live.fire))
+    }
+
+    /// The fires whose jobs count for `overlap` and for their flow.
+    pub(crate) fn at_work(&self) -> impl Iterator<Item = FireKey> {
+        let running = self.jobs.running().iter().map(|job| job.fire);
+        running.chain(self.tracking.holders().map(|holder| holder.fire))
+    }
+
+    fn scheduled(&self) -> impl Iterator<Item = FireKey> {
+        self.live
+            .iter()
+            .map(|live| live.fire)
+            .filter(|fire| fire.trigger == Trigger::Schedule)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::reason::Reason;
+    use crate::target::Target;
+    use crate::task::{JobTerms, LongJob, Origin, Overlap, PauseState};
+
+    const REDRIVE: Trigger = Trigger::Redrive(Origin {
+        revision: 1,
+        beside: None,
+    });
+    const QUEUED: Phase = Phase::Queued { at_ms: 0 };
+    const RETRYING: Phase = Phase::Retrying {
+        at_ms: 0,
+        reason: Reason::Http(500),
+        is_sent: true,
+    };
+    const RUNNING: Phase = Phase::Running { at_ms: 0 };
+
+    fn live(due_ms: u64, trigger: Trigger, phase: Phase) -> LiveFire {
+        LiveFire {
+            fire: FireKey {
+                due_ms,
+                trigger,
+                number: 0,
+            },
+            run: 0,
+            attempts: 0,
+            phase,
+        }
+    }
+
+    fn state(overlap: Overlap, is_paused: bool, earlier: Option<(Trigger, Phase)>) -> TaskState {
+        let mut state = TaskState::new(3, Target::default());
+        (state.extract.is_queued, state.extract.has_exclusive_jobs) =
+            (overlap == Overlap::QueueOne, overlap != Overlap::Allow);
+        state.pause = is_paused.then(|| PauseState {
+            at_ms: 0,
+            until_ms: None,
+            note: String::new(),
+        });
+        state.tracking.edit(|tracked| tracked.holds_all = true);
+        state
+            .live
+            .extend(earlier.map(|(trigger, phase)| live(1, trigger, phase)));
+        if let Some(&LiveFire {
+            fire, phase: RUNNING, ..
+        }) = state.live.first()
+        {
+            let terms = JobTerms {
+                timeout_ms: 1,
+                heartbeat_ms: None,
+            };
+            state.jobs.begin(LongJob {
+                fire,
+                revision: 1,
+                terms,
+                accepted_ms: 0,
+                heard_ms: None,
+                progress: None,
+                message: String::new(),
+            });
+        }
+        state
+    }
+
+    #[test]
+    fn every_trigger_and_phase_under_every_pause_and_overlap() {
+        // For `allow`, `skip` and `queue_one`, one letter each for: the next due time, then an open run of each trigger.
+        // Start, Overlaps, behind a Job, behind a Run.
+        let table = [
+            (None, ["SSSSSS", "SSSSSS", "SSSSSS"]),
+            (Some((Trigger::Schedule, RETRYING)), ["OSSSSS", "OSSSSS", "RRSSSS"]),
+            (Some((Trigger::Manual, RETRYING)), ["SSSSSS", "SSSSSS", "SSSSSS"]),
+            (Some((Trigger::Schedule, RUNNING)), ["OSSSSS", "OJJJJS", "JJJJJS"]),
+            (Some((Trigger::Manual, RUNNING)), ["OSSSSS", "OJJJJS", "JJJJJS"]),
+            (Some((Trigger::Backfill, RUNNING)), ["OSSSSS", "JJJJJS", "JJJJJS"]),
+            (Some((REDRIVE, RUNNING)), ["OSSSSS", "JJJJJS", "JJJJJS"]),
+        ];
+        let triggers = [
+            Trigger::Schedule,
+            Trigger::Manual,
+            Trigger::Backfill,
+            REDRIVE,
+            Trigger::Result,
+        ];
+        for (earlier, rows) in table {
+            for (overlap, row) in [Overlap::Allow, Overlap::Skip, Overlap::QueueOne].into_iter().zip(rows) {
+                for (is_paused, phase) in [(false, QUEUED), (false, RETRYING), (true, QUEUED), (true, RETRYING)] {
+                    let state = state(overlap, is_paused, earlier);
+                    let runs = [None]
+                        .into_iter()
+                        .chain(triggers.map(|trigger| Some(live(2, trigger, phase))));
+                    let found: String = runs
+                        .map(|run| ['S', 'P', 'J', 'R', 'O'][state.admission(run.as_ref()) as usize])
+                        .collect();
+                    let expected = if is_paused {
+                        format!("PP{}", &row[2..])
+                    } else {
+                        row.to_owned()
+                    };
+                    assert_eq!(found, expected, "{earlier:?} {overlap:?} {phase:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn neither_a_pause_nor_a_job_holds_a_run_that_is_under_way() {
+        let state = state(Overlap::Skip, true, Some((Trigger::Manual, RUNNING)));
+        for phase in [
+            RUNNING,
+            Phase::Claimed {
+                generation: 1,
+                at_ms: 0,
+            },
+        ] {
+            assert_eq!(
+                state.admission(Some(&live(2, Trigger::Schedule, phase))),
+                Admission::Start
+            );
+        }
+    }
+}
