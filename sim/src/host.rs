@@ -359,8 +359,7 @@ async fn life(parts: Parts, is_ready: Arc<AtomicBool>, stopped: oneshot::Receive
         log_steps,
     } = parts;
     let listener = net.listen(config.peer_listen.0.expect("set by the host"));
-    let api = net.listen(config.listen);
-    let basics = basics(clock, entropy);
+    let (api, basics) = (net.listen(config.listen), basics(clock, entropy));
     let (waiting, shown) = node::waiting();
     let (entrance_config, from) = (config.clone(), basics.clone());
     let open = async move {

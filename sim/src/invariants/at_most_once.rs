@@ -24,12 +24,21 @@ fn repeated(facts: &Facts<'_>) -> Option<String> {
         let contents = facts.contents_of(attempt);
         attempt.is_sent && !contents.is_empty() && contents.iter().all(|task| task.at_most_once)
     };
-    facts.attempts.iter().filter(is_once).find_map(|attempt| {
-        let first = firsts.insert(&attempt.fire_id, attempt)?;
-        Some(format!(
-            "a second attempt: {}, then {}",
-            describe_attempt(first),
-            describe_attempt(attempt)
-        ))
-    })
+    // The promise holds even if an update makes the task at least once afterwards.
+    facts
+        .attempts
+        .iter()
+        .filter(|attempt| attempt.is_sent)
+        .find_map(|attempt| {
+            let first = if is_once(&attempt) {
+                firsts.insert(&attempt.fire_id, attempt)?
+            } else {
+                firsts.get(&*attempt.fire_id)?
+            };
+            Some(format!(
+                "a second attempt: {}, then {}",
+                describe_attempt(first),
+                describe_attempt(attempt)
+            ))
+        })
 }

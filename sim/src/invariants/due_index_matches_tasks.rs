@@ -59,9 +59,7 @@ fn wrong(view: &GroupView) -> Option<String> {
 fn wakes(state: &TaskState) -> BTreeMap<u64, u8> {
     let is_paused = state.pause.is_some();
     // A pause holds the fires of the schedule, except those with an attempt that may be in flight.
-    let is_held = |live: &&LiveFire| {
-        is_paused && matches!(live.phase, Phase::Retrying { .. }) && live.fire.trigger == Trigger::Schedule
-    };
+    let is_held = |live: &&LiveFire| is_paused && !live.is_claimed() && live.fire.trigger == Trigger::Schedule;
     // With `queue_one`, all later fires of the schedule wait for the first one.
     let scheduled = state.live.iter().filter(|live| live.fire.trigger == Trigger::Schedule);
     let first = scheduled
@@ -70,11 +68,23 @@ fn wakes(state: &TaskState) -> BTreeMap<u64, u8> {
         .filter(|_| state.extract.is_queued);
     let must_wait =
         |live: &&LiveFire| live.fire.trigger == Trigger::Schedule && first.is_some_and(|first| first != live.fire);
-    // Unless `overlap` allows it, no run starts beside a job. With `skip`, the retries of the schedule are exempt.
+    let running = state
+        .live
+        .iter()
+        .filter(|live| live.is_running())
+        .map(|live| (live.fire, live.at_ms()));
+    let holding = state
+        .tracking
+        .executions
+        .iter()
+        .filter_map(|job| Some((job.fire, job.holds_until_ms()?)));
+    let jobs: Vec<_> = running.chain(holding).collect();
+    // Unless `overlap` allows it, no run starts beside a job. None ever starts beside its own.
     let is_behind_job = |live: &&LiveFire| {
-        let is_exempt = live.is_claimed() || (live.fire.trigger == Trigger::Schedule && !state.extract.is_queued);
-        let is_run = live.fire.trigger != Trigger::Result;
-        state.extract.has_exclusive_jobs && state.live.iter().any(LiveFire::is_running) && is_run && !is_exempt
+        let is_own = state.tracking.holders().any(|job| job.run == state.run(live.fire));
+        (is_own || state.extract.has_exclusive_jobs && !jobs.is_empty())
+            && live.fire.trigger != Trigger::Result
+            && !live.is_claimed()
     };
     let live = (state.live.iter()).filter(|live| !is_held(live) && !must_wait(live) && !is_behind_job(live));
     let live = live.filter_map(|live| match live.phase {
@@ -85,7 +95,9 @@ fn wakes(state: &TaskState) -> BTreeMap<u64, u8> {
     // Lower kinds are inserted last, so that they replace the others.
     let mut wakes: BTreeMap<u64, u8> = state.expire_ms.map(|at_ms| (at_ms, EXPIRE)).into_iter().collect();
     wakes.extend(live.chain(resume.map(|at_ms| (at_ms, RETRY))));
-    let waits_for_job = state.extract.is_queued && state.live.iter().any(LiveFire::is_running);
+    let waits_for_job = jobs
+        .iter()
+        .any(|(fire, _)| state.extract.is_queued || state.extract.has_exclusive_jobs && fire.trigger.is_replay());
     let next_ms = state.next_due_ms.map(|due_ms| due_ms + state.delay_ms);
     wakes.extend(
         next_ms
@@ -93,8 +105,9 @@ fn wakes(state: &TaskState) -> BTreeMap<u64, u8> {
             .map(|at_ms| (at_ms, FIRE)),
     );
     // One entry stands for all running jobs. It gives way to the others.
-    let running = state.live.iter().filter(|live| live.is_running()).map(LiveFire::at_ms);
-    let free_ms = running
+    let free_ms = jobs
+        .iter()
+        .map(|(_, at_ms)| *at_ms)
         .min()
         .and_then(|at_ms| (at_ms..u64::MAX).find(|at_ms| !wakes.contains_key(at_ms)));
     wakes.extend(free_ms.map(|at_ms| (at_ms, JOB)));

@@ -115,12 +115,18 @@ fn facets(spec: Option<&StoredTask>, state: &TaskState) -> BTreeSet<(u8, u64)> {
     facets.extend(is_periodic.then(|| (LABEL, periodic())));
     facets.extend(state.pause.iter().map(|_| (PAUSED, 0)));
     facets.insert((TARGET, u64::from_be_bytes(*target)));
-    facets.extend(state.failed.iter().map(|outcome| (FAILED_AT, outcome.at_ms)));
+    facets.extend(
+        state
+            .failed
+            .iter()
+            .chain(&state.tracking.redriven)
+            .map(|outcome| (FAILED_AT, outcome.at_ms)),
+    );
     let namespace = spec.map_or("default", |spec| spec.id.namespace());
     facets.extend((state.life == Life::Pending).then(|| (PENDING, label("", namespace))));
     facets.extend(state.failed.first().map(|_| (FAILED, 0)));
     facets.extend(state.live.iter().any(LiveFire::is_running).then_some((RUNNING, 0)));
-    // Each running job counts for its flow and for all flows. The last byte tells the jobs of one task apart.
+    // Each running or stopping job counts for its flow and for all flows. The last byte tells the jobs of one task apart.
     let flow = u64::from_be_bytes(
         *state
             .lane(Trigger::Schedule)
@@ -128,7 +134,8 @@ fn facets(spec: Option<&StoredTask>, state: &TaskState) -> BTreeSet<(u8, u64)> {
             .first_chunk()
             .expect("a target has 16 bytes"),
     );
-    for (place, _) in (0..).zip(state.live.iter().filter(|live| live.is_running())) {
+    let running = state.live.iter().filter(|live| live.is_running());
+    for (place, ()) in (0..).zip(running.map(drop).chain(state.tracking.holders().map(drop))) {
         facets.extend([(JOBS, flow & !0xff | place), (JOBS, place)]);
     }
     let is_retrying = |live: &LiveFire| matches!(live.phase, Phase::Retrying { .. });

@@ -179,7 +179,7 @@ impl<'a> Facts<'a> {
         let key = task_id(self.id).expect("a task with outcomes has a good id").key();
         ShownRun {
             task: self.id.to_owned(),
-            fire_id: outcome.fire.id(key, outcome.revision).to_string(),
+            fire_id: outcome.run().id(key).to_string(),
             is_redrive: matches!(outcome.fire.trigger, Trigger::Redrive(_)),
             verdict: outcome.verdict.name().to_owned(),
             reason: outcome.reason.name().into_owned(),

@@ -1,6 +1,7 @@
 //! I40: a running job counts for its flow's concurrency, also after a failover: no request begins while the flow is full of jobs.
 
 use xcron_core::task::{Outcome, Trigger};
+use xcron_types::limits::{JOB_TAKEOVER_MS, STOPPING_SILENCE_MS};
 
 use crate::history::runs::{JOB_FLOW, JOB_FLOW_CONCURRENCY, Receipt, Status};
 use crate::history::{Answered, Attempt, Violation, true_us};
@@ -70,6 +71,15 @@ fn running<'a>(run: &Run<'_>, facts: &Facts<'_>, attempt: &'a Attempt) -> Option
     (!facts.completion()?.may_rerun).then_some((attempt, from_us, until_us))
 }
 
+/// When a job that xcron has given up by `ended_us` certainly holds nothing any more.
+pub fn stopped_us(run: &Run<'_>, facts: &Facts<'_>, due_ms: u64, ended_us: u64) -> u64 {
+    let reports = facts.reports.iter().filter(|(_, of)| of.due_ms == due_ms);
+    let heard_us = reports
+        .map(|(report, _)| report.to_us)
+        .fold(ended_us.max(run.history.healed_us), u64::max);
+    heard_us + STOPPING_SILENCE_MS * 1_000 + SETTLE_US + run.clock_error_us()
+}
+
 /// The time from which the flow certainly had room for a request that was due by `us`, if the task is one of the flow. All its
 /// jobs may have come first.
 pub fn has_room_from(run: &Run<'_>, facts: &Facts<'_>, us: u64, late_us: u64) -> u64 {
@@ -88,7 +98,12 @@ pub fn has_room_from(run: &Run<'_>, facts: &Facts<'_>, us: u64, late_us: u64) ->
             let end_us = run.end_of(attempt) + timeout_us + run.clock_error_us();
             (
                 attempt.decided_us,
-                end_us.max(run.history.healed_us + timeout_us) + late_us,
+                stopped_us(
+                    run,
+                    facts,
+                    attempt.due_ms,
+                    end_us.max(run.history.healed_us + timeout_us.max(JOB_TAKEOVER_MS * 1_000)),
+                ) + late_us,
             )
         })
         .collect();

@@ -7,7 +7,7 @@ use xcron_types::limits::{CLOCK_OFFSET_MS_MAX, LIVE_FIRES_MAX};
 
 use crate::history::{Answered, Attempt, Call, Rules, Task, Violation, When, true_us};
 use crate::invariants::facts::{Facts, Run, broken, due, is_heard_2xx, ms, wall_ms};
-use crate::invariants::job_flow::has_room_from;
+use crate::invariants::job_flow::{has_room_from, stopped_us};
 use crate::invariants::loads::Loads;
 
 /// The invariant.
@@ -158,7 +158,7 @@ fn replayed_job_end_us(run: &Run<'_>, facts: &Facts<'_>, task: &Task, due_us: u6
             (outcome.fire.due_ms, outcome.fire.trigger.name()) == (attempt.due_ms, attempt.trigger)
         };
         let ends = facts.outcomes.iter().filter(is_its);
-        let mut ends = ends.map(|outcome| true_us(outcome.at_ms) + run.clock_error_us());
+        let mut ends = ends.map(|outcome| held_until_us(run, facts, outcome));
         // I34 checks that an outcome comes in time. Without one, the job outlasts the run.
         let end_us = ends
             .find(|end_us| *end_us >= attempt.at_us)
@@ -168,11 +168,26 @@ fn replayed_job_end_us(run: &Run<'_>, facts: &Facts<'_>, task: &Task, due_us: u6
     facts.replays.iter().filter_map(end_us).max()
 }
 
-/// The latest time at which the job of this due time has got its outcome.
+/// The latest time at which the job of this due time counts for `overlap`.
 fn job_end_us(run: &Run<'_>, facts: &Facts<'_>, due_ms: u64) -> Option<u64> {
     let mut outcomes = facts.outcomes.iter();
     let outcome = outcomes.find(|outcome| outcome.fire == FireKey::scheduled(due_ms))?;
-    Some(true_us(outcome.at_ms) + run.clock_error_us())
+    Some(held_until_us(run, facts, outcome))
+}
+
+/// The time of a job's outcome, or later if xcron may have stopped waiting for an execution that went on.
+fn held_until_us(run: &Run<'_>, facts: &Facts<'_>, outcome: &Outcome) -> u64 {
+    let ended_us = true_us(outcome.at_ms) + run.clock_error_us();
+    let has_ended = outcome.attempts <= 1
+        && matches!(
+            outcome.reason,
+            Reason::JobSucceeded | Reason::JobFailed | Reason::Http(_)
+        );
+    if has_ended {
+        ended_us
+    } else {
+        stopped_us(run, facts, outcome.fire.due_ms, ended_us)
+    }
 }
 
 /// With a fault nearby, an at-most-once fire may be skipped although no target has received it.

@@ -2,6 +2,7 @@
 //! never changes.
 
 use xcron_core::task::{Outcome, Trigger, Verdict};
+use xcron_types::limits::JOB_TAKEOVER_MS;
 
 use crate::history::runs::{Completion, Receipt, Report, ShownRun, Status};
 use crate::history::{Answered, Attempt, Call, Violation, true_us};
@@ -72,7 +73,16 @@ impl Jobs<'_, '_> {
             (Verdict::Failed, "job_failed") => has_reported(Status::Failed),
             (Verdict::Failed, "job_timeout") => has_lasted(self.completion.timeout_secs * 1_000_000),
             (Verdict::Failed, "heartbeat_lost") => has_lasted(self.completion.patience_us()) && self.is_silent(outcome),
-            (Verdict::Cancelled, _) => self.facts.is_cancelled_between(0, by_us),
+            (Verdict::Cancelled, _) => {
+                // A late success or a backfill has done the work of a redrive.
+                let has_done_it = |other: &&Attempt| {
+                    other.due_ms == outcome.fire.due_ms
+                        && (other.answered == Answered::Status(200)
+                            || self.facts.has_reported(other, Status::Succeeded, by_us))
+                };
+                self.facts.is_cancelled_between(0, by_us)
+                    || shown.is_redrive && self.facts.all_attempts().iter().any(has_done_it)
+            }
             // I23 checks requests that have failed, and I1 skipped due times.
             (Verdict::Failed | Verdict::Skipped, _) => true,
         };
@@ -99,6 +109,16 @@ impl Jobs<'_, '_> {
         if self.completion.may_rerun && !outcome.is_some_and(is_last) {
             return None;
         }
+        // The late success of an earlier execution ends a run that waits for its rerun.
+        let has_succeeded = |other: &&Attempt| {
+            other.fire_id == of.fire_id && self.facts.has_reported(other, Status::Succeeded, u64::MAX)
+        };
+        if self.completion.may_rerun
+            && outcome.is_some_and(|outcome| outcome.verdict == Verdict::Delivered)
+            && self.facts.attempts.iter().any(has_succeeded)
+        {
+            return None;
+        }
         let by_us = report.to_us + self.run.clock_error_us();
         let reason = format!("job_{}", report.status.name());
         let is_heeded =
@@ -122,6 +142,7 @@ impl Jobs<'_, '_> {
         let last = same.max_by_key(|other| other.at_us)?;
         let begun_us = self.run.end_of(last).max(history.healed_us + RECOVERY_US);
         let over_us = begun_us + self.completion.timeout_secs * 1_000_000 + LATE_US + self.run.clock_error_us();
+        let over_us = over_us.max(history.healed_us + RECOVERY_US + JOB_TAKEOVER_MS * 1_000 + LATE_US);
         let is_committed = self.run.is_fault_free(attempt.at_us, over_us)
             || (self.facts.reports_of(attempt)).any(|(report, _)| report.receipt == Receipt::Taken);
         let is_endless = is_committed && over_us < history.ended_us && self.outcome_of(attempt).is_none();

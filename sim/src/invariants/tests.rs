@@ -132,6 +132,8 @@ pub(super) fn outcome(due_ms: u64, attempts: u16, verdict: Verdict) -> Outcome {
         },
         is_sent: true,
         at_ms: wall(due_ms + 100),
+        edits: 0,
+        has_reported_doubt: false,
     }
 }
 

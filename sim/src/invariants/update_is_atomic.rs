@@ -28,7 +28,17 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
 /// An attempt that fits no content that a client has sent.
 fn mixed(run: &Run<'_>, facts: &Facts<'_>, attempt: &Attempt) -> Option<String> {
     let contents = facts.contents_of(attempt);
-    if contents.iter().any(|task| is_due(run, facts, task, attempt)) {
+    // A job or a claimed fire outlasts its schedule, and so does its next attempt.
+    let may_outlast = |task: &Task| (task.rules.completion.is_some() || task.at_most_once) && !contents.is_empty();
+    let earlier = writes(facts)
+        .filter(|(op, task)| op.from_us < attempt.at_us && may_outlast(task))
+        .map(|(_, task)| task);
+    if contents
+        .iter()
+        .copied()
+        .chain(earlier)
+        .any(|task| is_due(run, facts, task, attempt))
+    {
         return None;
     }
     Some(format!(
@@ -45,8 +55,8 @@ fn is_due(run: &Run<'_>, facts: &Facts<'_>, task: &Task, attempt: &Attempt) -> b
         // `restarts.rs` checks its due times.
         return true;
     }
-    // If the schedule stays, open fires go on with the new content.
-    let asked = writes(facts).filter(|(_, content)| content.has_schedule_of(task));
+    // Open fires go on with the new content if its schedule has their due time too.
+    let asked = writes(facts);
     let asked_us = asked.map(|(op, _)| op.from_us).min().unwrap_or(0);
     // The content was accepted after the request was sent, by a clock that may be slow.
     let earliest_ms = wall_ms(asked_us).saturating_sub(run.history.skew_ms_max + 1);

@@ -139,7 +139,7 @@ pub(super) async fn play(stage: Stage) {
     let calendar = OptionFuture::from(keeper.as_mut().map(|keeper| keeper.change(CALENDAR_CHANGES)));
     let ledger = OptionFuture::from(accountant.as_mut().map(|accountant| accountant.work(LEDGER_MS)));
     let further = join3(workload::runs::run(&stage, runs.unwrap_or_default()), calendar, ledger);
-    join5(workload::run(&stage, load, "w", 0), faults, grow, operator.work(), further).await;
+    Box::pin(join5(workload::run(&stage, load, "w", 0), faults, grow, operator.work(), further)).await;
     stage.heal().await;
     for node in 0..stage.options.nodes {
         stage.restart(node).await;

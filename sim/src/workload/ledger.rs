@@ -84,7 +84,7 @@ impl Accountant {
                         &task,
                         json!({ "labels": { "edited": self.now_ms().to_string() } }),
                     )
-                    .await
+                    .await;
                 }
                 2..8 => {
                     let [from, to] = [365, 366].map(|day| rfc3339_ms(START_WALL_MS + day * DAY_MS));

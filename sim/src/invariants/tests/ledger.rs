@@ -60,10 +60,10 @@ fn a_run_is_done_only_once() {
         &[
             ("a second id", &|sample| sample.history.attempts.push(renamed())),
             ("a second start without `rerun`", &|sample| {
-                execute(sample, request(CLEARING, 2), true)
+                execute(sample, request(CLEARING, 2), true);
             }),
             ("a rerun after the success", &|sample| {
-                execute(sample, request(RERUN, 3), true)
+                execute(sample, request(RERUN, 3), true);
             }),
         ],
     );
@@ -77,14 +77,14 @@ fn a_run_that_is_not_done_is_listed_open_and_alerted() {
         &[
             ("no entry", &|sample| sample.history.ledger.entries.clear()),
             ("listed as delivered", &|sample| {
-                sample.history.ledger.entries[0].verdict = "delivered".into()
+                sample.history.ledger.entries[0].verdict = "delivered".into();
             }),
             ("not open", &|sample| {
-                sample.history.ledger.entries[0].is_open_or_resolved = false
+                sample.history.ledger.entries[0].is_open_or_resolved = false;
             }),
             ("no message", &|sample| sample.history.runs.posted.clear()),
             ("a lost request", &|sample| {
-                sample.history.attempts.last_mut().expect("the prices").answered = Answered::Lost
+                sample.history.attempts.last_mut().expect("the prices").answered = Answered::Lost;
             }),
         ],
     );

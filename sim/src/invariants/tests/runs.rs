@@ -258,6 +258,8 @@ pub(super) fn posted(number: u8) -> Posted {
         consecutive_failures: 1,
         elapsed_ms: None,
         excerpt: String::new(),
+        is_prominent: false,
+        open_failures: 0,
     };
     Posted {
         channel: "chat".into(),

@@ -29,6 +29,12 @@ impl Accountant {
         self.lose_cluster("Import").await;
         self.stage.found(self.stage.options.nodes).await;
         self.set_alerts().await;
+        let raised = self
+            .client
+            .ask_for(Method::POST, "/v1/cluster/generations:raise", String::new())
+            .await
+            .unwrap_or_default();
+        anyhow::ensure!(raised["generation"].is_u64(), "{raised}");
         for line in export.lines() {
             let plan = plan(&ReadLine::from_json(line.as_bytes())?, Overdue::Skip, self.now_ms())?;
             let task = plan.task.expect("it is recurring");
