@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::exit::Exit;
 use crate::online::{Api, Online};
 use crate::print;
-use futures_util::StreamExt;
+
 use xcron_types::cluster::GroupStatus;
 use xcron_types::fires::FailedFilter;
 use xcron_types::instant::read_duration;

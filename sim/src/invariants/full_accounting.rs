@@ -2,6 +2,7 @@
 //! schedule.
 
 use xcron_core::reason::Reason;
+use xcron_core::task::tracking::Execution;
 use xcron_core::task::{
     Life, LiveFire, MisfirePolicy, Outcome, Overlap, Task as StoredTask, TaskState, Trigger, Verdict,
 };
@@ -110,10 +111,15 @@ fn overdue(run: &Run<'_>, loads: &Loads<'_>, url: &str, facts: &Facts<'_>, is_bu
         is_late && !loads.keep_waiting(url, true_us(at_ms), promised_us, ended_us)
     };
     // Replays wait for each other, and for every due time of the schedule.
-    let live = state.live.iter().filter(|live| !live.fire.trigger.is_replay());
+    let live = state
+        .live
+        .iter()
+        .filter(|live| !live.fire.trigger.is_replay() && !state.is_behind_job(live));
+    // What waits for a stopping job is not overdue, but that job's hold can be.
+    let holds = state.tracking.holders().filter_map(Execution::holds_until_ms);
     let next = state.next_due_ms.map(|due_ms| due_ms + state.delay_ms);
-    let next = next.filter(|_| !is_busy);
-    let at = next.into_iter().chain(live.map(LiveFire::at_ms));
+    let next = next.filter(|_| !is_busy && !state.waits_for_job());
+    let at = next.into_iter().chain(live.map(LiveFire::at_ms)).chain(holds);
     let at_ms = at.into_iter().find(|at_ms| is_overdue(*at_ms))?;
     Some(format!("{} still waits at {}", due(at_ms), ms(run.history.ended_us)))
 }

@@ -80,7 +80,8 @@ fn lost(run: &Run<'_>, facts: &Facts<'_>, loads: &Loads<'_>) -> Option<String> {
             || facts.is_stopped_by(promised_us)
             || held_us.is_some()
                 && (task.rules.overlap == Overlap::Skip || next_us.is_some_and(|us| us <= promised_us))
-            || may_be_unknown(run, task, due_us, promised_us)
+            // It may have been claimed under an earlier content.
+|| facts.contents().iter().any(|task| may_be_unknown(run, task, due_us, promised_us))
             || may_be_passed_over(run, facts, task, due_ms, promised_us)
             || is_attempted_through(run, facts, due_ms, dues.get(place + 1).copied())
             || loads.keep_waiting(&task.url, due_us, promised_us, run.history.ended_us);

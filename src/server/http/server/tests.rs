@@ -444,7 +444,12 @@ async fn a_client_that_stops_in_the_middle_of_a_body_makes_room_for_others() {
     let mut stalled = server.connect().await;
     let request = post("", &good().to_string());
     let half = &request[..request.len() - 5];
-    stalled.write_all(half.as_bytes()).await.expect("sent");
+    // A socket that is closed with unread bytes is reset. The first response shows that the server has read them.
+    stalled
+        .write_all(format!("{GET}{half}").as_bytes())
+        .await
+        .expect("sent");
+    read_until(&mut stalled, "}").await;
     assert!(server.exchange(GET_LAST.as_bytes()).await.contains("not ready"));
     assert_eq!(read_to_end(&mut stalled).await, "", "it was closed");
 }
