@@ -24,6 +24,9 @@ use script::{Script, Story};
 
 /// The gate's seeds. So many reach all of [`WORTH_REACHING`].
 const SEEDS: u64 = 64;
+const ONCE_FAILED: [u64; 13] = [
+    92, 392, 730, 870, 926, 1_176, 1_484, 1_114, 1_559, 1_566, 1_584, 1_677, 1_822,
+];
 const SCRIPTS_PER_NODE: usize = 96;
 const NODES_AT_ONCE: usize = 3;
 /// A node that refused every action would keep the law.
@@ -52,7 +55,12 @@ async fn shrink(mut report: Report, fault: Fault) -> Report {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_run_is_done_once_or_is_listed_and_alerted() {
     let (first, count) = (setting("XCRON_TEST_SEED", 1), setting("XCRON_TEST_JUDGE_SEEDS", SEEDS));
-    let scripts = (first..first + count).flat_map(|seed| Story::ALL.map(|story| Script::draw(seed, story)));
+    let once_failed = ONCE_FAILED
+        .into_iter()
+        .filter(|seed| first == 1 && count >= SEEDS && *seed > count);
+    let scripts = (first..first + count)
+        .chain(once_failed)
+        .flat_map(|seed| Story::ALL.map(|story| Script::draw(seed, story)));
     let scripts: Vec<Script> = scripts.collect();
     let reports = play_all(&scripts).await;
     println!("{} of {} scripts were judged", reports.len(), scripts.len());

@@ -6,6 +6,7 @@ use xcron_core::task::tracking::Execution;
 use xcron_core::task::{
     Life, LiveFire, MisfirePolicy, Outcome, Overlap, Task as StoredTask, TaskState, Trigger, Verdict,
 };
+use xcron_types::failures::ResolvedBy;
 
 use crate::history::{Attempt, Task, Violation, When, true_us};
 use crate::invariants::durable_creates::is_of;
@@ -85,7 +86,12 @@ fn given_up(run: &Run<'_>, facts: &Facts<'_>, state: &TaskState) -> Option<Strin
         let is_failed = outcome.verdict == Verdict::Failed && outcome.reason != Reason::Gone;
         let is_job = ["job_failed", "job_timeout", "heartbeat_lost"].contains(&&*outcome.reason.name());
         let is_begun = is_begun || is_job && facts.completion().is_some_and(|completion| !completion.may_rerun);
-        let is_early = is_failed && outcome.attempts < most && !is_begun && !may_be_awaited;
+        // An earlier execution has done the work after all.
+        let is_done = state
+            .tracking
+            .resolution(outcome.run())
+            .is_some_and(|known| known.by == ResolvedBy::LateSuccess);
+        let is_early = is_failed && !is_done && outcome.attempts < most && !is_begun && !may_be_awaited;
         is_early || outcome.attempts > most
     };
     let outcome = state.outcomes.iter().find(is_wrong)?;

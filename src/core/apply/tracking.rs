@@ -225,7 +225,8 @@ fn track_schedule(state: &mut TaskState, op: &Op<'_>, before: &Before) {
         let goes_on = state.carried > 0;
         state.tracking.edit(|tracked| {
             tracked.id_revision = goes_on.then(|| tracked.id_revision(before.revision));
-            tracked.notes = if let Op::ChangeSchedule(_, change) = op {
+            // A pause has skipped a run that was brought forward.
+let has_passed = matches!(op, Op::Replace(replace) | Op::ReplaceDelayed(replace, _) | Op::ChangeSchedule(replace, _) if replace.passed.is_some()); tracked.spent_ms.extend(Some(before.moved_from_ms).filter(|from_ms| has_passed && Some(*from_ms) > before.next_due_ms)); tracked.notes = if let Op::ChangeSchedule(_, change) = op {
                 change.notes.clone()
             } else {
                 Vec::new()

@@ -24,9 +24,27 @@ pub fn first_due_of_new(timetable: Option<&Timetable>, bounds: &Bounds, after_ms
 
 /// The due times of a backfill, and one more than it takes.
 pub fn dues_to_backfill(task: &Task, from_ms: u64, to_ms: u64) -> Result<Vec<u64>, String> {
-    let dues = steps::within(REQUEST_STEPS_MAX, || task.dues_between(from_ms, to_ms, REPLAYS_MAX + 1));
+    let dues = steps::within(REQUEST_STEPS_MAX, || {
+        task.dues_between(from_ms, to_ms, REPLAYS_MAX + 1).map(|mut dues| {
+            dues.extend(in_hindsight(task, from_ms, to_ms).unwrap_or_default());
+            dues.sort_unstable();
+            dues.dedup();
+            dues.truncate(REPLAYS_MAX + 1);
+            dues
+        })
+    });
     let dues = dues.ok_or_else(|| too_many_steps("use a shorter time range"))?;
     dues.map_err(|error| error.to_string())
+}
+
+/// The due times by the present calendar. A holiday that was withdrawn too late has had no run, and a backfill is how it gets one.
+fn in_hindsight(task: &Task, from_ms: u64, to_ms: u64) -> Option<Vec<u64>> {
+    let mut table = task.timetable().ok()??;
+    table.rhythm = Rhythm::Business(Box::new(table.business()?.in_hindsight()?));
+    let dues = std::iter::successors(table.next_between(from_ms.saturating_sub(1), to_ms), |due_ms| {
+        table.next_between(*due_ms, to_ms)
+    });
+    Some(dues.take(REPLAYS_MAX + 1).collect())
 }
 
 /// The text for a request that has used up [`REQUEST_STEPS_MAX`].

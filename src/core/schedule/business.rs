@@ -95,6 +95,14 @@ impl Business {
         })
     }
 
+    /// The same as if the present calendar had always held, if that can add runs: a run that is moved is never dropped.
+    pub(crate) fn in_hindsight(&self) -> Option<Self> {
+        (self.choice == DayChoice::Same && !self.calendar.earlier.is_empty()).then(|| Self {
+            created_ms: u64::MAX,
+            ..self.clone()
+        })
+    }
+
     pub(super) fn first_line(&self) -> Option<&Cron> {
         self.lines.first().map(|(line, _)| line)
     }

@@ -137,6 +137,17 @@ impl Play {
     async fn edit(&mut self, edit: Edit, via: Via) -> Response {
         let (old, new) = (self.definition, self.definition.edited(edit, self.tick()));
         let task = self.task(new);
+        // Skipping its run finishes a one-shot, which ends its pause.
+        if self.report.script.story == Story::Order
+            && self.expected.paused_since.is_some()
+            && self
+                .api
+                .call(Method::GET, TASK, &Value::Null)
+                .await
+                .is_ok_and(|shown| shown["status"] == "finished")
+        {
+            self.expected.paused_since = None;
+        }
         let response = match via {
             Via::Put => self.api.call(Method::PUT, TASK, &task).await?,
             Via::Patch(query) => {

@@ -68,6 +68,7 @@ pub struct Seen {
 
 /// A job that a worker is running.
 pub struct Execution {
+    pub began: jiff::Timestamp,
     pub id: String,
     pub worker: usize,
     pub claimant: String,

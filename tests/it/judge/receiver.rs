@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::judge::api::{in_ticks, text, time};
 use crate::judge::play::{Execution, Fault, Play, Seen};
 use crate::judge::script::{CALM_TICK, Mood, Step};
+use crate::judge::script::{TICK_HOURS, TIMEOUT_TICKS};
 
 /// A job that goes silent sends no heartbeat for so many ticks.
 const SILENT_TICKS: i64 = 4;
@@ -136,8 +137,13 @@ impl Play {
             self.beat(job).await;
             return 202;
         }
+        let clock = self.api.get("/v1/clock").await.unwrap_or_default();
         let job = Execution {
             id: id.clone(),
+            began: clock["now"]
+                .as_str()
+                .and_then(|now| now.parse().ok())
+                .unwrap_or(self.now),
             worker,
             claimant: format!("execution-{}", self.requests),
             report_path,
@@ -145,7 +151,7 @@ impl Play {
             since_tick: self.tick(),
         };
         if self.send_report(&job, "running").await {
-            self.note_start(callback);
+            self.note_start(callback, job.began);
             self.work_on(job).await;
         } else {
             self.reach("claim_lost");
@@ -154,7 +160,9 @@ impl Play {
         202
     }
 
-    fn note_start(&mut self, Callback { id, trigger, .. }: &Callback) {
+    fn note_start(&mut self, Callback { id, trigger, .. }: &Callback, now: jiff::Timestamp) {
+        // A job that has timed out holds back others for ten minutes at most, and these workers report only once in a tick.
+        let holds = |job: &Execution| now.duration_since(job.began).as_mins() < TIMEOUT_TICKS * TICK_HOURS * 60 + 10;
         let is_silent = |job: &Execution| matches!(job.mood, Mood::GoesSilent(_));
         if self.executions.iter().any(|job| job.id == *id && is_silent(job)) {
             self.seen.get_mut(id).expect("noted").takeovers += 1;
@@ -164,7 +172,7 @@ impl Play {
         if let Some(other) = self
             .executions
             .iter()
-            .find(|job| !is_silent(job) && (!may_overlap || job.id == *id))
+            .find(|job| !is_silent(job) && holds(job) && (!may_overlap || job.id == *id))
         {
             self.fail(
                 Fault::Overlapped,

@@ -69,11 +69,20 @@ impl<V: View> Decider<'_, V> {
         state: &TaskState,
     ) -> Decided<V> {
         let passed = self.passed(&old, state)?;
+        // A run that was brought forward into the pause is spent.
+        let mut after_pause = state.clone();
+        after_pause.tracking.edit(|tracked| {
+            tracked.spent_ms.extend(
+                passed
+                    .map(|_| state.moved_from_ms)
+                    .filter(|from_ms| *from_ms > self.at.now_ms),
+            );
+        });
         let edit = ScheduleEdit {
             old: old.timetable().ok().flatten(),
             new: self.timetable(definition, &old)?,
             first_ms,
-            state,
+            state: &after_pause,
             next_ms: passed.map_or(state.next_due_ms, |passed| passed.next_due_ms),
             moved_from_ms: passed.map_or(state.moved_from_ms, |_| 0),
             choice: self.open_runs().filter(|_| old.definition.schedule.is_periodic()),
@@ -187,7 +196,7 @@ impl ScheduleEdit<'_> {
         let following =
             |after_ms: u64, begun| unspent(self.new.as_ref().and_then(|new| new.following(after_ms, begun)));
         let first_ms = if is_cancelled && self.first_ms <= next_ms.max(self.moved_from_ms) {
-            following(self.now_ms.max(self.moved_from_ms), begun)
+            following(self.now_ms.max(if is_left { self.moved_from_ms } else { 0 }), begun)
         } else {
             unspent(Some(self.first_ms))
         };
